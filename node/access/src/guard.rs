@@ -20,7 +20,7 @@ use crate::audit::Audit;
 use crate::call::{Call, bearer_token};
 use crate::identity::Identity;
 use crate::method::{Needs, needs};
-use crate::owners::Owners;
+use crate::openers::Openers;
 use crate::rules::{AccessFile, Denied, Permission, Rules, TokenSettings};
 use crate::token::KeySource;
 
@@ -70,7 +70,7 @@ struct Shared {
     access: watch::Sender<Arc<Access>>,
     changes: Mutex<Changes>,
     keys: KeySource,
-    owners: Owners,
+    openers: Openers,
     audit: Audit,
     has_rules: Gauge,
 }
@@ -100,7 +100,7 @@ impl Guard {
                 changes: Mutex::new(changes),
                 keys: KeySource::new(files.token_keys.clone()),
                 files,
-                owners: Owners::default(),
+                openers: Openers::default(),
                 audit: Audit::default(),
                 has_rules: Gauge::default(),
             }),
@@ -161,21 +161,16 @@ impl Guard {
         rules.is_none_or(|rules| rules.allow_anonymous(permission))
     }
 
-    /// Checks that the session belongs to the client, while access rules are in force.
-    pub fn check_session(
-        &self,
-        session: &str,
-        identity: &Identity,
-        from: Option<SocketAddr>,
-    ) -> Result<(), Status> {
-        if session.is_empty() || !self.has_rules() || self.shared.owners.admit(session, identity) {
-            return Ok(());
-        }
-        let status = forbidden(&format!(
-            "the session {session:?} belongs to another client: open a session, or use another client_id"
-        ));
-        self.shared.audit.refused("a session", from, &status);
-        Err(status)
+    /// The clients that have opened sessions here.
+    pub fn openers(&self) -> &Openers {
+        &self.shared.openers
+    }
+
+    /// Writes the audit line for a client that was refused the session of another client.
+    pub fn refused_session(&self, identity: &Identity, from: Option<SocketAddr>, status: &Status) {
+        self.shared
+            .audit
+            .refused(&format!("an operation of {identity}"), from, status);
     }
 
     /// Whether any call can be refused, now or later.

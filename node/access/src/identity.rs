@@ -3,11 +3,16 @@
 use std::fmt;
 use std::sync::Arc;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD_NO_PAD;
 use raftlog_tls::Names;
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
 /// Limit on the names of a certificate, in bytes: they travel with every forwarded request.
 const NAMES_BYTES_MAX: usize = 4_096;
+/// Bytes of the hash that stands for the owner of a session.
+const OWNER_HASH_BYTES: usize = 16;
 
 /// The identity of a call.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -34,6 +39,33 @@ pub enum Identity {
 }
 
 impl Identity {
+    /// Stands for this client as the owner of sessions: a hash of its names, in any order. It is empty for an anonymous client, and
+    /// `None` for a member, which may use every session. Logs store it, so the formula must not change.
+    pub fn as_owner(&self) -> Option<String> {
+        let mut names: Vec<(u8, &String)> = match self {
+            Self::Member => return None,
+            Self::Anonymous => return Some(String::new()),
+            Self::ServiceAccount(name) => vec![(b's', name)],
+            Self::Certificate {
+                common_name,
+                dns_names,
+                uris,
+            } => {
+                let names = common_name.iter().map(|name| (b'c', name));
+                let names = names.chain(dns_names.iter().map(|name| (b'd', name)));
+                names.chain(uris.iter().map(|name| (b'u', name))).collect()
+            }
+        };
+        names.sort_unstable();
+        let mut hash = Context::new(&SHA256);
+        for (kind, name) in names {
+            hash.update(&[kind]);
+            hash.update(&(name.len() as u64).to_le_bytes());
+            hash.update(name.as_bytes());
+        }
+        Some(STANDARD_NO_PAD.encode(&hash.finish().as_ref()[..OWNER_HASH_BYTES]))
+    }
+
     /// The identity of a client with these names in its certificate. The error is for the client.
     pub(crate) fn of_certificate(names: &Arc<Names>) -> Result<Self, String> {
         let Names {
@@ -76,5 +108,28 @@ impl fmt::Display for Identity {
             Self::ServiceAccount(name) => write!(formatter, "ServiceAccount {name}"),
             Self::Member => formatter.write_str("a member of the cluster"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn owner_depends_on_the_names_and_not_on_their_order() {
+        let owner = |names: &[&str]| {
+            let dns_names = names.iter().map(|&name| name.to_owned()).collect();
+            Identity::Certificate {
+                common_name: None,
+                dns_names,
+                uris: Vec::new(),
+            }
+            .as_owner()
+        };
+        let account = Identity::ServiceAccount("a/b".to_owned()).as_owner();
+        assert_eq!(account.as_deref(), Some("NShs3KvvqAbYzyx+4ytaHQ"));
+        assert_ne!(owner(&["a/b"]), account);
+        assert_eq!(owner(&["a", "b"]), owner(&["b", "a"]));
+        assert_ne!(owner(&["a", "b"]), owner(&["ab"]));
     }
 }

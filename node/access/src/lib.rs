@@ -11,7 +11,7 @@ mod guard;
 mod identity;
 mod layer;
 mod method;
-mod owners;
+mod openers;
 mod rules;
 mod token;
 
@@ -20,4 +20,5 @@ pub use guard::{AccessFiles, Guard};
 pub use identity::Identity;
 pub use layer::{GuardLayer, Guarded};
 pub use method::{Needs, needs};
+pub use openers::Openers;
 pub use rules::{Permission, Rules};

@@ -71,6 +71,8 @@ pub enum Refusal {
     SequenceForgotten,
     /// The session has appended another operation under this sequence, at that index.
     SequenceReused(OperationIndex),
+    /// The session belongs to another client.
+    ForeignSession,
     /// The proposal was appended, and this member lost leadership before it was committed.
     LeadershipLost,
 }

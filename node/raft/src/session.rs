@@ -11,6 +11,7 @@ mod answers;
 mod encoding;
 mod memory;
 mod older;
+pub mod owner;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

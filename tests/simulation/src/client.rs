@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_raft::entry::{Operation, SessionStamp};
 use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::session::owner;
 use raftlog_raft::time::Time;
 use raftlog_server::node::{Proposed, RequestId};
 
@@ -123,15 +124,20 @@ impl Request {
     pub(crate) fn proposed(&self) -> Option<Proposed> {
         match self {
             Self::Operation {
+                client,
                 sequence,
                 data,
                 acknowledged_through,
                 session,
-                ..
             } => Some(Proposed::Operation(Operation {
                 data: data.clone(),
                 session: session.as_ref().map(|client_id| SessionStamp {
-                    client_id: Arc::clone(client_id),
+                    // Every second client has an identity, as with TLS and access rules.
+                    client_id: if client % 4 == 1 || client % 4 == 2 {
+                        owner::claim(client_id, &client.to_string())
+                    } else {
+                        Arc::clone(client_id)
+                    },
                     sequence: *sequence,
                     acknowledged_through: *acknowledged_through,
                 }),

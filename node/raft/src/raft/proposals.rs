@@ -7,6 +7,7 @@ use crate::effect::{Committed, Effect, Proposal, Proposed, Refusal, RequestId, S
 use crate::entry::{CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, Operation, Payload};
 use crate::ids::{LogIndex, OperationIndex};
 use crate::planted::Bug;
+use crate::session::owner::{self, Foreign, OWNER_BYTES_MAX};
 use crate::session::{self, Verdict};
 use crate::time::Time;
 
@@ -28,8 +29,12 @@ impl Raft {
         let Some(proposal) = self.repeats.hold_back(proposal) else {
             return;
         };
-        let Proposal { id, stream, proposed } = proposal;
-        match self.admit(now, stream, &proposed) {
+        let Proposal {
+            id,
+            stream,
+            mut proposed,
+        } = proposal;
+        match self.admit(now, stream, &mut proposed) {
             Ok(Admission::Append) => {
                 let payload = match proposed {
                     Proposed::Operation(operation) => Payload::Operation(operation),
@@ -64,7 +69,12 @@ impl Raft {
         }
     }
 
-    fn admit(&mut self, now: Time, stream: Option<u64>, proposed: &Proposed) -> Result<Admission, Refusal> {
+    fn admit(
+        &mut self,
+        now: Time,
+        stream: Option<u64>,
+        proposed: &mut Proposed,
+    ) -> Result<Admission, Refusal> {
         if !self.is_leader() {
             return Err(Refusal::NotLeader { leader: self.leader });
         }
@@ -122,17 +132,39 @@ impl Raft {
         Refusal::SessionExpired
     }
 
-    fn check_session(&self, operation: &Operation) -> Result<Verdict, Refusal> {
+    /// Looks the operation up in its session, and gives it the session ID that its entry has to carry.
+    fn check_session(&self, operation: &mut Operation) -> Result<Verdict, Refusal> {
         if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
             return Err(Refusal::InvalidOperation("an operation has 1 byte to 1 MiB"));
         }
-        let Some(stamp) = &operation.session else {
+        let Some(stamp) = &mut operation.session else {
             return Ok(Verdict::New);
         };
-        if stamp.client_id.is_empty() || stamp.client_id.len() > CLIENT_ID_BYTES_MAX {
+        let (name, owner) = owner::split(&stamp.client_id);
+        if name.is_empty() || name.len() > CLIENT_ID_BYTES_MAX || owner.map_or(0, str::len) > OWNER_BYTES_MAX
+        {
             return Err(Refusal::InvalidOperation("a client_id has at most 256 bytes"));
         }
-        Ok(self.log.verdict(stamp))
+        let sessions = &self.log.replicated_state().sessions;
+        let owned = sessions
+            .owned_id(name, owner)
+            .map_err(|Foreign| Refusal::ForeignSession)?;
+        if owner.is_some() {
+            stamp.client_id = name.into();
+        }
+        let unowned = self.log.verdict(stamp);
+        let Some(client_id) = owned else {
+            return Ok(unowned);
+        };
+        stamp.client_id = client_id;
+        if !sessions.contains(&stamp.client_id) {
+            return Ok(unowned);
+        }
+        // The operation may be from before the session had an owner.
+        Ok(match (self.log.verdict(stamp), unowned) {
+            (Verdict::New | Verdict::Forgotten, Verdict::Duplicate(_) | Verdict::Forgotten) => unowned,
+            (owned, _) => owned,
+        })
     }
 
     /// Compares an operation with that which its session has appended under the same sequence.

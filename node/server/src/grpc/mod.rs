@@ -5,7 +5,7 @@
 //!   the connections that are reserved for nodes.
 //! - `submit_stream` with `runs`, `query`, `status_watch` and `download` implement single methods.
 //! - `operation`, `deadline`, `limits`, `forward` and `refusal` are shared: validation, deadlines, requests in progress, forwarding to
-//!   the leader, and errors.
+//!   the leader, and errors. `sessions` binds sessions to their clients.
 
 mod callers;
 pub(crate) mod cluster;
@@ -22,6 +22,7 @@ pub(crate) mod raft;
 pub(crate) mod refusal;
 pub(crate) mod runs;
 pub(crate) mod serve;
+mod sessions;
 mod status_watch;
 pub(crate) mod submit_many;
 pub(crate) mod submit_stream;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_proto::{CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, error, reason};
 use raftlog_raft::entry::{Operation, SessionStamp};
+use raftlog_raft::session::owner;
 use tonic::{Code, Status};
 
 /// The operation for the core, if size and `client_id` are valid.
@@ -27,6 +28,12 @@ pub(crate) fn checked(
         return Err(invalid(format!(
             "the client_id has {} bytes; the maximum is {CLIENT_ID_BYTES_MAX}",
             client_id.len()
+        )));
+    }
+    if owner::is_claim(client_id) {
+        return Err(invalid(format!(
+            "the client_id contains {:?}, which is reserved; choose another",
+            owner::SEPARATOR
         )));
     }
     let session = (!client_id.is_empty()).then(|| SessionStamp {
@@ -65,6 +72,12 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn client_id_cannot_name_an_owner() {
+        let status = checked("x".into(), &owner::claim("me", "you"), 1, 0).unwrap_err();
+        assert!(status.message().contains("reserved"), "{status:?}");
     }
 
     #[test]

@@ -81,14 +81,6 @@ impl OperationsService {
         origin.inspect_err(|status| self.metrics.refused(status))
     }
 
-    /// Checks that the session belongs to the client, if the request has a session and the client an identity.
-    pub(crate) fn check_owner(&self, client_id: &str, origin: &Origin) -> Result<(), Status> {
-        match &origin.identity {
-            Some(identity) => self.guard.check_session(client_id, identity, origin.from),
-            None => Ok(()),
-        }
-    }
-
     /// Logs a call.
     pub(crate) fn log(&self, method: &'static str) {
         self.stories.submit.say(Submit {
@@ -143,7 +135,7 @@ impl OperationsService {
         let leader = match self.route(origin.is_forwarded)? {
             Route::Leader(leader) => leader,
             Route::ThisNode => {
-                self.check_owner(&request.client_id, &origin)?;
+                let operation = self.claim(&request.client_id, &origin)?.mark(operation);
                 match in_time(deadline, self.core.submit(Proposed::Operation(operation))).await? {
                     Ok(committed) => {
                         // Clients that wait for results must not take room from others: an executor may take long.
@@ -152,7 +144,7 @@ impl OperationsService {
                         return self.committed(&committed, wait_for, deadline).await;
                     }
                     Err(refused) => Self::other_leader(&refused, origin.is_forwarded)
-                        .ok_or_else(|| refusal::proposal(refused))?,
+                        .ok_or_else(|| self.refused(refused, &origin))?,
                 }
             }
         };
@@ -244,7 +236,7 @@ impl OperationsService {
             Route::ThisNode => match self.core.submit(Proposed::OpenSession).await {
                 Ok(opened) => {
                     let client_id = opened.session_id();
-                    self.check_owner(&client_id, &origin)?;
+                    self.reserve_session(&client_id, &origin);
                     return Ok(v1::OpenSessionResponse { client_id });
                 }
                 Err(refused) => Self::other_leader(&refused, origin.is_forwarded)

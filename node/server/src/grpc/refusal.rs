@@ -34,6 +34,11 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
             reason::SESSION_EXPIRED,
             "the session was evicted or never opened; open a new session",
         ),
+        Refusal::ForeignSession => error::status(
+            Code::PermissionDenied,
+            reason::FORBIDDEN,
+            "the session belongs to another client: open a session, or use another client_id",
+        ),
         Refusal::SequenceForgotten => error::status(
             Code::FailedPrecondition,
             reason::SEQUENCE_FORGOTTEN,

@@ -53,13 +53,13 @@ impl OperationsService {
             operations,
             sequences,
         } = request;
-        self.check_owner(&client_id, origin)?;
+        let claim = self.claim(&client_id, origin)?;
         let client_id = client_id.into();
         let mut refused = Vec::new();
         let mut checked = Vec::with_capacity(operations.len());
         for (data, &sequence) in operations.iter().zip(&sequences) {
             match operation::checked(unshared(data), &client_id, sequence, acknowledged_through) {
-                Ok(operation) => checked.push((sequence, operation)),
+                Ok(operation) => checked.push((sequence, claim.mark(operation))),
                 Err(status) => refused.push(refused_operation(sequence, &status)),
             }
         }
@@ -82,13 +82,14 @@ impl OperationsService {
                 return Err(refusal::proposal(Refusal::LeadershipLost));
             }
         }
-        Ok(self.response(results, refused))
+        Ok(self.response(results, refused, origin))
     }
 
     fn response(
         &self,
         results: Vec<StreamResult>,
         refused: Vec<v1::RefusedOperation>,
+        origin: &Origin,
     ) -> v1::SubmitManyResponse {
         let mut response = v1::SubmitManyResponse {
             refused,
@@ -104,7 +105,7 @@ impl OperationsService {
                     response.term = committed.term;
                 }
                 Err(refused) => {
-                    let status = refusal::proposal(refused);
+                    let status = self.refused(refused, origin);
                     self.metrics.refused(&status);
                     response.refused.push(refused_operation(position, &status));
                 }

@@ -20,6 +20,7 @@ use crate::grpc::operations::{OperationsService, Route};
 use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
 use crate::grpc::runs::{Ready, Reorder};
+use crate::grpc::sessions::Claim;
 use crate::handle::{Command, Handle, StreamResult};
 use crate::node::{Input, Leader, StreamId};
 
@@ -81,9 +82,9 @@ impl OperationsService {
                     .await
             }
             Route::ThisNode => {
-                self.check_owner(&taking.header.client_id, origin)?;
+                let claim = self.claim(&taking.header.client_id, origin)?;
                 first.header = None;
-                let mut stream = LocalStream::new(self, taking, origin.execute_until);
+                let mut stream = LocalStream::new(self, taking, origin, claim);
                 stream.pump(first, requests, responses).await
             }
         }
@@ -219,14 +220,15 @@ struct LocalStream<'a> {
     service: &'a OperationsService,
     open: OpenStream,
     requests: Requests,
-    execute_until: Option<Instant>,
+    origin: &'a Origin,
+    claim: Claim,
     /// Reservations for the operations in progress, in the stream's order.
     room: VecDeque<Reservation>,
     reorder: Reorder,
 }
 
 impl<'a> LocalStream<'a> {
-    fn new(service: &'a OperationsService, requests: Requests, execute_until: Option<Instant>) -> Self {
+    fn new(service: &'a OperationsService, requests: Requests, origin: &'a Origin, claim: Claim) -> Self {
         Self {
             service,
             open: OpenStream {
@@ -234,7 +236,8 @@ impl<'a> LocalStream<'a> {
                 stream: NEXT_STREAM.fetch_add(1, Ordering::Relaxed),
             },
             requests,
-            execute_until,
+            origin,
+            claim,
             room: VecDeque::new(),
             reorder: Reorder::default(),
         }
@@ -287,7 +290,7 @@ impl<'a> LocalStream<'a> {
         request: v1::SubmitStreamRequest,
         waiting: &mut VecDeque<(u64, Operation)>,
     ) -> Result<(), Status> {
-        let queue = |position, operation| waiting.push_back((position, operation));
+        let queue = |position, operation| waiting.push_back((position, self.claim.mark(operation)));
         self.requests.take(request, queue)
     }
 
@@ -350,7 +353,7 @@ impl<'a> LocalStream<'a> {
         }
         ready
             .failed
-            .map_or(Ok(()), |refused| Err(refusal::proposal(refused)))
+            .map_or(Ok(()), |refused| Err(self.service.refused(refused, self.origin)))
     }
 
     /// Waits until the operations of `ready` are executed. Reports meanwhile that they are committed, because the client may give up at
@@ -367,11 +370,14 @@ impl<'a> LocalStream<'a> {
         let mut reported = v1::SubmitStreamResponse::default();
         loop {
             let report_at = Instant::now() + REPORT_INTERVAL;
-            let wait_until = self.execute_until.map_or(report_at, |until| until.min(report_at));
+            let wait_until = self
+                .origin
+                .execute_until
+                .map_or(report_at, |until| until.min(report_at));
             if let Ok(executed) = tokio::time::timeout_at(wait_until, &mut executed).await {
                 return executed;
             }
-            if self.execute_until == Some(wait_until) {
+            if self.origin.execute_until == Some(wait_until) {
                 let (name, replicator) = (
                     &service.config.replicator_name,
                     &service.core.published().replicator,

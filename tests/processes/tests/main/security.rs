@@ -16,8 +16,8 @@ use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::raft_client::RaftClient;
 use raftlog_proto::v1::{
-    NodeStatus, OpenSessionRequest, SubmitClientRequestRequest, TimeoutNowRequest, TransferLeadershipRequest,
-    WatchRequest,
+    NodeStatus, OpenSessionRequest, SubmitClientRequestRequest, TakeSnapshotRequest, TimeoutNowRequest,
+    TransferLeadershipRequest, WatchRequest,
 };
 use raftlog_proto::{error::reason_of, reason};
 use raftlog_tls::Client;
@@ -203,8 +203,8 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn session_belongs_to_its_first_client() {
-    let rules = "{peers: require, clients: allow, rules: [{who: {commonName: a}, may: [submit]}, {who: {commonName: b}, may: [submit]}]}";
-    let (cluster, certificates, _folder) = start(rules).await;
+    let rules = "{peers: require, clients: allow, rules: [{who: {commonName: a}, may: [admin]}, {who: {commonName: b}, may: [submit]}]}";
+    let (mut cluster, certificates, _folder) = start(rules).await;
     let [first, second] = ["a", "b"].map(|name| certificates.client(name, SystemTime::now()));
     let at = cluster.address(cluster.leader().await);
     let mut operations = OperationsClient::new(channel(at, &first).await);
@@ -214,23 +214,41 @@ async fn session_belongs_to_its_first_client() {
         .expect("a may submit")
         .into_inner()
         .client_id;
-    for session in [opened.as_str(), "chosen"] {
-        let index = submit(at, &first, session, 1).await.expect("its own session");
-        is_refused(
-            &submit(at, &second, session, 1).await,
-            Code::PermissionDenied,
-            "belongs to another client",
-        );
-        is_refused(
-            &submit(at, &second, session, 2).await,
-            Code::PermissionDenied,
-            "belongs to another client",
-        );
+    let is_foreign = |answer| is_refused(&answer, Code::PermissionDenied, "belongs to another client");
+    is_foreign(submit(at, &second, &opened, 1).await);
+    let sessions = [(opened.as_str(), 1), ("chosen", 2)];
+    for (session, index) in sessions {
         assert_eq!(
-            submit(at, &first, session, 1).await.expect("a repeated request"),
+            submit(at, &first, session, 1).await.expect("its own session"),
             index
         );
     }
+    let check = async |cluster: &Cluster| {
+        for at in cluster.addresses() {
+            for (session, index) in sessions {
+                is_foreign(submit(at, &second, session, 1).await);
+                is_foreign(submit(at, &second, session, 2).await);
+                assert_eq!(
+                    submit(at, &first, session, 1).await.expect("a repeated request"),
+                    index
+                );
+            }
+        }
+    };
+    check(&cluster).await;
+
+    cluster.wait_until_executed(2).await;
+    for at in cluster.addresses() {
+        let mut admin = ClusterClient::new(channel(at, &first).await);
+        admin
+            .take_snapshot(TakeSnapshotRequest {})
+            .await
+            .expect("a snapshot");
+    }
+    cluster.kill_all().await;
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    check(&cluster).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

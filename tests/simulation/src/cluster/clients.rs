@@ -174,9 +174,10 @@ impl Cluster {
         if let Err(refusal) = &result {
             self.count(match refusal {
                 Refusal::NotLeader { .. } => Seen::RefusedNotLeader,
-                Refusal::NotAppended(_) | Refusal::InvalidOperation(_) | Refusal::SequenceReused(_) => {
-                    Seen::RefusedNotAppended
-                }
+                Refusal::NotAppended(_)
+                | Refusal::InvalidOperation(_)
+                | Refusal::SequenceReused(_)
+                | Refusal::ForeignSession => Seen::RefusedNotAppended,
                 Refusal::Backpressure => Seen::RefusedBackpressure,
                 Refusal::DiskFull => Seen::RefusedDiskFull,
                 Refusal::LogFull => Seen::RefusedLogFull,

@@ -229,3 +229,45 @@ fn sequence_of_an_uncommitted_operation_is_not_reported_as_reused() {
         cluster.answers[&2]
     );
 }
+
+/// The stamp of a client with that identity, or of a member if there is none.
+fn stamp_by(name: &str, owner: Option<&str>, sequence: u64) -> SessionStamp {
+    let client_id = owner.map_or_else(|| name.into(), |owner| crate::session::owner::claim(name, owner));
+    SessionStamp {
+        client_id,
+        ..stamp(sequence)
+    }
+}
+
+#[test]
+fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
+    let foreign = Err(Refusal::ForeignSession);
+    for name in ["shop".to_owned(), "x".repeat(256)] {
+        let mut cluster = Cluster::new(3);
+        let mut leader = cluster.elect();
+        let steps = [
+            (&*name, Some(""), 1, Ok(1)),
+            (&name, Some("a"), 1, Ok(1)),
+            (&name, Some("a"), 2, Ok(2)),
+            // These IDs are sorted next to that of the owned session.
+            ("shop\0", Some("b"), 1, Ok(3)),
+            ("shop\0by", Some("b"), 1, Ok(4)),
+            (&name, Some("b"), 2, foreign),
+            (&name, Some("b"), 3, foreign),
+            (&name, Some(""), 3, foreign),
+            (&name, Some("a"), 1, Ok(1)),
+            (&name, None, 2, Ok(2)),
+            (&name, None, 3, Ok(5)),
+            (&name, Some("a"), 3, Ok(5)),
+            ("~1.99", Some("a"), 1, Err(Refusal::SessionExpired)),
+        ];
+        for (request, (name, owner, sequence, expected)) in (1..).zip(steps) {
+            cluster.submit_as(leader, request, "op", Some(stamp_by(name, owner, sequence)));
+            let answer = cluster.answers[&request].map(|committed| committed.operation_index);
+            assert_eq!(answer, expected, "request {request}");
+            cluster.cut_off.insert(leader);
+            leader = cluster.elect();
+            cluster.cut_off.clear();
+        }
+    }
+}

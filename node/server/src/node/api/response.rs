@@ -60,6 +60,8 @@ pub enum Refusal {
     SequenceForgotten,
     /// The session has appended another operation under this sequence number, at that index.
     SequenceReused(OperationIndex),
+    /// The session belongs to another client.
+    ForeignSession,
     /// The entry was appended, and then the node lost leadership: the outcome is unknown.
     LeadershipLost,
 }

@@ -39,6 +39,7 @@ impl ClusterMember {
             Core::InvalidOperation(why) => Refusal::InvalidOperation(why.to_owned()),
             Core::SessionExpired => Refusal::SessionExpired,
             Core::SequenceForgotten => Refusal::SequenceForgotten,
+            Core::ForeignSession => Refusal::ForeignSession,
             Core::SequenceReused(first) => Refusal::SequenceReused(first),
             Core::LeadershipLost => Refusal::LeadershipLost,
         }

@@ -1,0 +1,68 @@
+//! Binds sessions to the identities of their clients, while access rules are in force.
+
+use std::sync::Arc;
+
+use raftlog_raft::entry::Operation;
+use raftlog_raft::session::owner;
+use tonic::Status;
+
+use crate::grpc::operations::OperationsService;
+use crate::grpc::origin::Origin;
+use crate::grpc::refusal;
+use crate::node::Refusal;
+
+/// A session with the client that uses it, unless that client may use every session.
+pub(crate) struct Claim(Option<Arc<str>>);
+
+impl Claim {
+    /// Marks an operation of the session, so that the core compares the client with the session's owner.
+    pub(crate) fn mark(&self, mut operation: Operation) -> Operation {
+        if let (Some(claim), Some(stamp)) = (&self.0, &mut operation.session) {
+            stamp.client_id = Arc::clone(claim);
+        }
+        operation
+    }
+}
+
+impl OperationsService {
+    fn owner(&self, origin: &Origin) -> Option<String> {
+        origin
+            .identity
+            .as_ref()
+            .filter(|_| self.guard.has_rules())?
+            .as_owner()
+    }
+
+    /// The claim of a request to the session `client_id`.
+    pub(crate) fn claim(&self, client_id: &str, origin: &Origin) -> Result<Claim, Status> {
+        if client_id.is_empty() {
+            return Ok(Claim(None));
+        }
+        match self.owner(origin) {
+            Some(owner) if self.guard.openers().is_foreign(client_id, &owner) => {
+                Err(self.refused(Refusal::ForeignSession, origin))
+            }
+            owner => Ok(Claim(owner.map(|owner| owner::claim(client_id, &owner)))),
+        }
+    }
+
+    /// Reserves a new session for the client that has opened it.
+    pub(crate) fn reserve_session(&self, client_id: &str, origin: &Origin) {
+        if let Some(owner) = self.owner(origin).filter(|owner| !owner.is_empty()) {
+            self.guard.openers().insert(client_id, &owner);
+        }
+    }
+
+    /// The error for a refused operation. The use of another client's session gets an audit line.
+    pub(crate) fn refused(&self, refused: Refusal, origin: &Origin) -> Status {
+        let intruder = origin
+            .identity
+            .as_ref()
+            .filter(|_| refused == Refusal::ForeignSession);
+        let status = refusal::proposal(refused);
+        if let Some(identity) = intruder {
+            self.guard.refused_session(identity, origin.from, &status);
+        }
+        status
+    }
+}
