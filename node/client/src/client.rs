@@ -20,7 +20,7 @@ use raftlog_proto::{
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    batches::{self, Answer, Batches, Begun},
+    batches::{self, Answer, Batches},
     channels::Channels,
     connection::Connection,
     credentials::Credentials,
@@ -222,11 +222,12 @@ impl Client {
         if !batches::can_share(&submission) {
             return self.submit_alone(submission, deadline, false).await;
         }
-        let shared = match self.batches().begin(self, &submission.operation) {
-            Begun::Alone(_alone) => return self.submit_alone(submission, deadline, false).await,
-            Begun::Together(shared) => shared,
+        let (_in_progress, shared) = self.batches().begin(self, &submission.operation);
+        let answer = match shared {
+            Some(shared) => shared.wait(deadline).await,
+            None => Ok(Answer::Unsent),
         };
-        let (sequence, maybe_appended) = match shared.wait(deadline).await {
+        let (sequence, maybe_appended) = match answer {
             Ok(Answer::Committed(committed)) => return Ok(committed),
             Ok(Answer::Repeat {
                 sequence,
@@ -275,12 +276,15 @@ impl Client {
             acknowledged_through: submission.acknowledged_through,
         };
         let call = submit_call(self.options().timeout, repeatable);
-        let (response, target) = self
-            .call_until(deadline, maybe_appended, call, |channel, remaining| {
-                let mut request = Request::new(message.clone());
-                request.set_timeout(remaining);
-                async move { operations(channel).submit_client_request(request).await }
-            })
+        // Boxed, because this future is many times larger than a submission in a shared message needs.
+        let (response, target) =
+            Box::pin(
+                self.call_until(deadline, maybe_appended, call, |channel, remaining| {
+                    let mut request = Request::new(message.clone());
+                    request.set_timeout(remaining);
+                    async move { operations(channel).submit_client_request(request).await }
+                }),
+            )
             .await?;
         self.consider_leader(&target, &response.leader_address);
         Ok(Committed {

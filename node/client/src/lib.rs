@@ -78,3 +78,10 @@ pub use retry::Backoff;
 pub use session::{SEQUENCES_MAX, Session};
 pub use stream::{OperationReceiver, OperationSender};
 pub use window::Answered;
+
+/// The pure parts of concurrent submissions, for the simulator. They are no stable interface.
+#[doc(hidden)]
+pub mod pure {
+    pub use crate::batches::{Queue, Taken, Ticket};
+    pub use crate::session::Sequences;
+}

@@ -1,7 +1,7 @@
 //! Exactly-once submission: a session has a `client_id`, and each of its operations a sequence.
 
 use std::{
-    collections::BTreeSet,
+    collections::VecDeque,
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
@@ -20,49 +20,55 @@ pub const SEQUENCES_MAX: u64 = 1024;
 
 /// The pending sequences of a session. Pure.
 #[derive(Clone, Debug)]
-pub(crate) struct Sequences {
+pub struct Sequences {
     next: u64,
-    pending: BTreeSet<u64>,
+    /// For each sequence from the lowest pending sequence on, whether it is pending.
+    pending: VecDeque<bool>,
 }
 
 impl Sequences {
-    pub(crate) fn new(next: u64) -> Self {
+    /// No sequence is pending.
+    pub fn new(next: u64) -> Self {
         Self {
             next,
-            pending: BTreeSet::new(),
+            pending: VecDeque::new(),
         }
     }
 
     /// Takes the next sequence; `None` if it is [`SEQUENCES_MAX`] above the lowest pending sequence.
-    pub(crate) fn begin(&mut self) -> Option<u64> {
-        let lowest = self.pending.first().copied().unwrap_or(self.next);
-        if self.next - lowest >= SEQUENCES_MAX {
+    pub fn begin(&mut self) -> Option<u64> {
+        if self.room() == 0 {
             return None;
         }
         let sequence = self.next;
         self.next = self.next.checked_add(1)?;
-        self.pending.insert(sequence);
+        self.pending.push_back(true);
         Some(sequence)
     }
 
     /// The number of sequences that can begin now.
-    pub(crate) fn room(&self) -> usize {
-        let lowest = self.pending.first().copied().unwrap_or(self.next);
-        usize::try_from(SEQUENCES_MAX.saturating_sub(self.next - lowest)).unwrap_or(usize::MAX)
+    pub(crate) fn room(&self) -> u64 {
+        SEQUENCES_MAX - self.pending.len() as u64
     }
 
     /// Ends a sequence whose answer has arrived or is no longer needed.
-    pub(crate) fn end(&mut self, sequence: u64) {
-        self.pending.remove(&sequence);
+    pub fn end(&mut self, sequence: u64) {
+        let at = sequence
+            .checked_sub(self.lowest())
+            .and_then(|at| usize::try_from(at).ok());
+        if let Some(is_pending) = at.and_then(|at| self.pending.get_mut(at)) {
+            *is_pending = false;
+        }
+        while self.pending.pop_front_if(|is_pending| !*is_pending).is_some() {}
     }
 
     /// The highest sequence up to which no answers are needed.
-    pub(crate) fn acknowledged_through(&self) -> u64 {
-        self.pending
-            .first()
-            .copied()
-            .unwrap_or(self.next)
-            .saturating_sub(1)
+    pub fn acknowledged_through(&self) -> u64 {
+        self.lowest().saturating_sub(1)
+    }
+
+    fn lowest(&self) -> u64 {
+        self.next - self.pending.len() as u64
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _};
-use raftlog_client::Session;
+use raftlog_client::{Client, Session, Submission};
 
 /// A connection to a system that stores operations. Several clients may write through it at the same time.
 pub trait Connection: Send + Sync + 'static {
@@ -18,5 +18,15 @@ impl Connection for Session {
             committed.map(drop).map_err(|error| error.to_string())
         }
         .boxed()
+    }
+}
+
+/// Concurrent writes share messages.
+impl Connection for Client {
+    fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), String>> {
+        let committed = self.submit(Submission::new(operation));
+        committed
+            .map(|committed| committed.map(drop).map_err(|error| error.to_string()))
+            .boxed()
     }
 }

@@ -1,0 +1,151 @@
+//! The submissions that wait for a shared message. Pure: the simulator runs it as well.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::session::Sequences;
+
+/// Maximum number of operations in a message. A session has sequences for all messages in progress.
+const OPERATIONS_MAX: usize = 256;
+/// Maximum bytes of operations in a message, beside its last operation.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
+/// Submissions whose callers have given up are removed when this many wait, and whenever the number has doubled.
+const WAITING_MIN: usize = 1_024;
+
+/// The place of a submission in a [`Queue`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Ticket(u64);
+
+/// A submission in a message.
+#[derive(Debug)]
+pub struct Taken<C> {
+    /// Its sequence in the session, which is pending.
+    pub sequence: u64,
+    /// Its data.
+    pub operation: Bytes,
+    /// The receiver of its answer.
+    pub caller: C,
+}
+
+/// Operations and their callers, in the order of their arrival. Methods that take `has_given_up` drop the operations of such callers.
+#[derive(Debug)]
+pub struct Queue<C> {
+    waiting: VecDeque<(Ticket, Bytes, C)>,
+    next: Ticket,
+    last_taken: Option<Ticket>,
+    /// Number of waiting submissions at which those without a caller are removed.
+    clean_at: usize,
+}
+
+impl<C> Default for Queue<C> {
+    fn default() -> Self {
+        Self {
+            waiting: VecDeque::new(),
+            next: Ticket::default(),
+            last_taken: None,
+            clean_at: 0,
+        }
+    }
+}
+
+impl<C> Queue<C> {
+    /// Adds a submission.
+    pub fn push(&mut self, operation: Bytes, caller: C, has_given_up: impl Fn(&C) -> bool) -> Ticket {
+        if self.waiting.len() >= self.clean_at.max(WAITING_MIN) {
+            self.waiting.retain(|(_, _, caller)| !has_given_up(caller));
+            self.clean_at = self.waiting.len() * 2;
+        }
+        let ticket = self.next;
+        self.next.0 += 1;
+        self.waiting.push_back((ticket, operation, caller));
+        ticket
+    }
+
+    /// Takes the submissions for the next message, as far as the session has sequences for them.
+    pub fn take(&mut self, sequences: &mut Sequences, has_given_up: impl Fn(&C) -> bool) -> Vec<Taken<C>> {
+        let (mut message, mut bytes) = (Vec::with_capacity(self.next_message_len()), 0);
+        while message.len() < OPERATIONS_MAX
+            && bytes < MESSAGE_BYTES_MAX
+            && let Some((ticket, operation, caller)) = self.waiting.pop_front()
+        {
+            if has_given_up(&caller) {
+                continue;
+            }
+            let Some(sequence) = sequences.begin() else {
+                self.waiting.push_front((ticket, operation, caller));
+                break;
+            };
+            self.last_taken = Some(ticket);
+            bytes += operation.len();
+            message.push(Taken {
+                sequence,
+                operation,
+                caller,
+            });
+        }
+        message
+    }
+
+    /// Removes all submissions without sending them, and returns their callers.
+    pub fn give_back(&mut self) -> impl Iterator<Item = C> + use<C> {
+        std::mem::take(&mut self.waiting)
+            .into_iter()
+            .map(|(_, _, caller)| caller)
+    }
+
+    /// Whether a message may have taken the submission. If not, and its caller has given up, it is never sent.
+    pub fn may_be_sent(&self, ticket: Ticket) -> bool {
+        Some(ticket) <= self.last_taken
+    }
+
+    /// The number of submissions that the next message takes at most.
+    pub fn next_message_len(&self) -> usize {
+        self.waiting.len().min(OPERATIONS_MAX)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::session::SEQUENCES_MAX;
+
+    #[test]
+    fn operation_of_a_caller_that_gave_up_is_not_sent() {
+        let (mut queue, mut sequences) = (Queue::default(), Sequences::new(1));
+        let [first, _, _, last] = [0, 1, 2, 3].map(|caller| queue.push("op".into(), caller, |_| false));
+        assert!(!queue.may_be_sent(first));
+        let message = queue.take(&mut sequences, |caller| caller % 2 == 1);
+        let message: Vec<_> = message
+            .iter()
+            .map(|taken| (taken.sequence, taken.caller))
+            .collect();
+        assert_eq!(message, [(1, 0), (2, 2)]);
+        assert!(queue.may_be_sent(first) && !queue.may_be_sent(last));
+    }
+
+    #[test]
+    fn messages_are_limited_by_operations_bytes_and_sequences() {
+        for (bytes, expected) in [(1, [256, 256, 256, 256, 0]), (64 << 10, [16; 5])] {
+            let (mut queue, mut sequences) = (Queue::default(), Sequences::new(1));
+            let operation = Bytes::from(vec![7; bytes]);
+            for _ in 0..=SEQUENCES_MAX {
+                queue.push(operation.clone(), (), |()| false);
+            }
+            assert_eq!(
+                expected.map(|_| queue.take(&mut sequences, |()| false).len()),
+                expected
+            );
+            assert!(queue.next_message_len() > 0);
+        }
+    }
+
+    #[test]
+    fn abandoned_submissions_do_not_pile_up() {
+        let mut queue = Queue::default();
+        for _ in 0..10 * WAITING_MIN {
+            queue.push("op".into(), (), |()| true);
+        }
+        assert!(queue.give_back().count() <= WAITING_MIN);
+    }
+}
