@@ -125,6 +125,12 @@ bugs! {
         "with `executeOn: leader`, a new leader's replicator ignores the progress mark and continues after its own executed index",
     MarkedBeforeExecuted "marked-before-executed"
         "a leader appends a progress mark before its replicator has executed the operations",
+    SentAfterGivingUp "sent-after-giving-up"
+        "a shared message takes an operation whose caller was told that it was not sent",
+    ResentAfterGivingUp "resent-after-giving-up"
+        "a client repeats an unanswered operation after its caller has given up",
+    RepeatedUnderNewSequence "repeated-under-new-sequence"
+        "an unanswered operation of a shared message waits for another message, and gets another sequence",
 }
 
 /// The planted bug of a part of the system, if any.

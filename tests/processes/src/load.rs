@@ -1,5 +1,7 @@
 //! Clients that submit in sessions until they are stopped, and record every acknowledgement.
 
+mod caller;
+
 use crate::address::Address;
 use crate::api;
 use crate::history::{Acknowledged, Unanswered};
@@ -123,6 +125,20 @@ impl Load {
         Self {
             shared,
             clients: tasks,
+        }
+    }
+
+    /// Adds concurrent callers of a client of the library, whose operations share messages. Some of their calls are cancelled.
+    pub fn add_callers(&mut self, client: &raftlog_client::Client, callers: u64, seed: u64) {
+        for number in 1..=callers {
+            let random = ChaCha8Rng::seed_from_u64(seed.wrapping_sub(number));
+            let name = format!("caller-{number}");
+            self.clients.spawn(caller::run(
+                name,
+                client.clone(),
+                random,
+                Arc::clone(&self.shared),
+            ));
         }
     }
 

@@ -55,6 +55,8 @@ pub(crate) enum Request {
         acknowledged_through: u64,
         session: Option<Arc<str>>,
     },
+    /// Appends an operation of a concurrent caller of the client library.
+    Shared(Operation),
     /// Opens a session.
     OpenSession { client: ClientNumber },
     /// Reads. `floor` is the highest index that any client knew to be committed before the request.
@@ -146,6 +148,7 @@ impl Request {
                 data: data.clone(),
                 session: None,
             })),
+            Self::Shared(operation) => Some(Proposed::Operation(operation.clone())),
             Self::OpenSession { .. } => Some(Proposed::OpenSession),
             Self::Read { .. } => None,
         }

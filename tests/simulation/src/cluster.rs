@@ -1,6 +1,7 @@
 //! A run: the cluster, its clients, the faults, and the event loop.
 
 mod ambush;
+mod callers;
 mod clients;
 mod forgery;
 mod machine;
@@ -29,8 +30,10 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use ambush::Ambush;
+use callers::Callers;
 pub use measuring::Commits;
 
+use crate::calls::Calls;
 use crate::client::{Client, Request};
 use crate::clock::{Clock, TRUE_RATE};
 use crate::coverage::{Coverage, Seen};
@@ -70,6 +73,8 @@ pub struct Cluster {
     /// Members whose disk was lost or damaged. The others must be able to continue without them.
     lost: BTreeSet<MemberId>,
     clients: Vec<Client>,
+    callers: Callers,
+    calls: Calls,
     requests: BTreeMap<RequestId, Request>,
     last_request: RequestId,
     last_stream: u64,
@@ -127,6 +132,8 @@ impl Cluster {
             bootstrap: Vec::new(),
             lost: BTreeSet::new(),
             clients: Vec::new(),
+            callers: Callers::new(),
+            calls: Calls::default(),
             requests: BTreeMap::new(),
             last_request: 0,
             last_stream: 0,
@@ -261,6 +268,7 @@ impl Cluster {
     fn happen_to_world(&mut self, happening: Happening) {
         match happening {
             Happening::ClientTurn(client) => self.client_turn(client),
+            Happening::CallersTurn => self.callers_turn(),
             Happening::Response(id, result) => self.receive_response(id, result),
             Happening::RequestTimeout(id) => self.request_timed_out(id),
             Happening::ReadCompleted(index) => self.known = self.known.max(index),

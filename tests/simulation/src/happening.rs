@@ -74,6 +74,8 @@ pub(crate) enum Happening {
     Upgrade,
     /// A client starts its next action.
     ClientTurn(ClientNumber),
+    /// The concurrent callers of the client library act.
+    CallersTurn,
     /// A client receives a response.
     Response(RequestId, Result<Committed, Refusal>),
     /// A request of a client times out.
@@ -242,6 +244,7 @@ impl Entry {
             }
             Happening::ClientTurn(client) => client.hash(trace),
             Happening::Tick
+            | Happening::CallersTurn
             | Happening::Disk
             | Happening::Said
             | Happening::TakenBack

@@ -14,6 +14,7 @@
 //! assert_eq!(outcome.violation, None);
 //! ```
 
+mod calls;
 mod client;
 mod clock;
 mod cluster;

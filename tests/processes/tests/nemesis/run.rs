@@ -146,7 +146,17 @@ impl Run {
         cluster.wait_until_ready().await;
         let nodes = cluster.addresses();
         let load = match executor {
-            Executor::Log => Load::start_with_pauses("nemesis", &nodes, SUBMITTERS, seed, pause_max),
+            Executor::Log => {
+                let mut load = Load::start_with_pauses("nemesis", &nodes, SUBMITTERS, seed, pause_max);
+                // Shorter than many faults, so that calls time out.
+                let timeout = Duration::from_secs(2);
+                let client = cluster.client(raftlog_client::Options {
+                    timeout,
+                    ..Default::default()
+                });
+                load.add_callers(&client, 2, seed);
+                load
+            }
             Executor::KeyValue => {
                 Load::start_with_commands("nemesis", &nodes, SUBMITTERS, seed, pause_max, Writes::default)
             }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raftlog_raft::entry::Operation;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_server::node::{Committed, Refusal, RequestId};
 use rand::RngExt;
@@ -26,6 +27,11 @@ impl Cluster {
             self.clients.push(Client::new(session, acknowledges));
             let at = self.soon(Duration::from_secs(1));
             self.agenda.add(at, Target::World, Happening::ClientTurn(number));
+        }
+        // The session of the callers has a name, and would begin anew after an eviction.
+        if self.options.seed.is_multiple_of(4) && self.options.clients > 0 && !self.options.expires_sessions()
+        {
+            self.agenda.add(self.now, Target::World, Happening::CallersTurn);
         }
     }
 
@@ -111,7 +117,7 @@ impl Cluster {
     }
 
     /// Delivers a message from or to a client, unless it is lost.
-    fn deliver(&mut self, delay: Duration, target: Target, happening: Happening) {
+    pub(super) fn deliver(&mut self, delay: Duration, target: Target, happening: Happening) {
         if self.one_in(self.options.lost_of) {
             return self.count(Seen::AnswerLost);
         }
@@ -163,7 +169,11 @@ impl Cluster {
             self.requests.remove(&id);
             return;
         }
-        if let (Ok(committed), Some(Request::Operation { data, .. })) = (&result, self.requests.get(&id)) {
+        if let (
+            Ok(committed),
+            Some(Request::Operation { data, .. } | Request::Shared(Operation { data, .. })),
+        ) = (&result, self.requests.get(&id))
+        {
             let verdict = self.invariants.acknowledged(data, committed.operation_index);
             self.judge(verdict);
         }
@@ -194,6 +204,10 @@ impl Cluster {
             return;
         };
         match (result, request) {
+            (result, Request::Shared(operation)) => {
+                self.requests.remove(&id);
+                self.call_answered(&operation.data, &result);
+            }
             (Ok(committed), Request::Operation { client, sequence, .. }) => {
                 self.requests.remove(&id);
                 self.known = self.known.max(committed.operation_index);
@@ -230,7 +244,7 @@ impl Cluster {
         let (number, sequence) = match request {
             Request::Operation { client, sequence, .. } => (*client, *sequence),
             Request::OpenSession { client } => (*client, 0),
-            Request::Read { .. } | Request::Measured { .. } => return,
+            Request::Read { .. } | Request::Measured { .. } | Request::Shared(_) => return,
         };
         self.requests.remove(&id);
         if self
