@@ -26,6 +26,12 @@ pub(crate) struct Arguments {
         conflicts_with_all = ["systems", "sweep", "rates", "no_rates", "log_length", "follower_runs", "snapshot_every"]
     )]
     pub(crate) tls: bool,
+    /// Compare this system without snapshots, with snapshots, and with the executors state-machine and http
+    #[arg(
+        long,
+        conflicts_with_all = ["tls", "systems", "sweep", "rates", "no_rates", "log_length", "follower_runs", "snapshot_every"]
+    )]
+    pub(crate) executors: bool,
     #[command(flatten)]
     pub(crate) selection: Selection,
     #[command(flatten)]
@@ -177,7 +183,7 @@ pub(crate) enum Watched {
 /// The measurements to run: all combinations of these lists.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Selection {
-    /// Systems to measure [default: raftlog,etcd,nats,nats-default-sync,zookeeper; raftlog with --sweep]
+    /// Systems to measure [default: raftlog,raftlog-unary,etcd,nats,nats-default-sync,zookeeper; raftlog with --sweep]
     #[arg(long, value_name = "SYSTEM,...", value_delimiter = ',', value_enum)]
     pub(crate) systems: Vec<Kind>,
     /// Vary a single parameter over its range
@@ -221,9 +227,9 @@ pub(crate) struct Settings {
     /// Duration of the load before each measurement
     #[arg(long, value_name = "DURATION", default_value = "3s", value_parser = duration)]
     pub(crate) warm_up: Duration,
-    /// Number of connections, which the clients share
-    #[arg(long, value_name = "N", default_value_t = 8, value_parser = clap::value_parser!(u16).range(1..=1024))]
-    pub(crate) connections: u16,
+    /// Number of connections, which the clients share [default: 1; in a comparison of systems, the faster of 1 and 8 for each]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub(crate) connections: Option<u16>,
     /// Maximum number of pending operations in open loops
     #[arg(long = "under-way", value_name = "N", default_value_t = 1024, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) pending: u16,

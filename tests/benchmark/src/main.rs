@@ -55,7 +55,9 @@ fn main() -> ExitCode {
     };
     let result = runtime.block_on(async {
         match &arguments.trial {
-            None if arguments.tls => until_interrupted(trial::tls::run(&arguments)).await,
+            None if arguments.tls || arguments.executors => {
+                until_interrupted(trial::variants::run(&arguments)).await
+            }
             None => until_interrupted(measure(&arguments, plan)).await,
             Some(Trial::ServeEcho { address }) => serve_echo(*address).await,
             Some(Trial::Failover(arguments)) => until_interrupted(trial::failover::run(arguments)).await,

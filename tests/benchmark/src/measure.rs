@@ -16,9 +16,14 @@ use crate::{
     usage::{self, Usage},
 };
 
+/// Some clients are fastest with a single connection, others with several.
+const SEVERAL_CONNECTIONS: u16 = 8;
+
 /// The result of a measurement.
 #[derive(Clone, Debug, Serialize, PartialEq)]
 pub(crate) struct Sample {
+    /// Number of connections that the clients could share.
+    pub(crate) connections: u16,
     pub(crate) operations_per_second: f64,
     pub(crate) latency_microseconds: Summary,
     pub(crate) errors: u64,
@@ -41,6 +46,26 @@ pub(crate) struct Sample {
     pub(crate) snapshot_bytes_installed: u64,
 }
 
+/// Runs a measurement with the number of connections that suits the system better, unless the settings name it.
+pub(crate) async fn measure_best(
+    cluster: &mut dyn Cluster,
+    point: Point,
+    settings: &Settings,
+) -> Result<Sample, Failure> {
+    let single = measure(cluster, point, settings).await?;
+    if settings.connections.is_some() || !matches!(point.load, Load::Clients(SEVERAL_CONNECTIONS..)) {
+        return Ok(single);
+    }
+    let settings = Settings {
+        connections: Some(SEVERAL_CONNECTIONS),
+        ..settings.clone()
+    };
+    let several = measure(cluster, point, &settings).await?;
+    Ok(std::cmp::max_by(single, several, |a, b| {
+        a.operations_per_second.total_cmp(&b.operations_per_second)
+    }))
+}
+
 /// Runs a measurement.
 pub(crate) async fn measure(
     cluster: &mut dyn Cluster,
@@ -54,7 +79,8 @@ pub(crate) async fn measure(
         Load::Clients(clients) => clients,
         Load::Rate(_) => settings.pending,
     };
-    let connected = cluster.connect(settings.connections, clients).await?;
+    let connections = settings.connections.unwrap_or(1);
+    let connected = cluster.connect(connections, clients).await?;
     let disturbance = cluster.disturb(point.follower).await?;
     let before = cluster.snapshots().await?;
     let servers = cluster.servers();
@@ -74,6 +100,7 @@ pub(crate) async fn measure(
     cluster.servers().check()?;
     let after = cluster.snapshots().await?;
     Ok(Sample {
+        connections,
         snapshots_taken: after.taken.saturating_sub(before.taken),
         snapshot_bytes_installed: after.installed_bytes.saturating_sub(before.installed_bytes),
         ..sample(outcome?, &span, &usage?)?
@@ -192,6 +219,7 @@ fn sample(outcome: Outcome, span: &Span, usage: &MeasuredUsage) -> Result<Sample
         others_share: usage.others_cpu.as_secs_f64() / usage.cpu.as_secs_f64().max(f64::MIN_POSITIVE),
         peak_bytes_largest: usage.servers.peak_bytes_largest,
         peak_bytes_all: usage.servers.peak_bytes_all,
+        connections: 1,
         snapshots_taken: 0,
         snapshot_bytes_installed: 0,
         errors: outcome.errors,

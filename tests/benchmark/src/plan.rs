@@ -156,6 +156,7 @@ impl Plan {
             match axis {
                 None => &[
                     Kind::Raftlog,
+                    Kind::RaftlogUnary,
                     Kind::Etcd,
                     Kind::Nats,
                     Kind::NatsDefaultSync,

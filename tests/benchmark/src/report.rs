@@ -249,6 +249,7 @@ pub(crate) mod tests {
 
     pub(crate) fn sample(rate: f64, p50: f64) -> Sample {
         Sample {
+            connections: 1,
             operations_per_second: rate,
             latency_microseconds: Summary {
                 p50,

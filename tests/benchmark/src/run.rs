@@ -10,7 +10,7 @@ use crate::{
     arguments::{Arguments, Folders},
     failure::Failure,
     machine::Machine,
-    measure::{Sample, measure},
+    measure::{Sample, measure_best},
     plan::{Follower, Plan, Setup, counted},
     report::{Key, Report, Samples},
     system::{Kind, Place, System},
@@ -39,7 +39,7 @@ impl<'a> Run<'a> {
         for kind in kinds {
             match crate::system::find(kind, arguments) {
                 Ok(system) => systems.push(system),
-                Err(why) if matches!(kind, Kind::Echo | Kind::Raftlog | Kind::RaftlogStream) => {
+                Err(why) if kind.is_own() => {
                     return Err(Failure::new(why));
                 }
                 Err(why) => {
@@ -132,7 +132,7 @@ impl<'a> Run<'a> {
                 snapshot_every: setup.snapshot_every,
                 point,
             };
-            let sample = measure(cluster.as_mut(), point, settings).await?;
+            let sample = measure_best(cluster.as_mut(), point, settings).await?;
             eprintln!("{progress}: {}", summary(&key, &sample));
             self.samples.taken.push((key, sample));
         }
@@ -181,7 +181,7 @@ pub(crate) fn command() -> String {
 }
 
 /// Writes cached data to disk, so that it does not affect the next measurement.
-async fn sync_disks() {
+pub(crate) async fn sync_disks() {
     // A failure does not affect the results.
     let _ = tokio::task::spawn_blocking(rustix::fs::sync).await;
 }

@@ -35,8 +35,10 @@ use crate::{
 pub(crate) enum Kind {
     /// A server that answers immediately, as the upper limit
     Echo,
-    /// This system, with a call per operation
+    /// This system with its client library, whose concurrent calls share messages
     Raftlog,
+    /// This system, with a bare gRPC call per operation
+    RaftlogUnary,
     /// This system, with `SubmitStream`
     RaftlogStream,
     /// etcd
@@ -55,6 +57,7 @@ impl Kind {
         match self {
             Self::Echo => "echo",
             Self::Raftlog => "raftlog",
+            Self::RaftlogUnary => "raftlog-unary",
             Self::RaftlogStream => "raftlog-stream",
             Self::Etcd => "etcd",
             Self::Nats => "nats",
@@ -65,7 +68,10 @@ impl Kind {
 
     /// Whether it supports a minimum log length, a slow follower and snapshots.
     pub(crate) fn is_own(self) -> bool {
-        matches!(self, Self::Raftlog | Self::RaftlogStream | Self::Echo)
+        matches!(
+            self,
+            Self::Raftlog | Self::RaftlogUnary | Self::RaftlogStream | Self::Echo
+        )
     }
 
     /// Whether it supports a load.
@@ -179,7 +185,7 @@ pub(crate) fn find(kind: Kind, arguments: &Arguments) -> Result<Box<dyn System>,
     let programs = &arguments.programs;
     Ok(match kind {
         Kind::Echo => Box::new(echo::Echo::find()?),
-        Kind::Raftlog | Kind::RaftlogStream => {
+        Kind::Raftlog | Kind::RaftlogUnary | Kind::RaftlogStream => {
             let executor_output = arguments.settings.executor_output;
             let folder = programs.own.programs.as_deref();
             Box::new(raftlog::Raftlog::find(kind, folder, executor_output)?)

@@ -4,6 +4,7 @@ mod build;
 
 use std::{
     ffi::OsString,
+    net::Ipv4Addr,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
@@ -12,14 +13,15 @@ use std::{
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use processes::{address::Address, api, http, streams::Streams};
 use raftlog_client::{Client, Credentials, Endpoint, Error, Options, Session};
-use raftlog_load::Connection;
+use raftlog_load::{Bare, Connection};
 use raftlog_proto::{reason::TRANSFER_FAILED, v1::Role};
 use rustix::process::Signal;
 
 pub(crate) use build::programs as build;
 
 use super::{
-    Clients, Cluster, Description, Kind, Place, Snapshots, System, connection_count, flag, program, version,
+    Clients, Cluster, Description, Kind, Place, Snapshots, System, connect_each, connection_count, flag,
+    program, version,
 };
 use crate::{
     arguments::{ExecutorOutput, Target},
@@ -46,6 +48,8 @@ pub(crate) struct Raftlog {
     replicator: PathBuf,
     executor_output: ExecutorOutput,
     node_flags: Vec<OsString>,
+    /// For each member in turn; may be empty.
+    replicator_flags: Vec<Vec<OsString>>,
     credentials: Credentials,
     description: Description,
 }
@@ -66,7 +70,8 @@ impl Raftlog {
             Kind::RaftlogStream => {
                 "SubmitStream, up to 1024 pending operations per stream, with raftlog-client"
             }
-            _ => "SubmitClientRequest, exactly once in a session per connection, with raftlog-client",
+            Kind::RaftlogUnary => "SubmitClientRequest, a bare gRPC call",
+            _ => "Client::submit of raftlog-client, which sends concurrent calls by SubmitMany, exactly once",
         };
         let target = match executor_output {
             ExecutorOutput::Null => "/dev/null",
@@ -76,6 +81,7 @@ impl Raftlog {
             replicator: program(&folder.join("raft-replicator"), "--programs")?,
             executor_output,
             node_flags: Vec::new(),
+            replicator_flags: Vec::new(),
             credentials: Credentials::default(),
             description: Description {
                 system: kind,
@@ -91,6 +97,12 @@ impl Raftlog {
     /// Adds flags for the nodes.
     pub(crate) fn with_node_flags(mut self, flags: impl IntoIterator<Item = OsString>) -> Self {
         self.node_flags.extend(flags);
+        self
+    }
+
+    /// Sets flags for the replicator of each member.
+    pub(crate) fn with_replicator_flags(mut self, flags: Vec<Vec<OsString>>) -> Self {
+        self.replicator_flags = flags;
         self
     }
 
@@ -171,6 +183,8 @@ impl Raftlog {
             flag("http-listen", place.address(REPLICATOR_HTTP, member)),
             flag("data-dir", place.folder.join(&name).display()),
         ];
+        let own = self.replicator_flags.get(usize::from(member) - 1);
+        let arguments = arguments.into_iter().chain(own.cloned().unwrap_or_default());
         let stdout = match self.executor_output {
             ExecutorOutput::Null => Stdout::Null,
             ExecutorOutput::File => Stdout::File(place.folder.join(format!("{name}.out"))),
@@ -270,6 +284,11 @@ impl Running {
     /// The highest commit index of all nodes.
     pub(crate) async fn committed(&self) -> Result<u64, Failure> {
         committed(&self.ports).await.map_err(Failure::new)
+    }
+
+    /// The lowest executed index of all replicators.
+    pub(crate) async fn executed(&self) -> Result<u64, Failure> {
+        lowest_executed(&self.ports).await.map_err(Failure::new)
     }
 
     /// Transfers leadership to another member and waits for the result. On a busy machine, the first targets may be too slow.
@@ -398,14 +417,21 @@ async fn committed(ports: &[u16]) -> Result<u64, String> {
     Ok(highest)
 }
 
-/// Fails unless every replicator has executed this number of operations.
-async fn executed(ports: &[u16], operations: u64) -> Result<(), String> {
+/// The lowest executed index of all replicators.
+async fn lowest_executed(ports: &[u16]) -> Result<u64, String> {
+    let mut lowest = u64::MAX;
     for &port in ports {
         let status = api::status(port).await.map_err(|status| status.to_string())?;
-        let executed = api::executed_index(&status);
-        if executed < operations {
-            return Err(format!("{executed} of {operations} operations are executed"));
-        }
+        lowest = lowest.min(api::executed_index(&status));
+    }
+    Ok(lowest)
+}
+
+/// Fails unless every replicator has executed this number of operations.
+async fn executed(ports: &[u16], operations: u64) -> Result<(), String> {
+    let executed = lowest_executed(ports).await?;
+    if executed < operations {
+        return Err(format!("{executed} of {operations} operations are executed"));
     }
     Ok(())
 }
@@ -422,11 +448,19 @@ impl Cluster for Running {
                 let sessions = self.sessions(connections, clients.into()).await?;
                 return Ok(Clients::Streams(sessions));
             }
-            let sessions = self.sessions(connections, connections).await?;
-            let shared = sessions
-                .into_iter()
-                .map(|session| Arc::new(session) as Arc<dyn Connection>);
-            Ok(Clients::Shared(shared.collect()))
+            if self.kind == Kind::RaftlogUnary {
+                let leader = self.leader().await.map_err(Failure::new)?.member;
+                let is_target = |&(member, _): &(u16, _)| member == leader || self.target == Target::All;
+                let targets: Vec<_> = (1..).zip(self.ports.clone()).filter(is_target).collect();
+                let connect = async |_, &(_, port): &(u16, u16)| {
+                    let connected = Bare::connect((Ipv4Addr::LOCALHOST, port).into()).await;
+                    connected.map_err(|error| error.to_string())
+                };
+                return connect_each(&targets, connections, connect).await;
+            }
+            let shared =
+                (0..connections).map(|number| Ok(Arc::new(self.client(number)?) as Arc<dyn Connection>));
+            shared.collect::<Result<_, _>>().map(Clients::Shared)
         }
         .boxed_local()
     }

@@ -4,7 +4,8 @@ pub(crate) mod budget;
 pub(crate) mod failover;
 pub(crate) mod idle;
 pub(crate) mod memory;
-pub(crate) mod tls;
+mod sinks;
+pub(crate) mod variants;
 pub(crate) mod watch;
 
 use std::{io::Write as _, path::Path};

@@ -1,0 +1,68 @@
+//! A state machine and an HTTP endpoint that do nothing, so that a measurement shows the cost of the executor itself.
+
+use std::{ffi::OsString, io::Read, net::Ipv4Addr, path::Path};
+
+use state_machine::{Batch, Failed, Listen, Position, QueryError, Snapshot, StateMachine, serve_until};
+use tokio::{net::TcpListener, task::JoinSet};
+
+use crate::{failure::Failure, system::flag};
+
+/// Servers in this process, which end when this is dropped.
+#[derive(Default)]
+pub(super) struct Sinks(JoinSet<()>);
+
+impl Sinks {
+    /// Serves a state machine at a unix socket, and returns the flags of its replicator.
+    pub(super) fn state_machine(&mut self, socket: &Path) -> Vec<OsString> {
+        let listen = Listen::Unix(socket.to_owned());
+        let flags = vec![flag("executor", "state-machine"), flag("state-machine", &listen)];
+        self.0.spawn(async move {
+            if let Err(error) = serve_until(&listen, Stateless::default(), std::future::pending()).await {
+                eprintln!("benchmark: {error}");
+            }
+        });
+        flags
+    }
+
+    /// Serves an HTTP endpoint, and returns the flags of replicators.
+    pub(super) async fn endpoint(&mut self) -> Result<Vec<OsString>, Failure> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
+            .await
+            .map_err(Failure::new)?;
+        let url = format!("http://{}/", listener.local_addr().map_err(Failure::new)?);
+        let accept = axum::Router::new().fallback(|_: bytes::Bytes| async {});
+        self.0.spawn(async { drop(axum::serve(listener, accept).await) });
+        Ok(vec![
+            flag("executor", "http"),
+            flag("http-url", url),
+            flag("execute-on", "leader"),
+        ])
+    }
+}
+
+#[derive(Default)]
+struct Stateless(Position);
+
+impl StateMachine for Stateless {
+    fn position(&mut self) -> Result<Position, Failed> {
+        Ok(self.0)
+    }
+
+    fn apply(&mut self, batch: &Batch) -> Result<Vec<Vec<u8>>, Failed> {
+        self.0 = batch.position();
+        Ok(batch.iter().map(|_| Vec::new()).collect())
+    }
+
+    fn query(&mut self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
+        Ok(Vec::new())
+    }
+
+    fn snapshot(&mut self) -> Result<Snapshot, Failed> {
+        Ok(Box::new(|_| Ok(())))
+    }
+
+    fn restore(&mut self, position: Position, _: &mut dyn Read) -> Result<(), Failed> {
+        self.0 = position;
+        Ok(())
+    }
+}
