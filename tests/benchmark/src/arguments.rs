@@ -51,6 +51,8 @@ pub(crate) enum Trial {
     Memory(MemoryArgs),
     /// Measure the latency of each stage of a single operation
     Budget(BudgetArgs),
+    /// Measure the processor time of each thread, and derive the limit for more cores
+    Cores(FullLoad),
     /// Measure the processor time of an idle demo
     Idle(IdleArgs),
     /// Serve the echo, which acknowledges every operation immediately

@@ -16,6 +16,7 @@ mod server;
 mod statistics;
 mod system;
 mod table;
+mod threads;
 mod trial;
 mod usage;
 mod wait;
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
             Some(Trial::Watch(arguments)) => until_interrupted(trial::watch::run(arguments)).await,
             Some(Trial::Memory(arguments)) => until_interrupted(trial::memory::run(arguments)).await,
             Some(Trial::Budget(arguments)) => until_interrupted(trial::budget::run(arguments)).await,
+            Some(Trial::Cores(load)) => until_interrupted(trial::cores::run(load)).await,
             Some(Trial::Idle(arguments)) => until_interrupted(trial::idle::run(arguments)).await,
         }
     });

@@ -148,6 +148,38 @@ async fn watch_and_memory_report_operations_and_snapshots() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn variants_and_threads_are_measured() {
+    if !test_support::turn::is_now("variants_and_threads_are_measured") {
+        return;
+    }
+    let short = [
+        "--duration=500ms",
+        "--warm-up=100ms",
+        "--clients=4",
+        "--members=1",
+    ];
+    for (trial, results, figure) in [
+        (
+            &["--tls", "--rounds=1"][..],
+            "tls.json",
+            "/rows/2/compared_with/1/median",
+        ),
+        (
+            &["--executors", "--rounds=1"],
+            "executors.json",
+            "/rows/2/executed_share/median",
+        ),
+        (&["cores"], "cores.json", "/1/microseconds/leader: disk/all"),
+    ] {
+        let found = run_trial(&[trial, &short].concat(), results).await;
+        assert!(
+            found.pointer(figure).and_then(serde_json::Value::as_f64) > Some(0.0),
+            "{found}"
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_run_stops_its_servers_and_deletes_its_data() {
     let folder = tempfile::tempdir().unwrap();
     let mut flags = flags(folder.path());

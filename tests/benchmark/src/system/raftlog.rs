@@ -175,7 +175,7 @@ impl Raftlog {
     }
 
     fn replicator(&self, place: &Place<'_>, member: u16) -> Program<'_> {
-        let name = format!("q4node{member}");
+        let name = replicator_name(member);
         let arguments = [
             flag("id", member),
             flag("name", &name),
@@ -206,6 +206,11 @@ impl System for Raftlog {
 /// The name of the process of a node.
 pub(crate) fn node_name(member: u16) -> String {
     format!("node{member}")
+}
+
+/// The name of the process of a replicator.
+pub(crate) fn replicator_name(member: u16) -> String {
+    format!("q4node{member}")
 }
 
 async fn ready(port: u16) -> Result<(), String> {

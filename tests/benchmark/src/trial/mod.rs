@@ -1,6 +1,7 @@
 //! Measurements of this system alone, each with a separate subcommand. The results have the same formats as the comparison.
 
 pub(crate) mod budget;
+pub(crate) mod cores;
 pub(crate) mod failover;
 pub(crate) mod idle;
 pub(crate) mod memory;
