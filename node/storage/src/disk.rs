@@ -7,6 +7,7 @@ mod in_place;
 mod reserve;
 #[cfg(any(test, feature = "simulation"))]
 pub mod simulated;
+mod zeros;
 
 use bytes::Bytes;
 use thiserror::Error;

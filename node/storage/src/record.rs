@@ -9,6 +9,10 @@ pub trait Record: Clone {
     fn index(&self) -> u64;
     /// Appends its encoding, which has at most [`crate::RECORD_BYTES_MAX`] bytes.
     fn encode(&self, out: &mut Vec<u8>);
+    /// An estimate of the length of its encoding, for which space is reserved.
+    fn bytes_hint(&self) -> usize {
+        0
+    }
     /// Decodes the output of [`Record::encode`], and may share the buffer. An error is a phrase such as `unknown entry
     /// kind 9`.
     fn decode(from: Bytes) -> Result<Self, String>;
@@ -21,6 +25,10 @@ impl Record for Entry {
 
     fn encode(&self, out: &mut Vec<u8>) {
         Entry::encode(self, out);
+    }
+
+    fn bytes_hint(&self) -> usize {
+        self.weight()
     }
 
     fn decode(from: Bytes) -> Result<Self, String> {

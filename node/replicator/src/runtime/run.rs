@@ -182,7 +182,9 @@ async fn open_folder(config: &Config) -> Result<FileDisk, String> {
     let opened = opening
         .await
         .map_err(|error| format!("opening the data folder failed: {error}"))?;
-    opened.map_err(|error| error.to_string())
+    opened
+        .map(FileDisk::allocating)
+        .map_err(|error| error.to_string())
 }
 
 /// Completes a quarantine that the previous process began, before anything else reads the folder.

@@ -12,13 +12,14 @@ use bytes::Bytes;
 use super::folder_lock::FolderLock;
 use super::in_place;
 use super::reserve::Reserve;
+use super::zeros::Zeros;
 use super::{Disk, DiskError, DiskErrorKind, FileInfo, FileName, Op, Outcome};
 use crate::error::OpenError;
 
 /// Maximum number of open files. Beyond it, the file with the lowest name is closed.
 const OPEN_FILES_MAX: usize = 64;
-/// Zeros are written in pieces of this many bytes.
-const ZEROS_BYTES: usize = 256 * 1024;
+/// Files are copied in pieces of this many bytes.
+const COPY_BYTES: usize = 256 * 1024;
 /// Maximum number of buffers in a vectored write (`IOV_MAX` is 1024).
 const SLICES_MAX: usize = 1024;
 
@@ -28,7 +29,7 @@ pub struct FileDisk {
     folder: PathBuf,
     handle: File,
     files: BTreeMap<FileName, File>,
-    zeros: Bytes,
+    zeros: Zeros,
     /// Files are only overwritten in place with an attribute.
     needs_attribute: bool,
     reserve: Reserve,
@@ -64,10 +65,19 @@ impl FileDisk {
             needs_attribute: in_place::needs_attribute(&handle),
             handle,
             files: BTreeMap::new(),
-            zeros: Bytes::from(vec![0; ZEROS_BYTES]),
+            zeros: Zeros::written(),
             reserve: Reserve::of(folder),
             lock,
         })
+    }
+
+    /// Lets the file system allocate new space where it can, instead of writing zeros to it. That halves the bytes that a growing log
+    /// writes, but each sync then writes metadata as well: it suits few large writes.
+    #[must_use]
+    pub fn allocating(mut self) -> Self {
+        // With copy-on-write, only space that was written is sure to be overwritten in place.
+        self.zeros.allocates = !self.needs_attribute;
+        self
     }
 
     /// The lock of the folder, for a caller that holds other resources which the next process needs, such as ports, and
@@ -124,7 +134,7 @@ impl FileDisk {
         self.files.remove(&name);
         let file = self.empty_file(&path).map_err(Failure::before)?;
         let filled = write_all(&file, 0, std::slice::from_ref(head))
-            .and_then(|()| write_zeros(&file, &self.zeros, head.len() as u64, length))
+            .and_then(|()| self.zeros.fill(&file, head.len() as u64, length))
             .and_then(|()| file.sync_all());
         if let Err(error) = filled {
             // Frees the space on a full disk. Only the first error is reported.
@@ -139,7 +149,7 @@ impl FileDisk {
         let zeros = self.zeros.clone();
         let file = self.file(name).map_err(Failure::before)?;
         let length = file.metadata().map_err(Failure::before)?.len();
-        let filled = write_zeros(file, &zeros, from, to).and_then(|()| file.sync_all());
+        let filled = zeros.fill(file, from, to).and_then(|()| file.sync_all());
         filled.map_err(|error| {
             // As in `create`, but the previous length must remain: batches refer to it.
             let _ = file.set_len(length);
@@ -200,7 +210,7 @@ impl FileDisk {
         let mut old = File::open(self.path(name)).map_err(Failure::before)?;
         // `io::copy` may let both files share their blocks, and then neither is overwritten in place.
         self.replace_from(name, |file| {
-            let mut buffer = vec![0; ZEROS_BYTES];
+            let mut buffer = vec![0; COPY_BYTES];
             loop {
                 let length = old.read(&mut buffer)?;
                 match buffer.get(..length) {
@@ -369,16 +379,6 @@ fn write_all(file: &File, mut offset: u64, data: &[Bytes]) -> io::Result<()> {
             Err(rustix::io::Errno::INTR) => {}
             Err(error) => return Err(error.into()),
         }
-    }
-    Ok(())
-}
-
-fn write_zeros(file: &File, zeros: &Bytes, from: u64, to: u64) -> io::Result<()> {
-    let mut at = from;
-    while at < to {
-        let length = usize::try_from(to - at).unwrap_or(usize::MAX).min(zeros.len());
-        write_all(file, at, &[zeros.slice(..length)])?;
-        at += length as u64;
     }
     Ok(())
 }

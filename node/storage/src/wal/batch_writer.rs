@@ -1,7 +1,5 @@
 //! Writes the queued appends in batches, one batch at a time.
 
-use bytes::Bytes;
-
 use super::api::{OpId, Ticket, WalEvent};
 use super::compaction::Synced;
 use super::format::{self, STATE_HEADER_BYTES, SegmentId, encoded_bytes, payload_capacity};
@@ -63,13 +61,12 @@ impl<R: Record> Wal<R> {
             owner: self.owner,
             sequence: slot.segment,
         };
-        let payload: Vec<Bytes> = content.items.iter().map(|item| item.bytes.clone()).collect();
         self.compaction.summaries.batch(slot.segment, self.link);
         let encoded = format::encode_batch(
             segment_id,
             self.link,
             self.allocator.synced(slot.segment),
-            &payload,
+            &content.payload,
         );
         self.link = encoded.link;
         self.allocator.take(slot, encoded.bytes.len() as u64);

@@ -28,6 +28,8 @@ pub(crate) struct Encoded {
 #[derive(Debug, Default)]
 pub(crate) struct BatchContent {
     pub(crate) items: Vec<Encoded>,
+    /// The bytes of all items, in a piece for each append: checksums and copies of long pieces are faster.
+    pub(crate) payload: Vec<Bytes>,
     /// All appends up to this append are complete with this batch.
     pub(crate) done: Option<Ticket>,
     /// The number of the last record in the batch; see [`Queue::persisted`].
@@ -39,7 +41,8 @@ pub(crate) struct BatchContent {
 struct QueuedAppend {
     ticket: Ticket,
     items: VecDeque<Encoded>,
-    bytes: usize,
+    /// The bytes of these items.
+    bytes: Bytes,
 }
 
 /// A record that is not on disk yet, kept for reads.
@@ -67,7 +70,7 @@ pub(crate) struct Queue {
 
 impl Queue {
     pub(crate) fn push<R: Record>(&mut self, ticket: Ticket, append: &Append<R>) {
-        let mut buffer = Vec::new();
+        let mut buffer = Vec::with_capacity(append.records.iter().map(R::bytes_hint).sum());
         let mut ends = Vec::with_capacity(append.records.len() + 2);
         if let Some(from) = append.truncate_from {
             put_truncate(from, &mut buffer);
@@ -104,7 +107,7 @@ impl Queue {
         self.waiting.push_back(QueuedAppend {
             ticket,
             items,
-            bytes: buffer.len(),
+            bytes: buffer,
         });
     }
 
@@ -129,8 +132,8 @@ impl Queue {
     /// The minimum payload of the next batch, which has at most `batch_bytes`; `None` if nothing is queued.
     pub(crate) fn first_bytes(&self, batch_bytes: usize) -> Option<usize> {
         let first = self.waiting.front()?;
-        if first.bytes <= batch_bytes {
-            return Some(first.bytes);
+        if first.bytes.len() <= batch_bytes {
+            return Some(first.bytes.len());
         }
         let mut bytes = 0;
         for item in &first.items {
@@ -149,22 +152,23 @@ impl Queue {
         let mut taken = BatchContent::default();
         let mut bytes = 0;
         while let Some(first) = self.waiting.front_mut() {
-            if bytes + first.bytes <= capacity {
-                bytes += first.bytes;
+            if bytes + first.bytes.len() <= capacity {
+                bytes += first.bytes.len();
+                taken.payload.push(first.bytes.clone());
                 taken.done = Some(first.ticket);
                 taken.items.extend(first.items.drain(..));
                 self.waiting.pop_front();
                 continue;
             }
-            if first.bytes > batch_bytes && bytes == 0 {
+            if first.bytes.len() > batch_bytes && bytes == 0 {
                 while let Some(item) = first
                     .items
                     .pop_front_if(|item| bytes + item.bytes.len() <= capacity)
                 {
                     bytes += item.bytes.len();
-                    first.bytes -= item.bytes.len();
                     taken.items.push(item);
                 }
+                taken.payload.push(first.bytes.split_to(bytes));
             }
             break;
         }

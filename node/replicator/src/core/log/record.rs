@@ -23,6 +23,10 @@ impl Record for OperationRecord {
         out.put_slice(&operation.data);
     }
 
+    fn bytes_hint(&self) -> usize {
+        self.0.weight()
+    }
+
     fn decode(mut from: Bytes) -> Result<Self, String> {
         let mut next = || {
             from.try_get_u64_le()
