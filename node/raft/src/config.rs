@@ -31,6 +31,8 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Interval between heartbeats to each follower.
     pub heartbeat_interval: Duration,
+    /// After a follower was sent a commit index, the next commit index waits this long for a message with entries.
+    pub commit_notice_interval: Duration,
     /// Limit on entries in flight to one follower: enough to fill a link, and little to send again after a failure.
     pub in_flight_bytes_max: usize,
     /// Limit on entries in one AppendEntries; a single larger entry is sent alone.
@@ -60,6 +62,7 @@ impl Config {
             election_timeout_min: Duration::from_millis(1_500),
             election_timeout_max: Duration::from_secs(3),
             heartbeat_interval: Duration::from_secs(1),
+            commit_notice_interval: Duration::from_millis(5),
             in_flight_bytes_max: 4 << 20,
             append_bytes_max: 1 << 20,
             uncommitted_bytes_max: 16 << 20,

@@ -464,15 +464,15 @@ impl Log {
     pub fn entries(&self, first: LogIndex, last: LogIndex, bytes_max: usize) -> Option<Vec<Entry>> {
         let from = usize::try_from(first.checked_sub(self.recent.front()?.log_index)?).ok()?;
         let mut bytes = 0;
-        let mut entries = Vec::new();
-        for entry in self.recent.range(from.min(self.recent.len())..) {
-            bytes += entry.weight();
-            if entry.log_index > last || (bytes > bytes_max && !entries.is_empty()) {
-                break;
-            }
-            entries.push(entry.clone());
-        }
-        (!entries.is_empty()).then_some(entries)
+        let fitting = self
+            .recent
+            .range(from.min(self.recent.len())..)
+            .take_while(|entry| {
+                bytes += entry.weight();
+                entry.log_index <= last && (bytes <= bytes_max || entry.log_index == first)
+            });
+        let count = fitting.count();
+        (count > 0).then(|| self.recent.range(from..from + count).cloned().collect())
     }
 }
 

@@ -294,6 +294,7 @@ impl Raft {
         let by_role = match &self.role {
             Role::Leader(leader_state) => leader_state
                 .heartbeat_due
+                .min(leader_state.commit_notice_due(self.commit))
                 .min(self.quorum_deadline())
                 .min(self.disk_behind_deadline()),
             _ if self.may_campaign() => self.election_deadline,

@@ -325,8 +325,8 @@ impl Session {
             if lowest >= self.remembers_from && self.answers.len() <= ANSWERS_PER_SESSION_MAX {
                 break;
             }
-            dropped.extend(Arc::make_mut(&mut self.answers).pop_first());
             self.remembers_from = self.remembers_from.max(lowest.saturating_add(1));
+            Arc::make_mut(&mut self.answers).take_below(self.remembers_from, dropped);
         }
     }
 }

@@ -168,6 +168,7 @@ impl Raft {
         entries: Vec<Entry>,
     ) -> Option<LogIndex> {
         let mut verified = previous;
+        self.entries.reserve(entries.len());
         for entry in entries {
             let (index, term) = (entry.log_index, entry.term);
             if let Err(why) = self.append_entry(verified, entry) {

@@ -1,6 +1,6 @@
 //! The leader: its state, the commit index and check-quorum (Raft 5.4.2; thesis 6.2).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
 use super::follower::FollowerState;
@@ -31,8 +31,8 @@ pub(super) struct LeaderState {
     rounds_ahead: u64,
     /// Whether it has sent TimeoutNow in this term.
     pub(super) sent_timeout_now: bool,
-    /// Proposals that wait for a commit, by log index.
-    pub(super) pending_proposals: BTreeMap<LogIndex, Vec<RequestId>>,
+    /// Proposals that wait for a commit, in the order of their log indexes.
+    pub(super) pending_proposals: VecDeque<(LogIndex, RequestId)>,
     /// Requests that wait for the open membership change.
     pub(super) pending_changes: Vec<RequestId>,
     pub(super) reads: LeaderReads,
@@ -55,7 +55,7 @@ impl LeaderState {
             round: now.0,
             rounds_ahead: 0,
             sent_timeout_now: false,
-            pending_proposals: BTreeMap::new(),
+            pending_proposals: VecDeque::new(),
             pending_changes: Vec::new(),
             reads: LeaderReads::default(),
         }
@@ -63,6 +63,15 @@ impl LeaderState {
 
     pub(super) fn request_heartbeats(&mut self) {
         self.peers.values_mut().for_each(Progress::request_heartbeat);
+    }
+
+    /// When the first follower has to be sent this commit index.
+    pub(super) fn commit_notice_due(&self, commit: LogIndex) -> Time {
+        let times = self
+            .peers
+            .values()
+            .map(|progress| progress.commit_notice_due(commit));
+        times.min().unwrap_or(Time::NEVER)
     }
 
     /// The number for a round that is sent at `now`.
@@ -122,7 +131,7 @@ impl Raft {
         } else {
             Refusal::LeadershipLost
         };
-        for id in leader_state.pending_proposals.into_values().flatten() {
+        for (_, id) in leader_state.pending_proposals {
             self.effects.push(Effect::Answer(id, Err(refusal)));
         }
         for id in leader_state.pending_changes {
@@ -179,15 +188,12 @@ impl Raft {
         self.log.commit_to(reached);
         self.log.evict(own);
         self.persist_committed_configuration(before);
-        let Role::Leader(leader_state) = &mut self.role else {
-            return;
-        };
-        let later = leader_state.pending_proposals.split_off(&(reached + 1));
-        let committed = mem::replace(&mut leader_state.pending_proposals, later);
-        for (at, ids) in committed {
-            for id in ids {
-                self.answer_committed(at, id);
-            }
+        while let Role::Leader(leader_state) = &mut self.role
+            && let Some((at, id)) = leader_state
+                .pending_proposals
+                .pop_front_if(|(at, _)| *at <= reached)
+        {
+            self.answer_committed(at, id);
         }
         self.start_waiting_reads(now);
         self.advance_membership(now, before);

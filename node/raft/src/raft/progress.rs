@@ -38,6 +38,8 @@ pub struct Progress {
     pub(super) pipelining: bool,
     pub(super) acknowledged_round: u64,
     pub(super) commit_sent: LogIndex,
+    /// Until then, a later commit index gets no message of its own.
+    pub(super) next_commit_notice: Time,
     /// Whether entries for it are being read from the leader's disk.
     pub(super) reading: bool,
     /// A message that the next flush sends even without entries.
@@ -106,6 +108,7 @@ impl Progress {
             pipelining: true,
             acknowledged_round: 0,
             commit_sent: 0,
+            next_commit_notice: now,
             reading: false,
             pending_send: PendingSend::Heartbeat,
             read_answers: Vec::new(),
@@ -184,6 +187,15 @@ impl Progress {
     /// Whether a message may contain entries; `due` if it is sent even without.
     pub(super) fn may_send_entries(&self, due: bool) -> bool {
         (self.pipelining || due && !self.has_probed) && !self.reading && !self.needs_snapshot()
+    }
+
+    /// When a message is due that only carries this commit index.
+    pub(super) fn commit_notice_due(&self, commit: LogIndex) -> Time {
+        if self.pipelining && self.commit_sent < commit {
+            self.next_commit_notice
+        } else {
+            Time::NEVER
+        }
     }
 
     /// The next flush sends a message, to get its round acknowledged.

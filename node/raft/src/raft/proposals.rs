@@ -25,7 +25,18 @@ enum Admission {
 impl Raft {
     /// Proposes an entry. The response is [`Effect::Answer`], once the entry is committed or the proposal is rejected.
     pub fn propose(&mut self, now: Time, proposal: Proposal) {
+        self.propose_all(now, [proposal]);
+    }
+
+    /// Like [`Raft::propose`] for each proposal in turn.
+    pub fn propose_all(&mut self, now: Time, proposals: impl IntoIterator<Item = Proposal>) {
         self.expire(now);
+        for proposal in proposals {
+            self.take_proposal(now, proposal);
+        }
+    }
+
+    fn take_proposal(&mut self, now: Time, proposal: Proposal) {
         let Some(proposal) = self.repeats.hold_back(proposal) else {
             return;
         };
@@ -215,7 +226,9 @@ impl Raft {
         if at <= self.commit || self.has(Bug::AnsweredAtAppend) {
             self.answer_committed(at, id);
         } else if let Role::Leader(leader_state) = &mut self.role {
-            leader_state.pending_proposals.entry(at).or_default().push(id);
+            // Only a duplicate goes anywhere but to the end.
+            let pending = &mut leader_state.pending_proposals;
+            pending.insert(pending.partition_point(|&(earlier, _)| earlier <= at), (at, id));
         }
     }
 

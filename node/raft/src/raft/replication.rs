@@ -24,7 +24,7 @@ impl Raft {
         let mut sent = false;
         for id in peers {
             let paused = self.is_paused_while_full(now, id);
-            while self.send_next(id, round, paused) {
+            while self.send_next(now, id, round, paused) {
                 sent = true;
             }
         }
@@ -36,7 +36,7 @@ impl Raft {
     }
 
     /// Sends one message to a follower if there is a reason to; without entries if `paused`.
-    fn send_next(&mut self, id: MemberId, round: u64, paused: bool) -> bool {
+    fn send_next(&mut self, now: Time, id: MemberId, round: u64, paused: bool) -> bool {
         let Role::Leader(leader_state) = &mut self.role else {
             return false;
         };
@@ -68,15 +68,19 @@ impl Raft {
                 }
             }
         }
-        let push_commit = progress.pipelining && progress.commit_sent < self.commit;
+        // Members act on a committed configuration, so it never waits.
+        if progress.commit_sent < self.log.committed_configuration().version {
+            progress.next_commit_notice = now;
+        }
+        let push_commit = progress.commit_notice_due(self.commit) <= now;
         if entries.is_empty() && !due && !push_commit && progress.read_answers.is_empty() {
             return false;
         }
-        self.send_entries(id, round, entries);
+        self.send_entries(now, id, round, entries);
         true
     }
 
-    fn send_entries(&mut self, id: MemberId, round: u64, entries: Vec<Entry>) {
+    fn send_entries(&mut self, now: Time, id: MemberId, round: u64, entries: Vec<Entry>) {
         let (commit, minimum) = (self.commit, self.config.election_timeout_min);
         let Role::Leader(leader_state) = &mut self.role else {
             return;
@@ -95,7 +99,9 @@ impl Raft {
         if let Some(last) = entries.last() {
             progress.record_sent(last.log_index, entries.iter().map(Entry::weight).sum());
         }
-        progress.commit_sent = commit;
+        if mem::replace(&mut progress.commit_sent, commit) < commit {
+            progress.next_commit_notice = now + self.config.commit_notice_interval;
+        }
         let pending_send = mem::take(&mut progress.pending_send);
         // A message that only advances the commit index needs no response.
         let wants_answer = !entries.is_empty() || pending_send != PendingSend::Nothing;
@@ -133,7 +139,7 @@ impl Raft {
             .is_some_and(|entry| entry.log_index <= self.log.committed());
         if is_next && committed && progress.pipelining {
             leader_state.sent_round(round, now);
-            self.send_entries(member, round, entries);
+            self.send_entries(now, member, round, entries);
         }
     }
 

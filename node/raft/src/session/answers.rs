@@ -2,7 +2,7 @@
 //! [`ANSWERS_PER_SESSION_MAX`](super::ANSWERS_PER_SESSION_MAX) answers behind, and the cluster keeps many sessions.
 //!
 //! Consecutive sequences with consecutive indexes form a run. Runs are stored as differences to the run before them:
-//! most take one or two bytes.
+//! most take one or two bytes. The highest run, which most operations continue, is not encoded.
 
 use std::iter;
 
@@ -18,6 +18,8 @@ const BLOCK_BYTES: usize = size_of::<Block>() + 16;
 pub(crate) struct Answers {
     /// In ascending order. No block is empty.
     blocks: Vec<Block>,
+    /// A run above all blocks.
+    open: Option<Run>,
     count: usize,
     bytes: usize,
 }
@@ -51,11 +53,15 @@ impl Answers {
 
     /// The lowest sequence.
     pub(crate) fn first(&self) -> Option<u64> {
-        self.blocks.first().map(|block| block.first)
+        let encoded = self.blocks.first().map(|block| block.first);
+        encoded.or(self.open.map(|run| run.sequence))
     }
 
     /// The operation index of that sequence.
     pub(crate) fn get(&self, sequence: u64) -> Option<OperationIndex> {
+        if let Some(run) = self.open.filter(|run| run.sequence <= sequence) {
+            return run.index_of(sequence);
+        }
         let after = self.blocks.partition_point(|block| block.first <= sequence);
         let block = self.blocks.get(after.checked_sub(1)?)?;
         let run = block.runs().take_while(|run| run.sequence <= sequence).last();
@@ -64,12 +70,28 @@ impl Answers {
 
     /// All sequences with their operation indexes, in ascending order.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, OperationIndex)> {
-        let runs = self.blocks.iter().flat_map(Block::runs);
+        let runs = self.blocks.iter().flat_map(Block::runs).chain(self.open);
         runs.flat_map(|run| (0..run.count).map(move |offset| (run.sequence + offset, run.index + offset)))
     }
 
     /// Adds a sequence, unless it is there already. Returns whether it was added.
     pub(crate) fn insert(&mut self, sequence: u64, index: OperationIndex) -> bool {
+        if let Some(run) = self
+            .open
+            .as_mut()
+            .filter(|run| run.continues_with(sequence, index))
+        {
+            run.count += 1;
+            self.count += 1;
+            return true;
+        }
+        let highest = self.open.or_else(|| self.blocks.last()?.runs().last());
+        self.close();
+        if highest.is_none_or(|run| run.last().0 < sequence) {
+            self.open = Some(Run::new(sequence, index));
+            self.count += 1;
+            return true;
+        }
         let after = self.blocks.partition_point(|block| block.first <= sequence);
         let at = after.saturating_sub(1);
         let mut runs = self.runs_of(at);
@@ -86,6 +108,7 @@ impl Answers {
 
     /// Removes a sequence, and returns its operation index.
     pub(crate) fn remove(&mut self, sequence: u64) -> Option<OperationIndex> {
+        self.close();
         let after = self.blocks.partition_point(|block| block.first <= sequence);
         let at = after.checked_sub(1)?;
         let mut runs = self.runs_of(at);
@@ -109,10 +132,16 @@ impl Answers {
         Some(index)
     }
 
-    /// Removes the lowest sequence, and returns it with its operation index.
-    pub(crate) fn pop_first(&mut self) -> Option<(u64, OperationIndex)> {
-        let sequence = self.first()?;
-        self.remove(sequence).map(|index| (sequence, index))
+    /// Moves the sequences below `sequence` to `taken`, in ascending order.
+    pub(crate) fn take_below(&mut self, sequence: u64, taken: &mut Vec<(u64, OperationIndex)>) {
+        let before = taken.len();
+        while self.blocks.first().is_some_and(|block| block.first < sequence) {
+            let mut runs = self.runs_of(0);
+            runs.retain_mut(|run| run.take_below(sequence, taken));
+            self.replace(0, &runs);
+        }
+        self.open.take_if(|run| !run.take_below(sequence, taken));
+        self.count -= taken.len() - before;
     }
 
     /// Removes most sequences below `sequence`.
@@ -123,6 +152,7 @@ impl Answers {
 
     /// Removes about the lower half. Returns the lowest sequence that is left.
     pub(super) fn drop_half(&mut self) -> Option<u64> {
+        self.close();
         self.drop_blocks(self.blocks.len().div_ceil(2));
         self.first()
     }
@@ -134,8 +164,20 @@ impl Answers {
         }
     }
 
+    /// Encodes the open run.
+    fn close(&mut self) {
+        if let Some(run) = self.open.take() {
+            let at = self.blocks.len().saturating_sub(1);
+            let mut runs = self.runs_of(at);
+            runs.push(run);
+            self.replace(at, &runs);
+        }
+    }
+
     fn runs_of(&self, at: usize) -> Vec<Run> {
-        let mut runs = Vec::with_capacity(RUNS_MAX + 2);
+        // A run takes at least a byte, and the caller may add a run.
+        let bytes = self.blocks.get(at).map_or(0, |block| block.runs.len());
+        let mut runs = Vec::with_capacity(bytes.min(RUNS_MAX) + 1);
         runs.extend(self.blocks.get(at).into_iter().flat_map(Block::runs));
         runs
     }
@@ -178,7 +220,12 @@ impl FromIterator<(u64, OperationIndex)> for Answers {
         }
         let blocks: Vec<Block> = runs.chunks(RUNS_MAX).filter_map(Block::new).collect();
         let bytes = blocks.iter().map(Block::bytes).sum();
-        Self { blocks, count, bytes }
+        Self {
+            blocks,
+            open: None,
+            count,
+            bytes,
+        }
     }
 }
 
@@ -208,6 +255,19 @@ impl Run {
     fn continues_with(&self, sequence: u64, index: OperationIndex) -> bool {
         let next = |first: u64| first.checked_add(self.count);
         next(self.sequence) == Some(sequence) && next(self.index) == Some(index)
+    }
+
+    /// Moves the sequences below `sequence` to `taken`. Returns whether any are left.
+    fn take_below(&mut self, sequence: u64, taken: &mut Vec<(u64, OperationIndex)>) -> bool {
+        let count = sequence.saturating_sub(self.sequence).min(self.count);
+        taken.extend((0..count).map(|offset| (self.sequence + offset, self.index + offset)));
+        if count == self.count {
+            return false;
+        }
+        self.sequence += count;
+        self.index += count;
+        self.count -= count;
+        true
     }
 
     /// The highest sequence and its index.
@@ -315,7 +375,7 @@ mod tests {
     enum Change {
         Insert(u64, OperationIndex),
         Remove(u64),
-        PopFirst,
+        TakeBelow(u64),
     }
 
     fn change() -> impl Strategy<Value = Change> {
@@ -326,7 +386,7 @@ mod tests {
             // These form runs.
             6 => sequence().prop_map(|sequence| Change::Insert(sequence, sequence.max(1))),
             2 => sequence().prop_map(Change::Remove),
-            1 => Just(Change::PopFirst),
+            1 => prop_oneof![30 => 0..20u64, 1 => sequence()].prop_map(Change::TakeBelow),
         ]
     }
 
@@ -342,7 +402,11 @@ mod tests {
                         prop_assert_eq!(answers.insert(sequence, index), is_new);
                     }
                     Change::Remove(sequence) => prop_assert_eq!(answers.remove(sequence), map.remove(&sequence)),
-                    Change::PopFirst => prop_assert_eq!(answers.pop_first(), map.pop_first()),
+                    Change::TakeBelow(sequence) => {
+                        let mut taken = Vec::new();
+                        answers.take_below(sequence, &mut taken);
+                        prop_assert!(map.extract_if(..sequence, |_, _| true).eq(taken));
+                    }
                 }
                 prop_assert_eq!((answers.len(), answers.first()), (map.len(), map.keys().next().copied()));
             }

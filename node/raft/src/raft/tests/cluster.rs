@@ -105,6 +105,8 @@ impl Cluster {
         };
         for n in 1..=voters {
             let mut config = Config::new(id(n));
+            // No time passes while messages are delivered.
+            config.commit_notice_interval = Duration::ZERO;
             change(&mut config);
             cluster.start(n, config);
         }

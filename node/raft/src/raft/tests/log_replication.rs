@@ -407,3 +407,19 @@ fn broken_streams_make_batches_smaller_until_entries_arrive() {
         );
     }
 }
+
+#[test]
+fn commit_index_waits_for_the_next_entries_only_under_load() {
+    let interval = Duration::from_millis(5);
+    let mut cluster = Cluster::with(3, |config| config.commit_notice_interval = interval);
+    let leader = cluster.elect();
+    let follower = cluster.followers(leader)[0];
+    let lag = |cluster: &Cluster| cluster.members[&leader].commit() - cluster.members[&follower].commit();
+    cluster.run(interval * 20);
+    for (request, expected) in [(1, 0), (2, 1), (3, 1)] {
+        cluster.submit(leader, request);
+        assert_eq!((cluster.index_of(request), lag(&cluster)), (request, expected));
+    }
+    cluster.run(interval);
+    assert_eq!(lag(&cluster), 0);
+}
