@@ -32,3 +32,5 @@ pub const QUERIES_MAX: usize = 128;
 
 /// The largest message that clients and servers decode, in bytes.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
+/// The longest HTTP/2 frame that servers accept. Each frame takes a system call, so a batch of operations should fit into a frame.
+pub const FRAME_BYTES_MAX: u32 = 256 << 10;

@@ -85,6 +85,7 @@ pub async fn serve_until(
         .expect("the embedded descriptors are valid");
     let service = StateMachineServer::new(Service(worker)).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let server = Server::builder()
+        .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
         .add_service(service)

@@ -34,6 +34,8 @@ use crate::wire::{self, Envelope};
 
 /// Maximum number of commands in a batch.
 const BATCH_INPUTS_MAX: usize = 1_024;
+/// A batch waits for at most this many turns of the runtime's other tasks.
+const GATHERING_TURNS_MAX: usize = 8;
 /// Minimum interval between published statuses in which only indexes, bytes or times changed.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -137,15 +139,9 @@ impl Core {
                 }
                 () = tokio::time::sleep(wake) => {}
             }
-            // Other tasks that are ready, and the sockets, may have more for this batch.
-            tokio::task::yield_now().await;
+            gather(&mut commands, &mut batch).await;
             while let Ok(completion) = completions.try_recv() {
                 done.push(completion);
-            }
-            while batch.len() < BATCH_INPUTS_MAX
-                && let Ok(command) = commands.try_recv()
-            {
-                batch.push(command);
             }
             self.edges
                 .metrics
@@ -551,6 +547,23 @@ impl Core {
             // Dropping the sender ends the stream, which the link reports as `Closed`.
             self.replicator = None;
         }
+    }
+}
+
+/// Adds the queued commands to a batch. Submissions share a write and the messages to followers, so other tasks and the sockets get
+/// turns for as long as they add any.
+async fn gather(commands: &mut mpsc::Receiver<Command>, batch: &mut Vec<Command>) {
+    let is_submission =
+        |command: &Command| matches!(command, Command::Submit { .. } | Command::SubmitStream { .. });
+    let mut seen = 0;
+    for turns_left in (0..=GATHERING_TURNS_MAX).rev() {
+        let room = BATCH_INPUTS_MAX - batch.len();
+        batch.extend(std::iter::from_fn(|| commands.try_recv().ok()).take(room));
+        if turns_left == 0 || !batch.iter().skip(seen).any(is_submission) {
+            return;
+        }
+        seen = batch.len();
+        tokio::task::yield_now().await;
     }
 }
 

@@ -24,7 +24,7 @@ use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
 use crate::handle::Handle;
 use crate::lifecycle::Lifecycle;
-use crate::node::{Committed, Leader, Proposed, Refusal, Role};
+use crate::node::{Committed, Input, Leader, Proposed, Refusal, Role};
 use crate::replicator::results::Results;
 use crate::telemetry::lines::{Forward, Stories, Submit};
 use crate::telemetry::metrics::Metrics;
@@ -219,6 +219,7 @@ impl OperationsService {
 
     /// Waits until this node's replicator has executed the operation `index`.
     pub(crate) async fn executed(&self, index: OperationIndex) -> Result<(), Status> {
+        self.core.input(Input::ExecutionAwaited).await;
         let mut executed = self.executed.clone();
         match executed.wait_for(|&executed| executed >= index).await {
             Ok(_) => Ok(()),

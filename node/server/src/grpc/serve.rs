@@ -105,6 +105,7 @@ fn base(guard: &Guard, health: &HealthReporter, names: &[&str]) -> Result<Router
         format!("the descriptors for reflection are broken: {error}")
     };
     Ok(Server::builder()
+        .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
         // A process that was paused sees all calls that were cancelled meanwhile at once, which must not close the connection.
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))

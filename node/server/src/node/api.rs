@@ -58,6 +58,8 @@ pub enum Input {
     Submit(Vec<Proposal>),
     /// This stream will send no more proposals: the node can forget it.
     StreamClosed(StreamId),
+    /// A client waits for the execution of an operation: for a while, the replicator learns of commits without delay.
+    ExecutionAwaited,
     /// A request to transfer leadership. [`Output::Transferred`] answers it.
     TransferLeadership {
         /// The request's ID.

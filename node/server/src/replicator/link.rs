@@ -185,6 +185,7 @@ impl ReplicatorLink {
                     _ => return End::Broken("the stream ended".into()),
                 },
                 () = self.results.wanted(), if waiting.is_none() => {
+                    self.core.input(Input::ExecutionAwaited).await;
                     let indexes = self.results.take_unrequested();
                     waiting = (!indexes.is_empty()).then(|| ToReplicator::ResultsWanted { indexes }.encode());
                 }

@@ -1,5 +1,6 @@
 //! The `log` executor: a line on stdout for each operation, never dropped.
 
+use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::time::SystemTime;
 
@@ -68,16 +69,23 @@ impl LogExecutor {
         let line = ExecutesLine {
             node: self.node,
             operation,
-        }
-        .to_string();
-        let fields = match self.format {
-            LogFormat::Plain => Map::new(),
-            LogFormat::Json => fields(self.node, operation, leader_term),
         };
         if !chunk.is_empty() {
             chunk.push('\n');
         }
-        chunk.push_str(&self.format.render(SystemTime::now(), Level::INFO, &line, &fields));
+        match self.format {
+            // The line has no line break to escape, and writing to a string does not fail.
+            LogFormat::Plain => drop(write!(chunk, "{line}")),
+            LogFormat::Json => {
+                let fields = fields(self.node, operation, leader_term);
+                chunk.push_str(&self.format.render(
+                    SystemTime::now(),
+                    Level::INFO,
+                    &line.to_string(),
+                    &fields,
+                ));
+            }
+        }
     }
 
     /// Waits until the lines have left the process. So the queue for stdout never holds more than one chunk,

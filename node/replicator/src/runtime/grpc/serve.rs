@@ -84,6 +84,7 @@ pub(in crate::runtime) async fn serve(
     let server = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
         .layer(GuardLayer(guard.clone()))
         .add_routes(routes);

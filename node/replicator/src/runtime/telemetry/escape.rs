@@ -1,5 +1,6 @@
 //! Formats the bytes of an operation for a log line.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 
 /// Maximum number of an operation's bytes in a line.
@@ -8,12 +9,27 @@ const SHOWN_BYTES_MAX: usize = 256;
 /// Valid UTF-8 is printed as it is; control characters, backslashes and invalid bytes as `\xNN`. After 256
 /// bytes of the operation, the number of remaining bytes follows: `…(+N bytes)`. A character that does not
 /// fit into the 256 bytes counts as remaining.
-pub(in crate::runtime) fn shown(data: &[u8]) -> String {
+pub(in crate::runtime) fn shown(data: &[u8]) -> Cow<'_, str> {
     let cut = cut(data);
     let (kept, rest) = data.split_at_checked(cut).unwrap_or((data, &[]));
+    // Without an early exit, the compiler checks many bytes at a time.
+    let is_plain = kept.iter().fold(true, |all, &byte| {
+        all & (b' '..=b'~').contains(&byte) & (byte != b'\\')
+    });
+    let mut text = match str::from_utf8(kept) {
+        Ok(plain) if is_plain => Cow::Borrowed(plain),
+        _ => Cow::Owned(with_escapes(kept)),
+    };
+    if !rest.is_empty() {
+        // Writing to a string does not fail.
+        let _ = write!(text.to_mut(), "…(+{} bytes)", rest.len());
+    }
+    text
+}
+
+fn with_escapes(kept: &[u8]) -> String {
     let mut text = String::with_capacity(kept.len() + 16);
     for chunk in kept.utf8_chunks() {
-        // Most operations need no escapes and are copied at once.
         let mut plain = chunk.valid();
         while let Some((at, character)) = plain.char_indices().find(|(_, c)| c.is_control() || *c == '\\') {
             let (before, from) = plain.split_at(at);
@@ -25,16 +41,17 @@ pub(in crate::runtime) fn shown(data: &[u8]) -> String {
         text.push_str(plain);
         escape(chunk.invalid(), &mut text);
     }
-    if !rest.is_empty() {
-        // Writing to a string does not fail.
-        let _ = write!(text, "…(+{} bytes)", rest.len());
-    }
     text
 }
 
 fn escape(bytes: &[u8], text: &mut String) {
     for byte in bytes {
-        let _ = write!(text, "\\x{byte:02x}");
+        text.push_str("\\x");
+        text.extend(
+            [byte >> 4, byte & 0xf]
+                .into_iter()
+                .filter_map(|digit| char::from_digit(digit.into(), 16)),
+        );
     }
 }
 

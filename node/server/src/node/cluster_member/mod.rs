@@ -3,6 +3,7 @@
 mod catching_up;
 mod execution_health;
 mod execution_mark;
+mod feed_pace;
 mod log_io;
 mod log_retention;
 mod membership;
@@ -162,9 +163,7 @@ impl ClusterMember {
     }
 
     pub(super) fn submit(&mut self, now: Time, proposals: Vec<Proposal>) {
-        for proposal in proposals {
-            self.raft.propose(now, proposal);
-        }
+        self.raft.propose_all(now, proposals);
     }
 
     pub(super) fn query(&mut self, now: Time, query: Query, outputs: &mut Vec<Output>) {

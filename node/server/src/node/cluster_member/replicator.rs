@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
+use raftlog_raft::Raft;
 use raftlog_raft::effect::RequestId;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
 use raftlog_raft::planted::Bug;
 use raftlog_raft::time::Time;
-use raftlog_raft::{Raft, RoleName};
 
 use super::ClusterMember;
 use super::execution_health::ExecutionHealth;
+use super::feed_pace::FeedPace;
 use super::log_io::{ReadPurpose, ReadRange};
 use super::snapshots::builder_progress;
 use crate::node::api::{FromReplicator, Output, ReplicatorEvent, StreamEnd, ToReplicator};
@@ -21,16 +21,13 @@ use crate::node::store::Store;
 
 /// ReadIndex requests of the replicator that can be pending at the same time. Further requests are refused.
 const READS_MAX: usize = 1_024;
-/// A follower reports commits to its replicator at most this often. Each report wakes up both processes at every follower, and where they
-/// share cores, the next operation of a client waits for that.
-const FOLLOWER_FEED_INTERVAL: Duration = Duration::from_millis(5);
 /// IDs of the replicator's reads start here. Those of the runtime's requests are lower.
 const FIRST_READ_ID: RequestId = 1 << 63;
 
 #[derive(Debug)]
 pub(super) struct ReplicatorLink {
     pub(super) feed: Feed,
-    feed_timer: FeedTimer,
+    pace: FeedPace,
     reads: ReplicatorReads,
     pub(super) health: ExecutionHealth,
     /// When the next execution mark may be appended.
@@ -41,7 +38,7 @@ impl ReplicatorLink {
     pub(super) fn new(cluster: ClusterId) -> Self {
         Self {
             feed: Feed::new(cluster),
-            feed_timer: FeedTimer::default(),
+            pace: FeedPace::default(),
             reads: ReplicatorReads::default(),
             health: ExecutionHealth::default(),
             next_mark: Time::default(),
@@ -49,7 +46,7 @@ impl ReplicatorLink {
     }
 
     pub(super) fn deadline(&self, raft: &Raft) -> Time {
-        self.mark_deadline(raft).min(self.feed_timer.due)
+        self.mark_deadline(raft).min(self.pace.deadline())
     }
 
     /// Takes the core's answer to a read; the message to the replicator, if the replicator requested the
@@ -104,24 +101,6 @@ impl ReplicatorReads {
         let id = self.pending.remove(&id)?;
         self.read_index = self.read_index.max(index.unwrap_or(0));
         Some(ToReplicator::ReadAnswer { id, index })
-    }
-}
-
-/// Delays a follower's reports to its replicator, so that several commits share a report.
-#[derive(Debug)]
-struct FeedTimer {
-    /// No report is due before this time.
-    next: Time,
-    /// When a delayed report is due.
-    due: Time,
-}
-
-impl Default for FeedTimer {
-    fn default() -> Self {
-        Self {
-            next: Time::default(),
-            due: Time::NEVER,
-        }
     }
 }
 
@@ -195,16 +174,12 @@ impl ClusterMember {
     pub(super) fn poll_feed(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
         let view = View {
             snapshot: newest_contents(store),
-            may_wait: now < self.replicator.feed_timer.next && !self.is_execution_awaited(),
+            may_wait: self.replicator.pace.may_wait(now) && !self.is_read_waiting(),
             ..view(&self.raft)
         };
         let had_news = self.replicator.feed.has_news(view);
         let is_delayed = had_news && view.may_wait;
-        self.replicator.feed_timer.due = if is_delayed {
-            self.replicator.feed_timer.next
-        } else {
-            Time::NEVER
-        };
+        self.replicator.pace.observe(now, view.committed(), is_delayed);
         let mut has_read = false;
         for step in self.replicator.feed.poll(view) {
             match step {
@@ -232,16 +207,19 @@ impl ClusterMember {
             }
         }
         if had_news && !self.replicator.feed.has_news(self::view(&self.raft)) {
-            self.replicator.feed_timer.next = now + FOLLOWER_FEED_INTERVAL;
+            self.replicator.pace.reported(now);
         }
         has_read
     }
 
-    /// Whether something waits for this replicator to learn of commits: clients wait for results of the leader's replicator, a query until
-    /// the replicator has executed the operations before it, and a client that reads there until the replicator knows its read index to be
-    /// committed.
-    fn is_execution_awaited(&self) -> bool {
-        self.raft.role() == RoleName::Leader || !self.queries.is_empty() || self.replicator.is_read_awaited()
+    pub(in crate::node) fn execution_awaited(&mut self, now: Time) {
+        self.replicator.pace.awaited(now);
+    }
+
+    /// Whether a read waits for this replicator to learn of commits: a query until the replicator has executed the operations before it,
+    /// and a client that reads there until the replicator knows its read index to be committed.
+    fn is_read_waiting(&self) -> bool {
+        !self.queries.is_empty() || self.replicator.is_read_awaited()
     }
 }
 

@@ -20,7 +20,7 @@ fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
         follower.append_operation();
     }
     assert_eq!(follower.reported_commits(), [0; 0]);
-    follower.node.run(Duration::from_millis(5));
+    follower.node.run(Duration::from_millis(10));
     assert_eq!(follower.reported_commits(), [4], "three commits share a report");
     follower.node.run(Duration::from_millis(100));
     assert_eq!(follower.reported_commits(), [0; 0]);

@@ -1,0 +1,99 @@
+//! Under load, several commits share a report to the replicator. Each report wakes up both processes several times, and where they share
+//! cores, the next operation of a client waits for that.
+
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::time::Time;
+
+/// Minimum time between reports, unless clients wait for them.
+const INTERVAL: Duration = Duration::from_millis(10);
+/// After a client has waited for an execution, reports are not delayed for this time.
+const AWAITED_FOR: Duration = Duration::from_secs(1);
+/// After this many delays in a row during which commits ceased, clients are taken to wait for executions.
+const IDLE_DELAYS_MAX: u32 = 3;
+
+/// Decides when commits are reported.
+#[derive(Debug, Default)]
+pub(super) struct FeedPace {
+    /// No report is due before this time.
+    next: Time,
+    /// Whether a report waits for that time.
+    is_delaying: bool,
+    awaited_until: Time,
+    /// The last commit index, and when it was reached.
+    committed: (OperationIndex, Time),
+    /// Number of delays in a row whose second half had no commit.
+    idle_delays: u32,
+}
+
+impl FeedPace {
+    /// A client waits for an execution, and is likely to do so again.
+    pub(super) fn awaited(&mut self, now: Time) {
+        self.awaited_until = now + AWAITED_FOR;
+    }
+
+    pub(super) fn may_wait(&self, now: Time) -> bool {
+        (self.awaited_until..self.next).contains(&now)
+    }
+
+    /// When a delayed report is due.
+    pub(super) fn deadline(&self) -> Time {
+        if self.is_delaying { self.next } else { Time::NEVER }
+    }
+
+    /// Takes the commit index, and whether its report is delayed.
+    pub(super) fn observe(&mut self, now: Time, commit: OperationIndex, is_delayed: bool) {
+        if commit > self.committed.0 {
+            self.committed = (commit, now);
+        }
+        if self.is_delaying && !is_delayed {
+            // A client that watches, or that the executor calls, may submit nothing until it has seen its last operation.
+            let was_idle = now >= self.committed.1 + INTERVAL / 2;
+            self.idle_delays = if was_idle { self.idle_delays + 1 } else { 0 };
+            if self.idle_delays == IDLE_DELAYS_MAX {
+                self.idle_delays = 0;
+                self.awaited(now);
+            }
+        }
+        self.is_delaying = is_delayed;
+    }
+
+    /// All commits were reported.
+    pub(super) fn reported(&mut self, now: Time) {
+        self.next = now + INTERVAL;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The reports within 500 ms for a client that needs a millisecond for each commit.
+    fn reports(mut pace: FeedPace, waits_for_reports: bool) -> u32 {
+        let (mut commit, mut reported, mut reports) = (0, 0, 0);
+        for now in (0..500).map(|millis| Time(millis * 1_000)) {
+            commit += u64::from(!waits_for_reports || reported == commit);
+            let is_delayed = pace.may_wait(now);
+            pace.observe(now, commit, is_delayed);
+            if !is_delayed {
+                (reported, reports) = (commit, reports + 1);
+                pace.reported(now);
+            }
+        }
+        reports
+    }
+
+    #[test]
+    fn commits_share_reports_unless_a_client_waits_for_them() {
+        assert_eq!(reports(FeedPace::default(), false), 50);
+        assert_eq!(
+            reports(FeedPace::default(), true),
+            473,
+            "three reports are delayed"
+        );
+        let mut awaited = FeedPace::default();
+        awaited.awaited(Time(0));
+        assert_eq!(reports(awaited, false), 500);
+    }
+}
