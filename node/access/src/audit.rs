@@ -9,6 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use raftlog_telemetry::bucket::Bucket;
 use raftlog_telemetry::clock;
+use raftlog_telemetry::listener::Caller;
 use tonic::Status;
 
 use crate::identity::Identity;
@@ -59,6 +60,15 @@ impl Audit {
                 address(from),
                 status.message()
             );
+        }
+    }
+
+    /// A call while every client may do everything: logs changes of the members and of the leader.
+    pub(crate) fn unguarded<B>(request: &http::Request<B>) {
+        let method = request.uri().path().strip_prefix("/raftlog.v1.Cluster/");
+        if let Some(method @ ("ChangeMembership" | "TransferLeadership")) = method {
+            let from = Caller::of(request.extensions()).and_then(Caller::address);
+            Self::admitted(method, from, &Identity::Anonymous);
         }
     }
 

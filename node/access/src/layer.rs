@@ -15,6 +15,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
 
+use crate::audit::Audit;
 use crate::call::Call;
 use crate::forwarded::FORWARDED_BY;
 use crate::guard::{Changed, Guard};
@@ -63,6 +64,7 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         if !self.guard.is_active() {
+            Audit::unguarded(&request);
             return Box::pin(self.inner.call(request));
         }
         // The clone may not be ready, and the original is.

@@ -235,3 +235,19 @@ async fn members(cluster: &Cluster) -> Vec<(u32, bool)> {
         })
         .collect()
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_are_audited_without_access_rules() {
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let second = cluster.start_new_node().await;
+    let address = cluster.address(second).to_string();
+    cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);
+    eventually("the audit line", async || {
+        let lines = cluster.node(1).outputs().concat().join("\n");
+        lines
+            .contains("Audit: ChangeMembership from ")
+            .then_some(())
+            .ok_or(lines)
+    })
+    .await;
+}
