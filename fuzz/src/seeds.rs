@@ -247,6 +247,7 @@ fn replicator_story() -> Vec<u8> {
             data: first.data,
         }],
         commit_index: 1,
+        traces: Vec::new(),
     }));
     let read_index = replicator_says(Message::ReadIndex(v1::ReadIndexAnswer {
         id: 5,

@@ -6,11 +6,12 @@ use std::path::Path;
 
 use prost::Message as _;
 
-const FILES: [&str; 11] = [
+const FILES: [&str; 12] = [
     "raftlog/v1/error.proto",
     "raftlog/v1/member.proto",
     "raftlog/v1/entry.proto",
     "raftlog/v1/executor.proto",
+    "raftlog/v1/trace.proto",
     "raftlog/v1/status.proto",
     "raftlog/v1/operations.proto",
     "raftlog/v1/cluster.proto",

@@ -8,6 +8,7 @@ use raftlog_authority::Purpose;
 use raftlog_client::{Client, Credentials, Endpoint, OperationLog, Options};
 use raftlog_proto::OPERATION_BYTES_MAX;
 use raftlog_telemetry::{address, logging::LogFormat};
+use raftlog_trace::OtlpEndpoint;
 
 use crate::{
     archive::ArchiveArgs,
@@ -316,6 +317,9 @@ pub(crate) struct SubmitArgs {
     /// Time limit for each operation, including retries; with --stdin, for the time without progress
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
     pub(crate) timeout: Duration,
+    /// Export traces to this OpenTelemetry collector [default: `OTEL_EXPORTER_OTLP_ENDPOINT`, otherwise no tracing]
+    #[arg(long, value_name = "URL")]
+    pub(crate) otlp_endpoint: Option<OtlpEndpoint>,
 }
 
 /// The state of an operation that `submit` waits for.

@@ -30,6 +30,7 @@ mod status;
 mod submit;
 mod test_client;
 mod text;
+mod traced;
 mod ui;
 mod usage;
 mod verify;

@@ -31,6 +31,7 @@ use crate::{
     security::{Identity, Security},
     session::Session,
     targets::Targets,
+    traced,
 };
 
 /// An attempt of a query may take the remaining time divided by this.
@@ -219,6 +220,9 @@ impl Client {
     pub async fn submit(&self, submission: Submission) -> Result<Committed, Error> {
         submission.check()?;
         let deadline = Instant::now() + self.options().timeout;
+        if traced::has_context() {
+            return Box::pin(traced::submit(self.submit_alone(submission, deadline, false))).await;
+        }
         if !batches::can_share(&submission) {
             return self.submit_alone(submission, deadline, false).await;
         }

@@ -3,12 +3,13 @@
 use std::task::{Context, Poll};
 
 use http::{Request, Response, header::AUTHORIZATION};
+use raftlog_trace::TraceContext;
 use tonic::{body::Body, transport::Channel};
 use tower::Service;
 
 use crate::security::Identity;
 
-/// An open connection. Its calls carry the token of the client.
+/// An open connection. Its calls carry the token of the client, and the trace context of their task.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     channel: Channel,
@@ -44,6 +45,9 @@ impl Service<Request<Body>> for Connection {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         if let Some(token) = self.identity.token() {
             request.headers_mut().insert(AUTHORIZATION, token.clone());
+        }
+        if let Some(context) = TraceContext::current() {
+            context.add_to(request.headers_mut());
         }
         self.channel.call(request)
     }

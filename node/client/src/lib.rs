@@ -4,6 +4,7 @@
 //! - [`Session`] appends each operation exactly once. [`Session::into_stream`] pipelines operations in order.
 //! - [`OperationLog`] reads and watches the committed operations.
 //! - [`ResultComparison`] finds state machines that have diverged.
+//! - [`trace::scope`] makes submissions part of a trace.
 //!
 //! Any node can be an endpoint, because every node forwards requests to the leader. The client connects directly to the
 //! leader if the leader's address is reachable within [`Options::follow_timeout`]; otherwise the node continues to forward.
@@ -65,6 +66,7 @@ mod security;
 mod session;
 mod stream;
 mod targets;
+mod traced;
 mod window;
 
 pub use client::{Client, Committed, QueryAnswer, Submission, WaitFor};
@@ -73,6 +75,7 @@ pub use endpoint::{ENDPOINTS_MAX, Endpoint};
 pub use error::{Class, Error, classify};
 pub use operation_log::{Batch, OperationLog, Watch};
 pub use options::Options;
+pub use raftlog_trace as trace;
 pub use results::{ResultComparison, ResultDifference};
 pub use retry::Backoff;
 pub use session::{SEQUENCES_MAX, Session};

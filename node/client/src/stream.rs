@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftlog_proto::v1::{SubmitStreamHeader, SubmitStreamRequest, SubmitStreamResponse, WaitFor};
+use raftlog_trace::TraceContext;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
@@ -86,7 +87,7 @@ pub(crate) fn open(
         attempts,
         last_progress: Instant::now(),
     };
-    tokio::spawn(driver.run());
+    tokio::spawn(raftlog_trace::scope(TraceContext::current(), driver.run()));
     (OperationSender { operations }, OperationReceiver { answers })
 }
 

@@ -105,6 +105,7 @@ impl ToReplicator {
             Self::Feed { operations, commit } => Message::Feed(v1::Feed {
                 operations: operations.into_iter().map(Into::into).collect(),
                 commit_index: commit,
+                traces: Vec::new(),
             }),
             Self::Leading(Leading { leads, execute_after }) => Message::Leading(v1::Leading {
                 leads: leads.is_some(),

@@ -12,6 +12,7 @@ use raftlog_raft::membership::Member;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_telemetry::{address, hostname};
 use raftlog_tls::{Files, Modes};
+use raftlog_trace::OtlpEndpoint;
 
 use crate::flags::{Flags, REPLICATOR, REPLICATOR_PORT};
 use crate::node::SnapshotPolicy;
@@ -52,6 +53,7 @@ pub(crate) struct Config {
     pub(crate) supports: Supports,
     pub(crate) http_listen: SocketAddr,
     pub(crate) log_format: LogFormat,
+    pub(crate) otlp_endpoint: Option<OtlpEndpoint>,
     pub(crate) tls_files: Files,
     pub(crate) tls_modes: Modes,
     /// The file with access rules.
@@ -142,6 +144,7 @@ impl Config {
             supports: Supports::default(),
             http_listen: flags.http_listen,
             log_format: flags.log_format,
+            otlp_endpoint: flags.otlp_endpoint,
             tls_files,
             tls_modes: Modes {
                 peers: flags.tls_peers,

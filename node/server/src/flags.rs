@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand};
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_telemetry::quantity;
 use raftlog_tls::Mode;
+use raftlog_trace::OtlpEndpoint;
 
 /// The default of `--replicator`.
 pub(crate) const REPLICATOR: &str = "http://127.0.0.1:6001";
@@ -114,6 +115,10 @@ pub(crate) struct Flags {
     /// Format of log lines
     #[arg(long, env = "LOG_FORMAT", value_name = "FORMAT", default_value = "plain")]
     pub(crate) log_format: LogFormat,
+
+    /// Export traces to this OpenTelemetry collector [default: `OTEL_EXPORTER_OTLP_ENDPOINT`, otherwise no tracing]
+    #[arg(long, value_name = "URL")]
+    pub(crate) otlp_endpoint: Option<OtlpEndpoint>,
 
     /// Certificate of this node for other nodes, with its chain (PEM)
     #[arg(long, env = "RAFT_TLS_CERT", value_name = "FILE")]

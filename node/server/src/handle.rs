@@ -10,6 +10,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::Message;
 use raftlog_telemetry::volume::{Volume, VolumeSpace};
+use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::node::{
@@ -48,6 +49,8 @@ pub(crate) enum Command {
         /// Must have room for the results of all operations in progress.
         answers: mpsc::Sender<StreamResult>,
     },
+    /// A submission with its trace context.
+    Traced(Box<(TraceContext, Command)>),
     Transfer {
         target: Option<NodeNumber>,
         answer: oneshot::Sender<Result<Transferred, TransferRefusal>>,
@@ -105,6 +108,19 @@ pub(crate) enum Command {
     Status(oneshot::Sender<Arc<Status>>),
 }
 
+impl Command {
+    /// Adds the trace context of the current call to a submission.
+    fn traced(self) -> Self {
+        if raftlog_trace::is_on()
+            && matches!(self, Self::Submit { .. } | Self::SubmitStream { .. })
+            && let Some(context) = TraceContext::current().filter(TraceContext::is_observed)
+        {
+            return Self::Traced(Box::new((context, self)));
+        }
+        self
+    }
+}
+
 /// Sends commands to the core task and reads the status that it publishes. Clones share the queue.
 #[derive(Clone)]
 pub(crate) struct Handle {
@@ -151,7 +167,7 @@ impl Handle {
     /// Queues a command as soon as there is room. Once the core has ended, the command is dropped together with the sender of its
     /// answer.
     pub(crate) async fn command(&self, command: Command) {
-        let _ = self.commands.send(command).await;
+        let _ = self.commands.send(command.traced()).await;
     }
 
     /// Queues an input for the node as soon as there is room.
@@ -162,7 +178,10 @@ impl Handle {
     /// Submits a proposal and waits for its outcome. Refuses at once if the queue is full.
     pub(crate) async fn submit(&self, proposed: Proposed) -> Result<Committed, Refusal> {
         let (answer, result) = oneshot::channel();
-        match self.commands.try_send(Command::Submit { proposed, answer }) {
+        match self
+            .commands
+            .try_send(Command::Submit { proposed, answer }.traced())
+        {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => return Err(Refusal::Backpressure),
             Err(mpsc::error::TrySendError::Closed(_)) => {

@@ -82,10 +82,17 @@ pub fn command() -> clap::Command {
 /// Sets up logging and threads, and runs the node on them.
 fn start(config: Config) -> Result<(), String> {
     let logging = logging::init(config.log_format).map_err(|error| error.to_string())?;
+    let service = raftlog_trace::Service {
+        name: PROGRAM,
+        node: Some(config.node),
+        warn: |line| tracing::warn!("{line}"),
+    };
+    let tracing = raftlog_trace::start(service, config.otlp_endpoint.as_ref());
     let runtime =
         workers::runtime("node", WORKERS_MAX).map_err(|error| format!("cannot start threads: {error}"))?;
     let result = runtime.block_on(run::run(config, &logging));
     runtime.shutdown_background();
+    drop(tracing);
     drop(logging);
     result
 }

@@ -235,6 +235,7 @@ fn start(
 ) -> Result<Running, String> {
     let mut registry = Registry::default();
     process::register(&mut registry);
+    raftlog_trace::register(&mut registry);
     logging.lines().register(&mut registry);
     listeners.connections.register(&mut registry);
     guard.register(&mut registry);

@@ -352,6 +352,22 @@ pub struct RestoreProgress {
     #[prost(uint64, tag = "3")]
     pub total_bytes: u64,
 }
+/// The trace context of consecutive operations of a term. It is not part of the log, and a receiver may ignore it.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OperationTrace {
+    #[prost(uint64, tag = "1")]
+    pub term: u64,
+    /// Operation indexes.
+    #[prost(uint64, tag = "2")]
+    pub first_index: u64,
+    #[prost(uint64, tag = "3")]
+    pub last_index: u64,
+    /// As the headers of W3C Trace Context.
+    #[prost(string, tag = "4")]
+    pub traceparent: ::prost::alloc::string::String,
+    #[prost(string, tag = "5")]
+    pub tracestate: ::prost::alloc::string::String,
+}
 /// A node's view of itself and of its cluster. Indexes are operation indexes, unless their name contains log.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NodeStatus {
@@ -1570,6 +1586,9 @@ pub struct AppendEntriesRequest {
     /// at this entry accepts nothing, and calls CompareHash to find out which log is damaged.
     #[prost(fixed64, optional, tag = "12")]
     pub previous_running_hash: ::core::option::Option<u64>,
+    /// The trace contexts of operations in entries.
+    #[prost(message, repeated, tag = "13")]
+    pub traces: ::prost::alloc::vec::Vec<OperationTrace>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadAnswer {
@@ -3423,6 +3442,9 @@ pub struct Feed {
     /// stream.
     #[prost(uint64, tag = "2")]
     pub commit_index: u64,
+    /// The trace contexts of these operations.
+    #[prost(message, repeated, tag = "3")]
+    pub traces: ::prost::alloc::vec::Vec<OperationTrace>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReplicatedOperation {

@@ -85,6 +85,7 @@ fn table(root: &Path, name: &str) -> Result<String, String> {
             ],
         )?,
         "metrics-raft-operator" => metrics::table(root, &["operator/src", "node/telemetry/src"])?,
+        "metrics-tracing" => metrics::table(root, &["node/trace/src"])?,
         "error-reasons" => {
             let source = fs::read_to_string(root.join("proto/src/reason.rs"));
             reasons::table(&source.map_err(|error| format!("cannot read proto/src/reason.rs: {error}"))?)?

@@ -20,6 +20,7 @@ pub mod binaries;
 pub mod browser;
 pub mod certificates;
 pub mod cluster;
+pub mod collector;
 pub mod containers;
 pub mod executed_lines;
 pub mod history;

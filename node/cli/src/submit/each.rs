@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_client::{Client, Committed, Error, WaitFor};
+use raftlog_trace::TraceContext;
 use serde::Serialize;
 
 use super::failed_after;
@@ -23,6 +24,8 @@ struct Submitted<'a> {
     /// Escaped and truncated; `None` without `--wait-for executed`, or if the executor returns no results.
     #[serde(skip_serializing_if = "Option::is_none")]
     result: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    trace_id: Option<String>,
 }
 
 /// Submits each operation and prints its index. With `-o raw` it prints the result instead, if any.
@@ -82,6 +85,7 @@ fn print(
         leader_address,
         operation: printable(operation),
         result: result.as_deref().map(printable),
+        trace_id: TraceContext::current().map(|context| context.trace_id()),
     };
     let mut cells = vec![
         ("INDEX", 8, index.to_string()),

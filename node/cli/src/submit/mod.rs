@@ -14,11 +14,16 @@ use raftlog_client::{Error, Options};
 use crate::{
     args::{Common, SubmitArgs, WaitFor},
     failure::{FAILED, Failure},
-    text,
+    text, traced,
 };
 
 /// Submits each operation exactly once.
 pub(crate) async fn run(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> {
+    let _tracing = traced::start(arguments.otlp_endpoint.as_ref());
+    traced::command("raftctl submit", Box::pin(submit(common, arguments))).await
+}
+
+async fn submit(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> {
     let has_lines = arguments.stdin || reads_stdin(&arguments.operations)?;
     if has_lines && arguments.wait_for == WaitFor::Executed {
         return Err(Failure::usage(

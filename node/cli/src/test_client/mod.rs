@@ -23,6 +23,7 @@ use crate::{
     args::{ClientArgs, Common},
     cluster_status,
     failure::Failure,
+    traced,
 };
 
 /// Interval between attempts to find a leader.
@@ -43,6 +44,7 @@ pub(crate) async fn run(common: &Common, arguments: &ClientArgs) -> Result<(), F
         ..Options::default()
     };
     let client = common.client(options)?;
+    let _tracing = traced::start(None);
     tokio::select! {
         result = submit_all(&client, arguments) => result,
         _ = signals.next() => Ok(()),

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_telemetry::{address, hostname};
+use raftlog_trace::OtlpEndpoint;
 
 use super::executor_config::ExecutorConfig;
 use super::executor_flags::Executor;
@@ -28,6 +29,7 @@ pub(super) struct Config {
     pub(super) retention: Retention,
     pub(super) http_listen: SocketAddr,
     pub(super) log_format: LogFormat,
+    pub(super) otlp_endpoint: Option<OtlpEndpoint>,
     pub(super) security: SecurityFlags,
 }
 
@@ -69,6 +71,7 @@ impl Config {
             },
             http_listen: flags.http_listen,
             log_format: flags.log_format,
+            otlp_endpoint: flags.otlp_endpoint,
             security: flags.security,
         })
     }

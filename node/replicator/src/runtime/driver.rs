@@ -198,9 +198,13 @@ impl Driver {
     fn operations_released(&mut self) {
         self.take_executed();
         self.core.handle(Event::Released);
+        self.executor
+            .spans
+            .abandon("the operation was taken back from the executor");
     }
 
     fn advance_executed(&mut self, through: OperationIndex) {
+        self.executor.spans.executed(through);
         let before = self.core.progress().executed_index;
         self.core.handle(Event::Executed { through });
         self.metrics
@@ -221,7 +225,12 @@ impl Driver {
                 self.executor.runs = runs;
                 Event::ExecutorAttached { applied, cluster }
             }
-            FromMachine::Detached => Event::ExecutorDetached,
+            FromMachine::Detached => {
+                self.executor
+                    .spans
+                    .abandon("the state machine failed or disconnected");
+                Event::ExecutorDetached
+            }
             FromMachine::CopyBegun => Event::CopyBegun,
             FromMachine::Copied(spool) => {
                 self.spool = spool;
@@ -458,6 +467,7 @@ impl Driver {
     }
 
     fn execute(&mut self, run: core::Run) {
+        self.executor.spans.begin(&run.operations);
         let Some(run) = self.executor.held_runs.hand_over(run) else {
             self.end = Some(Err(
                 "the executor got operations before it had released the revoked operations".to_owned(),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::{Parser, ValueEnum};
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_telemetry::quantity;
+use raftlog_trace::OtlpEndpoint;
 
 use super::executor_flags::ExecutorFlags;
 use super::listen::ListenAddress;
@@ -98,6 +99,10 @@ pub(super) struct Flags {
     /// Format of log lines
     #[arg(long, env = "LOG_FORMAT", value_name = "FORMAT", default_value = "plain")]
     pub(super) log_format: LogFormat,
+
+    /// Export traces to this OpenTelemetry collector [default: `OTEL_EXPORTER_OTLP_ENDPOINT`, otherwise no tracing]
+    #[arg(long, value_name = "URL")]
+    pub(super) otlp_endpoint: Option<OtlpEndpoint>,
 
     /// Settings of TLS and access
     #[command(flatten)]

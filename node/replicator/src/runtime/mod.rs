@@ -82,9 +82,16 @@ pub(super) fn command() -> Command {
 
 fn start(config: Config, http: Option<HttpExecutor>) -> Result<(), String> {
     let logging = logging::init(config.log_format).map_err(|error| error.to_string())?;
+    let service = raftlog_trace::Service {
+        name: PROGRAM,
+        node: Some(config.node),
+        warn: |line| tracing::warn!("{line}"),
+    };
+    let tracing = raftlog_trace::start(service, config.otlp_endpoint.as_ref());
     let runtime = workers::runtime("replicator", WORKERS_MAX)
         .map_err(|error| format!("cannot start threads: {error}"))?;
     let result = runtime.block_on(run::run(config, &logging, http));
     runtime.shutdown_timeout(SHUTDOWN_MAX);
+    drop(tracing);
     result
 }

@@ -75,6 +75,7 @@ pub(super) async fn run(config: Config, logging: &Logging, http: Option<HttpExec
     suppressed.register(&mut registry);
     logging.lines().register(&mut registry);
     process::register(&mut registry);
+    raftlog_trace::register(&mut registry);
     let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));
     connections.register(&mut registry);
     guard.register(&mut registry);

@@ -28,6 +28,7 @@ use crate::node::{
     ToReplicator, TransferRefusal, Transferred,
 };
 use crate::peers::outbox::{Outbox, Outgoing, Sent};
+use crate::telemetry::commits::{self, Commits};
 use crate::telemetry::lines;
 use crate::telemetry::metrics::Metrics;
 use crate::wire::{self, Envelope};
@@ -88,6 +89,7 @@ pub(crate) struct Core {
     /// Notified as soon as the node can take the next chunk of the replicator's snapshot.
     chunk_taken: Option<oneshot::Sender<()>>,
     stop_reason: Option<String>,
+    commits: Commits,
 }
 
 impl Core {
@@ -109,6 +111,7 @@ impl Core {
             replicator: None,
             chunk_taken: None,
             stop_reason: None,
+            commits: Commits::default(),
         }
     }
 
@@ -219,6 +222,12 @@ impl Core {
             Command::Submit { .. } | Command::SubmitStream { .. } => {
                 unreachable!("take() collects proposals")
             }
+            Command::Traced(traced) => {
+                let ((context, submission), first) = (*traced, commits::next_index(&self.node));
+                self.take(now, submission);
+                self.propose(now);
+                self.commits.trace(&self.node, first, &context);
+            }
             Command::Input(input) => {
                 if matches!(input, Input::Replicator(ReplicatorEvent::Closed)) {
                     self.replicator = None;
@@ -326,6 +335,8 @@ impl Core {
         let outputs = self.node.outputs(now);
         let status = Arc::new(self.current_status(now));
         self.edges.metrics.observe_status(&self.status, &status);
+        self.commits
+            .observe(&self.status, &status, now, &self.edges.metrics.commit_seconds);
         self.edges.peers.set_configuration(&status.configuration);
         let urgent = is_urgent(&self.status, &status);
         self.status = status;

@@ -9,6 +9,7 @@ use raftlog_access::{Guard, Identity, Permission};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_tls::Settings;
+use raftlog_trace::TraceContext;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -49,6 +50,9 @@ fn request<T>(message: T, by: NodeNumber, to: MemberId, timeout: Option<Duration
     let mut request = Request::new(message);
     let metadata = request.metadata_mut();
     metadata.insert(FORWARDED_BY, AsciiMetadataValue::from(by));
+    if let Some(context) = TraceContext::current() {
+        context.add_to(metadata.as_mut());
+    }
     if let Ok(to) = to.to_string().parse() {
         metadata.insert(FORWARDED_TO, to);
     }

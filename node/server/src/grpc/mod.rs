@@ -26,3 +26,4 @@ mod sessions;
 mod status_watch;
 pub(crate) mod submit_many;
 pub(crate) mod submit_stream;
+mod traced;

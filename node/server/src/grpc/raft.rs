@@ -108,6 +108,7 @@ impl RaftService {
             let own = self.core.published();
             lines::runs_append_entries(own.node, lines::member_name(&own.configuration, from));
         }
+        raftlog_trace::operations::receive(&request.traces);
         let message =
             wire::append_entries_from_wire(from, to, request).map_err(|error| self.malformed(error))?;
         self.core.input(Input::Message(message)).await;

@@ -21,6 +21,7 @@ use crate::grpc::cluster::ClusterService;
 use crate::grpc::health::Health;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::raft::RaftService;
+use crate::grpc::traced::Traced;
 use crate::peers::connect::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
 /// Maximum number of concurrent calls on a connection.
@@ -57,7 +58,7 @@ pub(crate) async fn serve(
     } else {
         &[OPERATIONS, RAFT, CLUSTER]
     };
-    let operations = InterceptedService::new(limited(services.operations), callers::admit);
+    let operations = InterceptedService::new(Traced(limited(services.operations)), callers::admit);
     let router = base(&services.guard, &services.health.clients, names)?.add_service(operations.clone());
     let for_peers = |router: Router| {
         let raft = RaftServer::new(services.raft.clone())

@@ -46,10 +46,11 @@ impl OperationsService {
         origin: Origin,
     ) -> ReceiverStream<Result<v1::SubmitStreamResponse, Status>> {
         let (responses, outgoing) = mpsc::channel(QUEUED_RESPONSES_MAX);
+        let trace = raftlog_trace::TraceContext::current();
         tokio::spawn(async move {
             let drain = self.lifecycle.drain.clone();
             let served = tokio::select! {
-                served = self.serve_stream(requests, &origin, &responses) => served,
+                served = raftlog_trace::scope(trace, self.serve_stream(requests, &origin, &responses)) => served,
                 () = responses.closed() => return,
                 () = drain.cancelled() => Err(error::status(
                     Code::Unavailable,

@@ -223,7 +223,11 @@ impl ReplicatorLink {
                 replicator,
             });
         }
-        message.encode()
+        let mut request = message.encode();
+        if let Some(Message::Feed(feed)) = &mut request.message {
+            feed.traces = raftlog_trace::operations::to_send(&feed.operations, |it| (it.term, it.index));
+        }
+        request
     }
 
     /// Passes a message of the replicator to the core. For a chunk of a snapshot, returns a receiver that is notified once the node

@@ -94,6 +94,7 @@ pub(crate) struct Metrics {
     pub(crate) refusals: Family<Reason, Counter>,
     queries: Family<QueryOutcome, Counter>,
     query_seconds: Histogram,
+    pub(crate) commit_seconds: Histogram,
     pub(crate) queries_in_flight: Level,
     pub(crate) forwards: Counter,
     pub(crate) requests_in_flight_bytes: Level,
@@ -163,6 +164,7 @@ impl Metrics {
             refusals: Family::default(),
             queries: Family::default(),
             query_seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
+            commit_seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
             queries_in_flight: Level::default(),
             forwards: Counter::default(),
             requests_in_flight_bytes: Level::default(),
@@ -391,6 +393,11 @@ impl Metrics {
             "query_seconds",
             "Duration of queries, including refused queries",
             self.query_seconds.clone(),
+        );
+        registry.register(
+            "commit_seconds",
+            "Time from append to commit on the leader, for each batch of operations",
+            self.commit_seconds.clone(),
         );
         registry.register(
             "queries_in_flight",

@@ -1,6 +1,8 @@
 //! How a node reports its state: `lines` prints the log lines that trace operations, `metrics` counts, `readiness` decides whether
-//! the node is ready, `probe` answers HTTP requests for all of it, and `waiting` reports a node without a cluster.
+//! the node is ready, `probe` answers HTTP requests for all of it, and `waiting` reports a node without a cluster. `commits` times
+//! and traces commits.
 
+pub(crate) mod commits;
 pub(crate) mod lines;
 pub(crate) mod metrics;
 pub(crate) mod probe;

@@ -230,6 +230,7 @@ pub(crate) fn append_entries_to_wire(envelope: Envelope, append: AppendEntries) 
         previous_log_index: append.previous.index,
         previous_log_term: append.previous.term,
         read_answers: read_answers.collect(),
+        traces: raftlog_trace::operations::to_send(&append.entries, |it| (it.term, it.operation_index)),
         entries: append.entries.into_iter().map(entry_to_wire).collect(),
         commit_log_index: append.commit,
         round: append.round,

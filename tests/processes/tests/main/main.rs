@@ -47,5 +47,6 @@ mod serving_certificates;
 mod snapshots;
 mod state_machines;
 mod streams;
+mod traces;
 mod upgrades;
 mod verify;

@@ -122,6 +122,11 @@ impl Http {
         for headers in &mut self.headers {
             request = request.headers(headers.value().await?.clone());
         }
+        if let Some(trace) = &call.trace {
+            let mut headers = HeaderMap::new();
+            trace.add_to(&mut headers);
+            request = request.headers(headers);
+        }
         Ok(request)
     }
 }

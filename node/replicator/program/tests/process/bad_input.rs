@@ -219,6 +219,7 @@ async fn an_invalid_feed_ends_only_its_stream() {
         node.say(Message::Feed(Feed {
             operations: message,
             commit_index: u64::MAX,
+            traces: Vec::new(),
         }))
         .await;
         let status = node.ended().await;

@@ -177,6 +177,7 @@ impl MockNode {
         self.say(Message::Feed(Feed {
             operations: operations.to_vec(),
             commit_index,
+            traces: Vec::new(),
         }))
         .await;
     }

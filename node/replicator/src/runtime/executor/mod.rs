@@ -26,6 +26,7 @@ pub(super) use state_machine::{FromMachine, Machine, Restore, Spool, StateMachin
 use super::handle::Handle;
 use super::query::Query;
 use super::result_hashes::ResultHashes;
+use super::telemetry::spans::RunSpans;
 use crate::core::ExecutorKind;
 use calling::{CallingExecutor, Endpoint};
 use log::LogExecutor;
@@ -36,6 +37,7 @@ pub(super) struct Executor {
     pub(super) runs: mpsc::Sender<Run>,
     /// Tracks the runs that the executor holds.
     pub(super) held_runs: HeldRuns,
+    pub(super) spans: RunSpans,
     /// The last executed operation whose effects outlive a kill of this process.
     pub(super) executed: watch::Receiver<OperationIndex>,
     /// A query that does not fit is refused.
@@ -88,6 +90,7 @@ pub(super) fn link(
     let executor = Executor {
         runs,
         held_runs: HeldRuns::default(),
+        spans: RunSpans::new(kind),
         executed,
         queries,
         status,

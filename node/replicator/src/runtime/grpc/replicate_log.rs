@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_proto::error::status;
+use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicator_server::Replicator;
 use raftlog_proto::v1::{ReplicateLogRequest, ReplicateLogResponse};
 use raftlog_proto::{QUERIES_MAX, reason};
@@ -129,6 +130,9 @@ async fn listen(
         };
         // A broken connection gets no answer.
         let Some(Ok(message)) = message else { break };
+        if let Some(Message::Feed(feed)) = &message.message {
+            raftlog_trace::operations::receive(&feed.traces);
+        }
         let message = match ToReplicator::decode(message) {
             Ok(message) => message,
             Err(malformed) => {

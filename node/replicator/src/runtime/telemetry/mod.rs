@@ -3,4 +3,5 @@
 mod escape;
 pub(super) mod metrics;
 pub(super) mod probe;
+pub(super) mod spans;
 pub(super) mod story;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus};
 use raftlog_raft::ids::{ClusterId, NodeNumber, Term};
+use raftlog_trace::TraceContext;
 use rand::{Rng, RngExt as _};
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;
@@ -21,6 +22,7 @@ use tracing::{error, info, warn};
 use super::{Link, Run, start_calling};
 use crate::core::Operation;
 use crate::runtime::query::{Answer, Query, Refused};
+use crate::runtime::telemetry::spans;
 pub(in crate::runtime) use dead_letters::{BYTES_MIN as DEAD_LETTERS_MIN, DeadLetters};
 pub(in crate::runtime) use metrics::CallMetrics;
 use policy::Next;
@@ -70,6 +72,8 @@ pub struct Call<'a> {
     pub leader_term: Option<Term>,
     /// Timeout of an attempt.
     pub timeout: Duration,
+    /// The context of this attempt's span, if the operation is traced.
+    pub trace: Option<TraceContext>,
 }
 
 impl Call<'_> {
@@ -193,12 +197,13 @@ impl<E: Endpoint> CallingExecutor<E> {
 
     async fn execute(&mut self, cluster: ClusterId, run: &Run, operation: &Operation) -> Done {
         let stop = self.means.stop.clone();
-        let call = Call {
+        let mut call = Call {
             node: self.link.node,
             cluster,
             operation,
             leader_term: run.leader_term,
             timeout: self.means.attempt_timeout,
+            trace: None,
         };
         let revoked = run.revoked();
         let (mut attempts, mut counted) = (0, 0);
@@ -207,6 +212,8 @@ impl<E: Endpoint> CallingExecutor<E> {
                 return Done::Revoked;
             }
             self.means.metrics.attempt_begins(attempts > 0);
+            let span = spans::execution(operation);
+            call.trace = span.as_ref().map(|span| span.context().clone());
             let begin = Instant::now();
             let outcome = tokio::select! {
                 outcome = self.endpoint.attempt(&call) => outcome,
@@ -214,6 +221,13 @@ impl<E: Endpoint> CallingExecutor<E> {
                 () = revoked.cancelled() => return Done::Revoked,
             };
             self.means.metrics.attempt_took(begin.elapsed(), outcome.is_err());
+            if let Some(mut span) = span {
+                span.number("raftlog.attempt", attempts + 1);
+                match &outcome {
+                    Ok(_) => span.succeed(),
+                    Err(failed) => span.fail(&failed.why),
+                }
+            }
             let failed = match outcome {
                 Ok(executed) => {
                     let result = executed.result.map(|result| (operation.index, result));

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raftlog_trace::TraceContext;
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::ChildStdout;
@@ -55,6 +56,10 @@ struct OperationLine<'a> {
     leader_term: Option<u64>,
     key: &'a str,
     operation: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    traceparent: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    tracestate: Option<&'a str>,
 }
 
 impl ByLines {
@@ -213,6 +218,8 @@ fn line(call: &Call<'_>) -> serde_json::Result<Vec<u8>> {
         leader_term: call.leader_term,
         key: &call.key(),
         operation: STANDARD.encode(&operation.data),
+        traceparent: call.trace.as_ref().map(TraceContext::traceparent),
+        tracestate: call.trace.as_ref().and_then(TraceContext::tracestate),
     })?;
     line.push(b'\n');
     Ok(line)

@@ -49,6 +49,10 @@ impl Endpoint for PerOperation {
             call.leader_term
                 .map(|term| ("RAFTLOG_LEADER_TERM", term.to_string())),
         );
+        if let Some(trace) = &call.trace {
+            environment.push(("TRACEPARENT", trace.traceparent()));
+            environment.extend(trace.tracestate().map(|state| ("TRACESTATE", state.to_owned())));
+        }
         let started = Guarded::start(&self.command, Some(operation.data.len()), environment);
         let (running, Output { stdout, stderr }) =
             started.map_err(|error| Failed::unreached(format!("it cannot be started: {error}")))?;

@@ -1,0 +1,28 @@
+//! The spans of submissions.
+
+use raftlog_trace::{Kind, Span, TraceContext};
+
+use crate::{client::Committed, error::Error};
+
+/// Whether a submission of this task has a trace context. It cannot share a message then, as a message has a single context.
+pub(crate) fn has_context() -> bool {
+    raftlog_trace::is_on() || TraceContext::current().is_some()
+}
+
+/// Runs a submission with all its attempts in a span. Without a tracer, it runs in the context of the caller.
+pub(crate) async fn submit(
+    submission: impl Future<Output = Result<Committed, Error>>,
+) -> Result<Committed, Error> {
+    let Some(mut span) = Span::start("submit", Kind::Client, TraceContext::current().as_ref()) else {
+        return submission.await;
+    };
+    let result = raftlog_trace::scope(Some(span.context().clone()), submission).await;
+    match &result {
+        Ok(committed) => {
+            span.operation(committed.term, committed.index);
+            span.succeed();
+        }
+        Err(error) => span.fail(&error.to_string()),
+    }
+    result
+}

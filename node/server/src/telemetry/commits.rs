@@ -1,0 +1,71 @@
+//! The time from append to commit on the leader: a histogram, and spans for traced operations.
+
+use std::collections::VecDeque;
+
+use prometheus_client::metrics::histogram::Histogram;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_raft::time::Time;
+use raftlog_trace::{Kind, Span, TraceContext, operations};
+
+use crate::node::{Node, Role, Status};
+
+/// Observes uncommitted operations. The leader's limit for those also bounds the queues here.
+#[derive(Default)]
+pub(crate) struct Commits {
+    /// The last operation of each batch, and the time of its append.
+    batches: VecDeque<(OperationIndex, Time)>,
+    /// The last operation of each traced request, and its span.
+    spans: VecDeque<(Term, OperationIndex, Span)>,
+}
+
+/// The index that the next operation in the log will have.
+pub(crate) fn next_index(node: &Node) -> OperationIndex {
+    node.raft()
+        .map_or(0, |raft| raft.log().replicated_state().operation_index)
+        + 1
+}
+
+impl Commits {
+    /// Traces the operations from `first` on, which a request has just appended. Refused and repeated requests append none. Call it
+    /// before the node's outputs are carried out, so that every message with these operations has their context.
+    pub(crate) fn trace(&mut self, node: &Node, first: OperationIndex, parent: &TraceContext) {
+        let next = next_index(node);
+        if next > first
+            && let Some(raft) = node.raft()
+            && let Some(mut span) = Span::start("commit", Kind::Producer, Some(parent))
+        {
+            let (term, last) = (raft.term(), next - 1);
+            span.operation(term, first);
+            span.number("raftlog.operations", next - first);
+            operations::remember((term, first), last, span.context().clone());
+            self.spans.push_back((term, last, span));
+        }
+    }
+
+    /// Takes the statuses before and after a batch of inputs, and the time of the batch.
+    pub(crate) fn observe(&mut self, before: &Status, status: &Status, now: Time, seconds: &Histogram) {
+        let leads = status.role == Role::Leader;
+        if !leads || status.term != before.term {
+            self.batches.clear();
+        } else if status.last_index > before.last_index {
+            self.batches.push_back((status.last_index, now));
+        }
+        while let Some((_, appended)) = self
+            .batches
+            .pop_front_if(|(last, _)| *last <= status.commit_index)
+        {
+            seconds.observe((now - appended).as_secs_f64());
+        }
+        let is_pending = |term, last| leads && term == status.term && last > status.commit_index;
+        while let Some((term, last, span)) = self
+            .spans
+            .pop_front_if(|(term, last, _)| !is_pending(*term, *last))
+        {
+            if term == status.term && last <= status.commit_index {
+                span.succeed();
+            } else {
+                span.fail("leadership was lost: the next leader may still commit the operation");
+            }
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! W3C Trace Context, and the context of the current task.
+
+use std::sync::Arc;
+
+use http::{HeaderMap, HeaderValue};
+
+/// A longer `tracestate` is not passed on.
+const STATE_BYTES_MAX: usize = 512;
+const SAMPLED: u8 = 1;
+
+tokio::task_local! {
+    static CURRENT: Option<TraceContext>;
+}
+
+/// Identifies a span, so that other spans can name it as their parent.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TraceContext {
+    pub(crate) trace: u128,
+    pub(crate) span: u64,
+    pub(crate) is_sampled: bool,
+    /// Whether the trace began in this process.
+    pub(crate) is_local: bool,
+    pub(crate) state: Option<Arc<str>>,
+}
+
+impl TraceContext {
+    /// Reads the values of `traceparent` and of `tracestate`, which may be empty. `None` if `traceparent` is invalid.
+    pub fn parse(traceparent: &str, tracestate: &str) -> Option<Self> {
+        let mut fields = traceparent.trim().split('-');
+        let mut next = |digits| hexadecimal(fields.next()?, digits);
+        let (version, trace, span, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
+        // Later versions may have more fields.
+        if version == 0xff || version == 0 && fields.next().is_some() || trace == 0 || span == 0 {
+            return None;
+        }
+        let has_state = (1..=STATE_BYTES_MAX).contains(&tracestate.len())
+            && tracestate.bytes().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
+        Some(Self {
+            trace,
+            span: u64::try_from(span).ok()?,
+            is_sampled: flags & u128::from(SAMPLED) != 0,
+            is_local: false,
+            state: has_state.then(|| tracestate.into()),
+        })
+    }
+
+    /// The context in the headers of a request.
+    pub fn from_headers(headers: &HeaderMap) -> Option<Self> {
+        let traceparent = headers.get("traceparent")?.to_str().ok()?;
+        let states = headers.get_all("tracestate").iter();
+        let states: Vec<_> = states.filter_map(|state| state.to_str().ok()).collect();
+        Self::parse(traceparent, &states.join(","))
+    }
+
+    /// The context in the variables `TRACEPARENT` and `TRACESTATE`.
+    pub fn from_environment() -> Option<Self> {
+        let state = std::env::var("TRACESTATE").unwrap_or_default();
+        Self::parse(&std::env::var("TRACEPARENT").ok()?, &state)
+    }
+
+    /// The context of the enclosing [`scope`].
+    pub fn current() -> Option<Self> {
+        CURRENT.try_with(Clone::clone).ok().flatten()
+    }
+
+    /// The ID of the trace, in 32 hexadecimal digits.
+    pub fn trace_id(&self) -> String {
+        format!("{:032x}", self.trace)
+    }
+
+    /// The value of the header `traceparent`.
+    pub fn traceparent(&self) -> String {
+        let flags = if self.is_sampled { SAMPLED } else { 0 };
+        format!("00-{:032x}-{:016x}-{flags:02x}", self.trace, self.span)
+    }
+
+    /// The value of the header `tracestate`.
+    pub fn tracestate(&self) -> Option<&str> {
+        self.state.as_deref()
+    }
+
+    /// Whether the trace is recorded, or is known to another process.
+    pub fn is_observed(&self) -> bool {
+        self.is_sampled || !self.is_local
+    }
+
+    /// Sets the headers `traceparent` and `tracestate`.
+    pub fn add_to(&self, headers: &mut HeaderMap) {
+        let traceparent = self.traceparent();
+        for (name, text) in [
+            ("traceparent", Some(&*traceparent)),
+            ("tracestate", self.tracestate()),
+        ] {
+            if let Some(Ok(value)) = text.map(HeaderValue::from_str) {
+                headers.insert(name, value);
+            }
+        }
+    }
+}
+
+/// Runs a future with this as [`TraceContext::current`]. Tasks that it spawns do not inherit the context.
+pub fn scope<F: Future>(context: Option<TraceContext>, future: F) -> impl Future<Output = F::Output> {
+    CURRENT.scope(context, future)
+}
+
+fn hexadecimal(text: &str, digits: usize) -> Option<u128> {
+    let is_valid = text.len() == digits && text.bytes().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
+    u128::from_str_radix(text, 16).ok().filter(|_| is_valid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const IDS: &str = "000102030405060708090a0b0c0d0e0f-00000000000000a7";
+
+    #[test]
+    fn valid_contexts_are_passed_on_in_version_0() {
+        for (version, rest, flags) in [("00", "01", "01"), ("00", "00", "00"), ("07", "81-more", "01")] {
+            let context = TraceContext::parse(&format!("{version}-{IDS}-{rest}"), "a=b").unwrap();
+            assert_eq!(context.traceparent(), format!("00-{IDS}-{flags}"));
+            let mut headers = HeaderMap::new();
+            context.add_to(&mut headers);
+            assert_eq!(TraceContext::from_headers(&headers), Some(context));
+        }
+    }
+
+    #[test]
+    fn invalid_contexts_are_ignored() {
+        for text in [
+            String::new(),
+            format!("00-{IDS}"),
+            format!("ff-{IDS}-01"),
+            format!("00-{IDS}-01-more"),
+            format!("00-{IDS}-+1"),
+            format!("00-{IDS}-é"),
+            format!("00-{}-01", IDS.to_uppercase()),
+            format!("00-{:032}-{:016}-01", 0, 1),
+            format!("00-{:032}-{:016}-01", 1, 0),
+        ] {
+            assert_eq!(TraceContext::parse(&text, ""), None, "{text}");
+        }
+        for state in ["a=\n", "a=\0", &"a".repeat(STATE_BYTES_MAX + 1)] {
+            let context = TraceContext::parse(&format!("00-{IDS}-01"), state).unwrap();
+            assert_eq!(context.tracestate(), None);
+        }
+    }
+}

@@ -1,0 +1,242 @@
+//! Traces from a client through the nodes to the executors.
+
+use processes::cluster::{Cluster, Options};
+use processes::collector::{Collector, Span};
+use processes::process::{self, Finished};
+use processes::wait::eventually;
+use processes::{api, binaries, http};
+use raftlog_client::trace::{TraceContext, scope};
+use raftlog_client::{Submission, WaitFor};
+use std::path::Path;
+use tokio::task::JoinSet;
+
+/// The span of the caller.
+const ROOT: &str = "00000000000000a7";
+const CALL: &str = "raftlog.v1.Operations/SubmitClientRequest";
+
+fn trace(number: u32) -> String {
+    format!("{number:032x}")
+}
+
+fn traceparent(number: u32, flags: &str) -> String {
+    format!("00-{}-{ROOT}-{flags}", trace(number))
+}
+
+/// Nodes export by gRPC, and replicators by HTTP.
+fn traced(nodes: u32, url: &str, executor: &[&str]) -> Options {
+    let mut options = Options::quick()
+        .of(nodes)
+        .with_node_flags(&["--otlp-endpoint", url]);
+    options.replicator_flags = vec![format!("--otlp-endpoint={url}/v1/traces")];
+    options
+        .replicator_flags
+        .extend(executor.iter().map(|&flag| flag.to_owned()));
+    options
+}
+
+/// Runs `raftctl submit` at a node. Variables and arguments are separated by spaces.
+async fn submit(cluster: &Cluster, node: u32, variables: &str, arguments: &str) -> Finished {
+    let (raftctl, address) = (
+        binaries::path("raftctl").to_str().unwrap(),
+        cluster.address(node).to_string(),
+    );
+    let mut words: Vec<&str> = variables.split_whitespace().collect();
+    words.extend([raftctl, "--endpoints", &address, "submit"]);
+    words.extend(arguments.split(' '));
+    let finished = process::run(Path::new("/usr/bin/env"), &words, b"a\nb\nc\n").await;
+    assert_eq!(finished.code, 0, "{:?}", finished.stderr);
+    finished
+}
+
+fn names(path: &[Span]) -> Vec<&str> {
+    path.iter().map(|span| span.name.as_str()).collect()
+}
+
+async fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
+    let metrics = http::get(cluster.http_port(1), "/metrics").await.unwrap().body;
+    metrics
+        .lines()
+        .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn trace_leads_from_raftctl_through_a_follower_to_every_endpoint() {
+    let collector = Collector::start().await;
+    let url = &collector.url;
+    let executor = ["--executor=http", &format!("--http-url={url}/execute")];
+    let cluster = Cluster::start(traced(3, url, &executor)).await;
+    let follower = cluster.others(&[cluster.leader().await])[0];
+    let variables = format!(
+        "OTEL_EXPORTER_OTLP_ENDPOINT={url} OTEL_SERVICE_NAME=shop TRACEPARENT={} TRACESTATE=a=b",
+        traceparent(1, "01")
+    );
+    let submitted = submit(&cluster, follower, &variables, "-o json hello").await;
+    assert!(submitted.stderr.is_empty(), "{:?}", submitted.stderr);
+    let answer: serde_json::Value = serde_json::from_str(&submitted.text()).unwrap();
+    assert_eq!(answer["trace_id"], trace(1));
+
+    // The endpoint fails once.
+    let paths = collector.paths((&trace(1), ROOT), "execute", 4).await;
+    let mut executed_on = Vec::new();
+    for path in &paths {
+        // The follower may have been elected meanwhile.
+        let calls = if path[1].attributes["raftlog.node"] == follower.to_string() {
+            1
+        } else {
+            2
+        };
+        assert_eq!(
+            names(path),
+            [
+                &["execute", "commit"],
+                &[CALL; 2][..calls],
+                &["submit", "raftctl submit"]
+            ]
+            .concat()
+        );
+        let services = [0, 1, calls + 2].map(|step| &path[step].attributes["service.name"]);
+        assert_eq!(services, ["raft-replicator", "raft-node", "shop"]);
+        let expected = format!("00-{}-{}-01", trace(1), path[0].id);
+        let executions = collector.executions();
+        assert!(
+            executions
+                .iter()
+                .any(|headers| headers["traceparent"] == expected && headers["tracestate"] == "a=b")
+        );
+        match &path[0].error {
+            None => executed_on.push(&path[0].attributes["raftlog.node"]),
+            Some(why) => assert!(why.contains("503"), "{why}"),
+        }
+    }
+    executed_on.sort();
+    assert_eq!(executed_on, ["1", "2", "3"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn concurrent_submissions_and_streams_keep_their_traces() {
+    let collector = Collector::start().await;
+    let cluster = Cluster::start(traced(3, &collector.url, &[])).await;
+    let client = cluster.client(raftlog_client::Options::default());
+    let session = std::sync::Arc::new(client.open_session().await.unwrap());
+    let mut submissions = JoinSet::new();
+    for number in 1..=50 {
+        let (session, context) = (
+            session.clone(),
+            TraceContext::parse(&traceparent(number, "01"), ""),
+        );
+        submissions.spawn(scope(context, async move {
+            (number, session.submit("same").await.unwrap())
+        }));
+    }
+    for (number, committed) in submissions.join_all().await {
+        for path in collector.paths((&trace(number), ROOT), "execute", 3).await {
+            assert_eq!(path[0].attributes["raftlog.index"], committed.index.to_string());
+        }
+    }
+    let follower = cluster.others(&[cluster.leader().await])[0];
+    submit(
+        &cluster,
+        follower,
+        &format!("TRACEPARENT={}", traceparent(99, "01")),
+        "--stdin",
+    )
+    .await;
+    for path in collector.paths((&trace(99), ROOT), "execute", 9).await {
+        assert_eq!(
+            names(&path)[1..3],
+            ["commit", "raftlog.v1.Operations/SubmitStream"]
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_get_the_context_even_if_it_is_not_sampled() {
+    let collector = Collector::start().await;
+    let executor = [
+        "--executor=exec",
+        r#"--exec-command=["sh","-c","printf %s $TRACEPARENT"]"#,
+    ];
+    let mut cluster = Cluster::start(traced(1, &collector.url, &executor)).await;
+    let client = cluster.client(raftlog_client::Options::default());
+    let seen = async |traceparent: &str| {
+        let submission = Submission {
+            wait_for: WaitFor::Executed,
+            ..Submission::new("hello")
+        };
+        let committed = scope(TraceContext::parse(traceparent, ""), client.submit(submission)).await;
+        let text = String::from_utf8(committed.unwrap().result.unwrap().to_vec()).unwrap();
+        text.split('-').map(str::to_owned).collect::<Vec<_>>()
+    };
+    let fields = seen(&traceparent(1, "00")).await;
+    assert_eq!([&fields[1], &fields[3]], [&trace(1), "00"]);
+
+    // Without a context, the node begins a trace. Programs export their last spans when they stop.
+    api::submit(cluster.address(1), "").await.unwrap_err();
+    let fields = seen("").await;
+    cluster.replicator(1).terminate().await;
+    let path = collector.paths((&fields[1], ""), "execute", 1).await.remove(0);
+    assert_eq!(
+        (names(&path), &path[0].id),
+        (vec!["execute", "commit", CALL], &fields[2])
+    );
+    let spans = collector.spans();
+    assert!(spans.iter().all(|span| span.trace != trace(1)), "{spans:?}");
+    let errors: Vec<_> = spans.iter().filter_map(|span| span.error.as_ref()).collect();
+    assert!(matches!(errors[..], [why] if why.contains("empty")), "{errors:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn operations_succeed_without_a_collector() {
+    // The port is reserved, and refuses connections.
+    let socket = tokio::net::TcpSocket::new_v4().unwrap();
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let url = format!("http://{}", socket.local_addr().unwrap());
+    let cluster = Cluster::start(traced(1, &url, &[])).await;
+    for (variables, warning) in [
+        ("", "check the collector"),
+        ("OTEL_TRACES_SAMPLER=x", "tracing is off"),
+    ] {
+        let submitted = submit(
+            &cluster,
+            1,
+            variables,
+            &format!("--otlp-endpoint {url} --wait-for executed hello"),
+        )
+        .await;
+        assert!(
+            submitted.stderr.concat().contains(warning),
+            "{:?}",
+            submitted.stderr
+        );
+    }
+    eventually("dropped spans", async || {
+        let dropped = metric(&cluster, "raftlog_trace_spans_dropped_total").await;
+        (dropped > Some(0.0)).then_some(()).ok_or(format!("{dropped:?}"))
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn by_default_commits_are_timed_and_not_traced() {
+    let collector = Collector::start().await;
+    let mut options = Options::quick().of(1);
+    options.replicator_flags = vec![
+        "--executor=http".into(),
+        format!("--http-url={}/execute", collector.url),
+    ];
+    let cluster = Cluster::start(options).await;
+    submit(
+        &cluster,
+        1,
+        &format!("TRACEPARENT={}", traceparent(1, "01")),
+        "--wait-for executed a b",
+    )
+    .await;
+    assert!(!collector.executions()[0].contains_key("traceparent"));
+    assert_eq!(metric(&cluster, "raftlog_trace_contexts").await, None);
+    assert_eq!(
+        metric(&cluster, "raftlog_node_commit_seconds_count").await,
+        Some(2.0)
+    );
+    assert!(metric(&cluster, "raftlog_node_commit_seconds_sum").await > Some(0.0));
+}
