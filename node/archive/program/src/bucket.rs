@@ -20,6 +20,7 @@ use raftlog_archive::{
 
 use crate::{
     client::Http,
+    container::Provider,
     credentials::{Credentials, Profile},
     failure::Failure,
     settings::Settings,
@@ -59,7 +60,7 @@ impl Bucket {
         if let Some(endpoint) = &settings.endpoint {
             builder = builder.with_endpoint(endpoint);
         }
-        let store = with_credentials(builder, &settings.credentials).build();
+        let store = with_credentials(builder, &settings)?.build();
         Ok(Self {
             store: store.map_err(|error| failed(&error))?,
             url: format!("s3://{bucket}/{prefix}").trim_end_matches('/').to_owned(),
@@ -88,8 +89,12 @@ impl Bucket {
 }
 
 /// Always chooses credentials: without them, the builder would ask the metadata service of the machine.
-fn with_credentials(builder: AmazonS3Builder, credentials: &Credentials) -> AmazonS3Builder {
-    match credentials.clone() {
+fn with_credentials(builder: AmazonS3Builder, settings: &Settings) -> Result<AmazonS3Builder, Error> {
+    Ok(match settings.credentials.clone() {
+        Credentials::Container(service) => {
+            let http = Http::direct(settings.authorities.as_deref())?;
+            builder.with_credentials(Arc::new(Provider::new(service, http)))
+        }
         Credentials::Keys { id, secret, session } => {
             builder.with_credentials(Arc::new(StaticCredentialProvider::new(AwsCredential {
                 key_id: id,
@@ -112,7 +117,7 @@ fn with_credentials(builder: AmazonS3Builder, credentials: &Credentials) -> Amaz
         .into_iter()
         .filter_map(|(key, value)| Some((key, value?)))
         .fold(builder, |builder, (key, value)| builder.with_config(key, value)),
-    }
+    })
 }
 
 impl Objects for Bucket {

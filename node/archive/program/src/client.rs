@@ -11,7 +11,7 @@ use object_store::{
     client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
 };
 use raftlog_archive::{Error, object::OBJECT_BYTES_MAX};
-use reqwest::{Body, Certificate, Client, Request, redirect};
+use reqwest::{Body, Certificate, Client, ClientBuilder, Request, redirect};
 
 use crate::failure::{self, Failure};
 
@@ -30,9 +30,18 @@ pub(crate) struct Http(Client);
 impl Http {
     /// Trusts the servers of the authorities in this file, or else those that the system trusts.
     pub(crate) fn new(authorities: Option<&Path>) -> Result<Self, Error> {
+        Self::build(Client::builder(), authorities)
+    }
+
+    /// Like [`Http::new`], but ignores the proxy variables of the environment.
+    pub(crate) fn direct(authorities: Option<&Path>) -> Result<Self, Error> {
+        Self::build(Client::builder().no_proxy(), authorities)
+    }
+
+    fn build(builder: ClientBuilder, authorities: Option<&Path>) -> Result<Self, Error> {
         // Fails only if there is a provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = Client::builder()
+        let mut builder = builder
             .redirect(redirect::Policy::none())
             .http1_only()
             .connect_timeout(CONNECT_TIMEOUT)
@@ -49,13 +58,15 @@ impl Http {
         Ok(Self(client))
     }
 
-    async fn exchange(&self, request: HttpRequest) -> Result<(Parts, Bytes), HttpError> {
+    /// Sends a request, and reads the whole answer.
+    pub(crate) async fn exchange(&self, request: HttpRequest) -> Result<(Parts, Bytes), HttpError> {
         let request = Request::try_from(request.map(Body::wrap)).map_err(|error| failed(&error))?;
         let response = self.0.execute(request).await.map_err(|error| {
             let kind = match &error {
                 error if error.is_timeout() => HttpErrorKind::Timeout,
                 error if error.is_connect() => HttpErrorKind::Connect,
-                _ => HttpErrorKind::Interrupted,
+                // This kind is sent again even if it is a PUT, which at worst finds its own object.
+                _ => HttpErrorKind::Request,
             };
             HttpError::new(kind, Failure::of_connection(&error))
         })?;
@@ -67,7 +78,7 @@ impl Http {
 }
 
 fn failed(error: &(dyn std::error::Error + 'static)) -> HttpError {
-    HttpError::new(HttpErrorKind::Interrupted, Failure::of_connection(error))
+    HttpError::new(HttpErrorKind::Request, Failure::of_connection(error))
 }
 
 #[async_trait]

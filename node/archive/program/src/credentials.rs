@@ -1,6 +1,7 @@
 //! Credentials for S3, from the places that the tools of AWS use.
 //!
-//! Metadata services of machines and containers are never asked: without other credentials, there is an error instead of a request.
+//! The metadata service of the machine is never asked, and that of a container only if a variable names it: without other credentials, there
+//! is an error instead of a request.
 
 use std::{
     fmt,
@@ -15,13 +16,13 @@ use object_store::{aws::AwsCredential, client::CredentialProvider};
 
 use raftlog_archive::Error;
 
-use crate::failure::Failure;
+use crate::{container::Service, failure::Failure};
 
 /// Maximum size of a file with credentials.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// Reads an environment variable.
-type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub(crate) type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// The source of credentials.
 #[derive(Clone, PartialEq, Eq)]
@@ -41,6 +42,8 @@ pub(crate) enum Credentials {
     },
     /// A profile in a file, which may change at any time.
     File { path: PathBuf, profile: String },
+    /// The credential service of a container platform.
+    Container(Service),
 }
 
 impl fmt::Debug for Credentials {
@@ -49,6 +52,7 @@ impl fmt::Debug for Credentials {
             Self::Keys { .. } => "Keys",
             Self::Role { .. } => "Role",
             Self::File { .. } => "File",
+            Self::Container(_) => "Container",
         })
     }
 }
@@ -88,7 +92,7 @@ impl Credentials {
         let path = variable("HOME").map(|home| Path::new(&home).join(".aws/credentials"));
         match path.filter(|path| path.is_file()) {
             Some(path) => Ok(Self::File { path, profile }),
-            None => Err(Error::lasting(
+            None => Service::find(variable)?.map(Self::Container).ok_or_else(|| Error::lasting(
                 "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE",
             )),
         }
@@ -111,11 +115,7 @@ impl CredentialProvider for Profile {
     type Credential = AwsCredential;
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let read = self.read();
-        read.map(Arc::new).map_err(|why| object_store::Error::Generic {
-            store: "S3",
-            source: Box::new(Failure::new(why)),
-        })
+        Ok(Arc::new(self.read().map_err(Failure::new)?))
     }
 }
 
@@ -140,7 +140,8 @@ impl Profile {
     }
 }
 
-fn read(path: &Path) -> io::Result<String> {
+/// Reads a file with a secret.
+pub(crate) fn read(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_string(&mut text)?;
     Ok(text)

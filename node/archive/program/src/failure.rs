@@ -82,6 +82,15 @@ impl fmt::Display for Failure {
 
 impl Error for Failure {}
 
+impl From<Failure> for object_store::Error {
+    fn from(failure: Failure) -> Self {
+        Self::Generic {
+            store: "S3",
+            source: Box::new(failure),
+        }
+    }
+}
+
 /// An error and its causes.
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |&error| cause(error))

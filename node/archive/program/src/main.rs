@@ -2,6 +2,7 @@
 
 mod bucket;
 mod client;
+mod container;
 mod credentials;
 mod failure;
 mod settings;
