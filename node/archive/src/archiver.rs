@@ -1,32 +1,30 @@
-//! Runs the archiver: it reads the log, writes what [`Chain`] decides, and takes snapshots.
+//! Runs the archiver. A session archives the operations and the snapshots of a cluster side by side.
 //!
-//! A failure ends the session: nothing that is in memory matters, and the next session continues after the end of the archive.
+//! A failure of the cluster ends the session, which first writes the operations that it has read. The next session continues after the end
+//! of the archive.
 
-use std::{future::Future, pin::Pin, time::Duration};
+mod copying;
+mod maintenance;
 
-use raftlog_proto::v1::LoggedOperation;
-use tokio::time::{Instant, sleep, sleep_until};
-
-use crate::{
-    chain::{Chain, Object},
-    error::Error,
-    names,
-    object::{Head, Place},
-    objects::Created,
-    retention,
-    segment::Operation,
-    snapshot,
-    source::{Next, Operations as _, Source},
-    store::{Contents, Store},
+use std::{
+    cell::{Cell, RefCell},
+    future::Future,
+    time::Duration,
 };
 
-/// The first and the longest delay between two sessions after a failure.
+use futures::{FutureExt as _, future::FusedFuture};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
+
+use crate::{error::Error, object::Place, source::Source, store::Store};
+use copying::Copying;
+
+/// The first and the longest delay after a failure.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
-/// The end of the archive counts as known for this time, or for half of the retention period if that is shorter. Later, retention of another
-/// archiver may have deleted the objects that follow.
-const END_KNOWN: Duration = Duration::from_hours(1);
-/// The delay before a failed snapshot is tried again.
-const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_mins(1);
+/// Time limit for the last write of an archiver that is stopped. Kubernetes kills it after 30 s.
+const LAST_WRITE_MAX: Duration = Duration::from_secs(20);
 
 /// When the archiver writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,7 +44,7 @@ pub struct Settings {
 pub enum Event {
     /// A session began, and continues after this operation of the cluster.
     Begun(u64, Place),
-    /// Length of all objects of the cluster in the archive, without those that are written later.
+    /// Length of all objects of the cluster in the archive.
     Size(u64),
     /// The archive has all operations up to this one.
     Archived(Place),
@@ -84,6 +82,44 @@ pub struct Archiver<'a, S, W> {
     pub wall: W,
 }
 
+/// A delay that doubles with each failure.
+struct Backoff(Duration);
+
+impl Backoff {
+    fn new() -> Self {
+        Self(RETRY_DELAYS.0)
+    }
+
+    fn next(&mut self, longest: Duration) -> Duration {
+        let delay = self.0.min(longest);
+        self.0 = delay * 2;
+        delay
+    }
+}
+
+/// The state that both halves of a session share.
+struct Session<'a, S> {
+    source: &'a S,
+    store: &'a Store,
+    settings: Settings,
+    wall: &'a dyn Fn() -> i64,
+    /// The start of the archiver, by the steady clock and by the wall clock.
+    started: (Instant, i64),
+    report: &'a dyn Fn(Event),
+    cluster: u64,
+    /// Length of all objects of the cluster.
+    bytes: Cell<u64>,
+    /// Notified when operations arrive. A cluster without any has no snapshot.
+    arrived: Notify,
+}
+
+impl<S> Session<'_, S> {
+    fn set_size(&self, bytes: u64) {
+        self.bytes.set(bytes);
+        (self.report)(Event::Size(bytes));
+    }
+}
+
 impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
     /// Archives until `stop` completes, and then writes the operations that it has read. Only lasting errors end it.
     pub async fn run(
@@ -91,16 +127,20 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
         stop: impl Future<Output = ()>,
         report: &mut dyn FnMut(Event),
     ) -> Result<(), Error> {
-        self.store.check_create_only().await?;
-        let mut stop = std::pin::pin!(stop);
-        let (first_delay, delay_max) = RETRY_DELAYS;
-        let mut delay = first_delay;
-        let mut stopped = false;
+        let started = (Instant::now(), (self.wall)());
+        let report = RefCell::new(report);
+        let report = |event| report.borrow_mut()(event);
+        let mut stop = std::pin::pin!(stop.fuse());
+        tokio::select! {
+            () = &mut stop => return self.stopped(),
+            checked = self.store.check_create_only() => checked?,
+        }
+        let mut backoff = Backoff::new();
         loop {
             let begun = Instant::now();
-            let ended = self.session(stop.as_mut(), &mut stopped, report).await;
-            if stopped {
-                return ended.map(drop);
+            let ended = self.session(&mut stop, started, &report).await;
+            if stop.is_terminated() {
+                return ended.and_then(|_| self.stopped());
             }
             match ended {
                 Ok(Ended::Complete) => return Ok(()),
@@ -108,210 +148,75 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
                 Err(error) if error.is_temporary() && !self.settings.once => report(Event::Failing(error)),
                 Err(error) => return Err(error),
             }
-            if begun.elapsed() > delay_max {
-                delay = first_delay;
+            if begun.elapsed() > RETRY_DELAYS.1 {
+                backoff = Backoff::new();
             }
             tokio::select! {
-                () = stop.as_mut() => return Ok(()),
-                () = sleep(delay) => delay = (delay * 2).min(delay_max),
+                () = &mut stop => return self.stopped(),
+                () = sleep(backoff.next(RETRY_DELAYS.1)) => {}
             }
         }
+    }
+
+    /// A script must not take an interrupted run for a complete archive.
+    fn stopped(&self) -> Result<(), Error> {
+        if self.settings.once {
+            return Err(self.incomplete());
+        }
+        Ok(())
+    }
+
+    fn incomplete(&self) -> Error {
+        Error::temporary(format!(
+            "stopped before all operations were in {}: start the archiver again",
+            self.store.url()
+        ))
     }
 
     async fn session(
         &self,
-        mut stop: Pin<&mut impl Future<Output = ()>>,
-        stopped: &mut bool,
-        report: &mut dyn FnMut(Event),
+        stop: &mut (impl Future<Output = ()> + Unpin),
+        started: (Instant, i64),
+        report: &dyn Fn(Event),
     ) -> Result<Ended, Error> {
-        let Settings {
-            flush_interval, once, ..
-        } = self.settings;
-        let cluster = self.source.cluster().await?;
-        let contents = self.store.contents(cluster).await?;
-        let end = self.store.end(cluster, &contents).await?;
+        let find = async {
+            let cluster = self.source.cluster().await?;
+            let contents = self.store.contents(cluster).await?;
+            Ok::<_, Error>((cluster, self.store.end(cluster, &contents).await?, contents))
+        };
+        let (cluster, end, contents) = tokio::select! {
+            () = &mut *stop => return Ok(Ended::Complete),
+            found = find => found?,
+        };
+        let session = Session {
+            source: self.source,
+            store: self.store,
+            settings: self.settings,
+            wall: &self.wall,
+            started,
+            report,
+            cluster,
+            bytes: Cell::new(0),
+            arrived: Notify::new(),
+        };
         report(Event::Begun(cluster, end));
-        report(Event::Size(contents.bytes));
-        let start = Instant::now();
-        let mut chain = Chain::new(cluster, end, flush_interval, (self.wall)());
-        let mut operations = self.source.operations(end.index + 1, once);
-        let mut snapshot_due = start + self.until_next_snapshot(cluster, &contents).await?;
-        let mut snapshot = None;
-        loop {
-            let due = chain.due().map(|due| start + due);
-            tokio::select! {
-                () = stop.as_mut() => {
-                    *stopped = true;
-                    let ended = self.flush(&mut chain, &operations, report).await?;
-                    return Ok(ended.unwrap_or(Ended::Complete));
-                }
-                next = operations.next() => match next? {
-                    Next::Operations(read) => {
-                        for operation in read {
-                            if chain.is_full()
-                                && let Some(ended) = self.flush(&mut chain, &operations, report).await?
-                            {
-                                return Ok(ended);
-                            }
-                            self.take(&mut chain, operation, start.elapsed())?;
-                        }
-                    }
-                    Next::End => {
-                        let ended = self.flush(&mut chain, &operations, report).await?;
-                        if snapshot_due <= Instant::now() {
-                            self.maintain(cluster).await.into_iter().for_each(report);
-                        }
-                        return Ok(ended.unwrap_or(Ended::Complete));
-                    }
-                    Next::NoLongerHeld => {
-                        if let Some(ended) = self.flush(&mut chain, &operations, report).await? {
-                            return Ok(ended);
-                        }
-                        if let Some(ended) = self.skip(&mut chain, report).await? {
-                            return Ok(ended);
-                        }
-                        operations = self.source.operations(chain.end().index + 1, once);
-                    }
-                    Next::OtherHistory => return Ok(Ended::Outdated),
-                },
-                () = sleep_until(due.unwrap_or(start)), if due.is_some() => {
-                    if let Some(ended) = self.flush(&mut chain, &operations, report).await? {
-                        return Ok(ended);
-                    }
-                }
-                () = sleep_until(snapshot_due), if snapshot.is_none() && !once => {
-                    snapshot = Some(Box::pin(self.maintain(cluster)));
-                }
-                events = async { snapshot.as_mut().expect("it is being taken").await }, if snapshot.is_some() => {
-                    snapshot = None;
-                    let is_taken = events.iter().any(|event| matches!(event, Event::Snapshot(_)));
-                    let delay = if is_taken { self.settings.snapshot_every } else { SNAPSHOT_RETRY_DELAY };
-                    snapshot_due = Instant::now() + delay;
-                    events.into_iter().for_each(&mut *report);
-                }
+        session.set_size(contents.bytes);
+        let mut copying = Copying::new(&session, end);
+        let copy = async {
+            let ended = copying.run().await?;
+            if self.settings.once && matches!(ended, Ended::Complete) && copying.end().index > 0 {
+                session.maintain_once(&contents).await?;
             }
-        }
-    }
-
-    fn take(&self, chain: &mut Chain, operation: LoggedOperation, now: Duration) -> Result<(), Error> {
-        let operation = Operation {
-            place: Place {
-                index: operation.index,
-                running_hash: operation.running_hash,
-            },
-            term: operation.term,
-            received: (self.wall)(),
-            data: operation.data,
+            Ok(ended)
         };
-        chain.take(operation, now).map_err(Error::lasting)
-    }
-
-    /// Writes the operations that wait. Returns how the session ends if they may belong to another cluster.
-    async fn flush(
-        &self,
-        chain: &mut Chain,
-        operations: &S::Operations,
-        report: &mut dyn FnMut(Event),
-    ) -> Result<Option<Ended>, Error> {
-        while let Some(segment) = chain.segment() {
-            if !self.still_ends_there(chain).await? {
-                return Ok(Some(Ended::Outdated));
-            }
-            // A recovered cluster continues the log of its parent, also at the same replicators.
-            if operations.cluster().await? != chain.cluster() {
-                return Ok(Some(Ended::Outdated));
-            }
-            self.create(chain, segment).await?;
-            report(Event::Archived(chain.end()));
+        // Neither half may pause while the other waits: they share connections and credentials, with their locks.
+        tokio::select! {
+            ended = copy => return ended,
+            never = session.maintain_regularly(&contents), if !self.settings.once => match never {},
+            () = stop => {}
         }
-        Ok(None)
-    }
-
-    /// Whether the archive ends where `chain` does. Looks again if it was seen long ago.
-    async fn still_ends_there(&self, chain: &mut Chain) -> Result<bool, Error> {
-        let known = self
-            .settings
-            .keep
-            .map_or(END_KNOWN, |keep| END_KNOWN.min(keep / 2));
-        let now = (self.wall)();
-        if !chain.is_outdated(now, known) {
-            return Ok(true);
-        }
-        let contents = self.store.contents(chain.cluster()).await?;
-        let still = self.store.end(chain.cluster(), &contents).await? == chain.end();
-        if still {
-            chain.saw_end(now);
-        }
-        Ok(still)
-    }
-
-    /// Continues after a new snapshot, because the next operation is lost. Returns how the session ends if another archiver has continued.
-    async fn skip(&self, chain: &mut Chain, report: &mut dyn FnMut(Event)) -> Result<Option<Ended>, Error> {
-        let end = chain.end();
-        let place = snapshot::archive(self.source, self.store, chain.cluster(), (self.wall)()).await?;
-        let gap = chain.gap(place).ok_or_else(|| {
-            Error::temporary(format!(
-                "no replicator holds operation {}, and the node's snapshot ends with operation {}: waiting for a newer one",
-                end.index + 1,
-                place.index
-            ))
-        })?;
-        if !self.still_ends_there(chain).await? {
-            return Ok(Some(Ended::Outdated));
-        }
-        self.create(chain, gap).await?;
-        report(Event::Missed(end.index + 1, chain.end().index));
-        Ok(None)
-    }
-
-    /// Creates the next object, or else continues after the object that has its name.
-    async fn create(&self, chain: &mut Chain, object: Object) -> Result<(), Error> {
-        let Object { first, bytes } = object;
-        let own = Head::decode(&bytes).map_err(Error::lasting)?;
-        let name = names::log(chain.cluster(), first);
-        let head = match self.store.create(&name, bytes.into()).await? {
-            Created::Now => own,
-            Created::Before => self.store.read_log(chain.cluster(), first).await?.0,
-        };
-        chain
-            .advance(&head, (self.wall)())
-            .map_err(|why| self.store.damaged(&name, &why))
-    }
-
-    /// Archives a snapshot, and then deletes what is not needed any more.
-    async fn maintain(&self, cluster: u64) -> Vec<Event> {
-        let now = (self.wall)();
-        let mut events = vec![
-            match snapshot::archive(self.source, self.store, cluster, now).await {
-                Ok(place) => Event::Snapshot(place),
-                Err(error) => Event::NoSnapshot(error),
-            },
-        ];
-        if let Some(keep) = self.settings.keep {
-            let time = now.saturating_sub(i64::try_from(keep.as_millis()).unwrap_or(i64::MAX));
-            match retention::apply(self.store, cluster, time).await {
-                Ok(0) => {}
-                Ok(deleted) => events.push(Event::Deleted(deleted)),
-                Err(error) => events.push(Event::NotDeleted(error)),
-            }
-        }
-        // Its failure will show soon, at the next write.
-        if let Ok(contents) = self.store.contents(cluster).await {
-            events.push(Event::Size(contents.bytes));
-        }
-        events
-    }
-
-    async fn until_next_snapshot(&self, cluster: u64, contents: &Contents) -> Result<Duration, Error> {
-        let Some(newest) = contents.snapshots.last() else {
-            return Ok(Duration::ZERO);
-        };
-        let (head, _) = snapshot::read_manifest(self.store, cluster, *newest).await?;
-        // After the clock was set back, the age is unknown.
-        let age = u64::try_from((self.wall)().saturating_sub(head.times.latest)).unwrap_or(u64::MAX);
-        Ok(self
-            .settings
-            .snapshot_every
-            .saturating_sub(Duration::from_millis(age)))
+        let written = timeout(LAST_WRITE_MAX, copying.write()).await;
+        written.map_err(|_| self.incomplete())??;
+        Ok(Ended::Complete)
     }
 }

@@ -127,9 +127,9 @@ impl Chain {
 
     /// The gap up to a snapshot, after the log has lost operations that are not in the archive. `None` if the snapshot is not after the end
     /// of the archive.
-    pub fn gap(&self, snapshot: Place) -> Option<Object> {
+    pub fn gap(&self, snapshot: Place, wall: i64) -> Option<Object> {
         let places = (self.end, snapshot);
-        let head = Head::new(Kind::Gap, self.cluster, places, Times::default(), &[]);
+        let head = Head::new(Kind::Gap, self.cluster, places, Times::at(wall), &[]);
         (snapshot.index > self.end.index).then(|| self.object(head.encode(&[])))
     }
 
@@ -203,7 +203,7 @@ mod tests {
         let start = Place::default();
         let log = operations(start, 10, 0);
         let written = |count: usize| head(&chain(start, &log[..count]).segment().unwrap());
-        let gap = head(&chain(start, &[]).gap(log[6].place).unwrap());
+        let gap = head(&chain(start, &[]).gap(log[6].place, 0).unwrap());
         for (name, found, end, waiting) in [
             ("its own segment, after a lost response", written(5), 5, 0),
             ("a shorter segment", written(3), 3, 2),
@@ -294,8 +294,8 @@ mod tests {
     fn gap_needs_a_later_snapshot() {
         let log = operations(Place::default(), 4, 0);
         let chain = chain(log[2].place, &[]);
-        assert_eq!(chain.gap(log[2].place), None);
-        let gap = head(&chain.gap(log[3].place).unwrap());
+        assert_eq!(chain.gap(log[2].place, 0), None);
+        let gap = head(&chain.gap(log[3].place, 0).unwrap());
         assert_eq!((gap.kind, gap.first(), gap.after), (Kind::Gap, 4, log[3].place));
     }
 }

@@ -1,5 +1,7 @@
 //! A real cluster as a [`Source`], through the public API.
 
+mod log_reader;
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,17 +11,17 @@ use raftlog_proto::{
     reason,
     v1::{DownloadSnapshotRequest, DownloadSnapshotResponse},
 };
-use tokio::{sync::mpsc, task::JoinHandle};
 use tonic::{Status, Streaming};
 
 use crate::{
     error::Error,
     object::Place,
-    source::{Data, Next, Operations, Source, Taken},
+    source::{Data, Source, Taken},
 };
+use log_reader::{LogReader, Replicators};
 
-/// Number of messages that are read ahead of the archiver.
-const READ_AHEAD: usize = 2;
+/// Time limit for each pause of a download.
+const PAUSE_MAX: Duration = Duration::from_mins(1);
 /// Time limit for the status of a replicator or node.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before an interrupted download continues.
@@ -31,8 +33,7 @@ const INTERRUPTIONS_MAX: u32 = 20;
 #[derive(Debug)]
 pub struct ClusterSource {
     client: Client,
-    log: OperationLog,
-    replicators: Vec<Endpoint>,
+    replicators: Replicators,
 }
 
 impl ClusterSource {
@@ -40,9 +41,16 @@ impl ClusterSource {
     pub fn new(client: Client, log: OperationLog, replicators: Vec<Endpoint>) -> Self {
         Self {
             client,
-            log,
-            replicators,
+            replicators: Replicators {
+                log,
+                endpoints: replicators,
+            },
         }
+    }
+
+    /// The last operation that a replicator knows to be committed.
+    pub async fn committed(&self) -> Result<u64, Error> {
+        Ok(self.replicators.any_status().await?.commit_index)
     }
 }
 
@@ -50,47 +58,21 @@ fn temporary(error: &ClientError) -> Error {
     Error::temporary(error.to_string())
 }
 
-async fn cluster_of(log: &OperationLog, replicator: &Endpoint) -> Result<u64, Error> {
-    let status = log.status_of(replicator, STATUS_TIMEOUT).await;
-    match status.map_err(|error| temporary(&error))?.cluster_id {
-        0 => Err(Error::temporary(format!(
-            "the replicator at {replicator} has never been connected to a node: start its node"
-        ))),
-        cluster => Ok(cluster),
-    }
-}
-
 impl Source for ClusterSource {
     type Operations = LogReader;
     type Data = Download;
 
     async fn cluster(&self) -> Result<u64, Error> {
-        let mut result = Err(Error::lasting("no replicators: give --replicators HOST:PORT,..."));
-        for replicator in &self.replicators {
-            result = cluster_of(&self.log, replicator).await;
-            if result.is_ok() {
-                break;
-            }
-        }
-        result
+        Ok(self.replicators.any_status().await?.cluster_id)
     }
 
-    fn operations(&self, from: u64, until_current: bool) -> LogReader {
-        let (sender, receiver) = mpsc::channel(READ_AHEAD);
-        LogReader {
-            log: self.log.clone(),
-            read_from: None,
-            receiver,
-            task: tokio::spawn(read(self.log.clone(), from, until_current, sender)),
-        }
+    fn operations(&self, cluster: u64, from: u64, until_current: bool) -> LogReader {
+        LogReader::start(self.replicators.clone(), cluster, from, until_current)
     }
 
     async fn snapshot(&self) -> Result<(Taken, Download), Error> {
-        let (response, node) = self
-            .client
-            .take_snapshot()
-            .await
-            .map_err(|error| temporary(&error))?;
+        let taken = self.client.take_snapshot().await;
+        let (response, node) = taken.map_err(|error| temporary(&error))?;
         let manifest = response.snapshot.ok_or_else(|| {
             Error::lasting(format!(
                 "{node} answered without a snapshot: check that it is a node of this version"
@@ -128,61 +110,6 @@ impl Source for ClusterSource {
     }
 }
 
-type Read = Result<(Next, Option<Endpoint>), Error>;
-
-async fn read(log: OperationLog, from: u64, until_current: bool, sender: mpsc::Sender<Read>) {
-    let mut watch = log.watch(from, until_current, false);
-    loop {
-        let (next, is_last) = match watch.next().await {
-            Ok(Some(batch)) => (Ok(Next::Operations(batch.operations)), false),
-            Ok(None) => (Ok(Next::End), true),
-            Err(ClientError::NoLongerHeld { .. }) => (Ok(Next::NoLongerHeld), true),
-            Err(ClientError::OtherPast(_)) => (Ok(Next::OtherHistory), true),
-            Err(error) => (Err(temporary(&error)), true),
-        };
-        let read = next.map(|next| (next, watch.replicator().cloned()));
-        if sender.send(read).await.is_err() || is_last {
-            return;
-        }
-    }
-}
-
-/// Reads the log in a task of its own, because an interrupted read would have to connect again.
-#[derive(Debug)]
-pub struct LogReader {
-    log: OperationLog,
-    /// The replicator of the last operations.
-    read_from: Option<Endpoint>,
-    receiver: mpsc::Receiver<Read>,
-    task: JoinHandle<()>,
-}
-
-impl Drop for LogReader {
-    fn drop(&mut self) {
-        self.task.abort();
-    }
-}
-
-impl Operations for LogReader {
-    async fn next(&mut self) -> Result<Next, Error> {
-        match self.receiver.recv().await {
-            Some(read) => {
-                let (next, replicator) = read?;
-                self.read_from = replicator.or(self.read_from.take());
-                Ok(next)
-            }
-            None => Err(Error::temporary("the log was read to its end")),
-        }
-    }
-
-    async fn cluster(&self) -> Result<u64, Error> {
-        match &self.read_from {
-            Some(replicator) => cluster_of(&self.log, replicator).await,
-            None => Err(Error::temporary("no replicator has sent operations")),
-        }
-    }
-}
-
 /// A snapshot that is being downloaded. An interrupted download continues with a new stream.
 #[derive(Debug)]
 pub struct Download {
@@ -210,11 +137,14 @@ impl Data for Download {
                         status.message()
                     )));
                 }
-                Err(status) if interruptions == INTERRUPTIONS_MAX => {
+                failed if interruptions == INTERRUPTIONS_MAX => {
+                    let why = failed
+                        .as_ref()
+                        .err()
+                        .map_or("it does not send the next data", Status::message);
                     return Err(Error::temporary(format!(
-                        "cannot download a snapshot from {}: {}",
-                        self.node,
-                        status.message()
+                        "cannot download a snapshot from {}: {why}",
+                        self.node
                     )));
                 }
                 _ => {
@@ -230,8 +160,7 @@ impl Data for Download {
 
 impl Download {
     async fn receive(&mut self) -> Result<Option<DownloadSnapshotResponse>, Status> {
-        let timeout = self.client.options().timeout;
-        let received = tokio::time::timeout(timeout, async {
+        let received = tokio::time::timeout(PAUSE_MAX, async {
             let stream = match &mut self.stream {
                 Some(stream) => stream,
                 none => none.insert(self.client.download_snapshot(&self.node, self.request).await?),

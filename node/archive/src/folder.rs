@@ -79,7 +79,8 @@ impl Objects for Folder {
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
                 file => file?,
             };
-            let mut object = Vec::new();
+            let length = file.metadata()?.len().min(bytes_max);
+            let mut object = Vec::with_capacity(usize::try_from(length).unwrap_or(0));
             file.take(bytes_max).read_to_end(&mut object)?;
             Ok(Some(object.into()))
         })
@@ -106,9 +107,14 @@ impl Objects for Folder {
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
         let name = name.to_owned();
         self.run("delete from", move |path| {
-            match fs::remove_file(path.join(name)) {
+            let file = path.join(name);
+            match fs::remove_file(&file) {
                 Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
-                _ => Ok(()),
+                _ => {
+                    // This fails unless the object was the last in its folder.
+                    let _ = file.parent().filter(|folder| *folder != path).map(fs::remove_dir);
+                    Ok(())
+                }
             }
         })
     }
@@ -133,7 +139,11 @@ fn entries(folder: &Path) -> io::Result<Vec<(String, fs::Metadata)>> {
     for entry in entries {
         let entry = entry?;
         if let Some(name) = entry.file_name().to_str().filter(|name| !name.starts_with('.')) {
-            found.push((name.to_owned(), entry.metadata()?));
+            match entry.metadata() {
+                // Retention has just deleted it.
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                metadata => found.push((name.to_owned(), metadata?)),
+            }
         }
     }
     Ok(found)
@@ -201,5 +211,8 @@ mod tests {
         assert_eq!(folder.list("a").await, Ok(vec![("a/b/c".to_owned(), 5)]));
         assert_eq!(folder.list("b").await, Ok(Vec::new()));
         assert_eq!(folder.folders().await, Ok(vec!["a".to_owned()]));
+        folder.create("a/d/e", "last".into()).await.unwrap();
+        folder.delete("a/d/e").await.unwrap();
+        assert!(!path.join("a/d").exists());
     }
 }

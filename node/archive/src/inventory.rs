@@ -5,7 +5,7 @@ use serde::Serialize;
 use crate::{
     error::Error,
     names::SnapshotName,
-    object::Times,
+    object::{Kind, Times},
     snapshot::{self, ParentView},
     store::{Contents, Listed, Store},
 };
@@ -64,7 +64,8 @@ impl Chain {
     /// The first operation that a cluster can be restored to.
     pub fn restorable_from(&self, snapshots: &[SnapshotName]) -> Option<u64> {
         match self.first {
-            1 => Some(1),
+            // Any snapshot names the members and the executor.
+            1 if !snapshots.is_empty() => Some(1),
             _ => self.snapshots(snapshots).next().map(|name| name.index),
         }
     }
@@ -100,7 +101,11 @@ fn chains(log: &[Listed], gaps: &[(u64, u64)], end: u64) -> Vec<Chain> {
 pub async fn chains_of(store: &Store, cluster: u64, contents: &Contents) -> Result<Vec<Chain>, Error> {
     let mut gaps = Vec::new();
     for gap in contents.log.iter().filter(|listed| listed.is_gap()) {
-        gaps.push((gap.first, store.read_head(cluster, gap.first).await?.after.index));
+        let head = store.read_head(cluster, gap.first).await?;
+        // A truncated segment may have the length of a gap.
+        if head.kind == Kind::Gap {
+            gaps.push((gap.first, head.after.index));
+        }
     }
     let end = store.end(cluster, contents).await?.index;
     Ok(chains(&contents.log, &gaps, end))
@@ -115,6 +120,9 @@ pub async fn view(store: &Store, cluster: u64) -> Result<ClusterView, Error> {
         if let Some(last) = chain.last_segment {
             from = store.read_head(cluster, chain.first).await?.times;
             to = store.read_head(cluster, last).await?.times;
+        } else if let Some(gap) = contents.containing(chain.last) {
+            from = store.read_head(cluster, gap.first).await?.times;
+            to = from;
         }
         views.push(ChainView {
             first: chain.first,

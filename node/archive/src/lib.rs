@@ -30,9 +30,10 @@
 //! | the archiver is killed | operations that it had not written are read again from the cluster. Parts of a snapshot without a manifest are ignored |
 //! | two archivers run | the slower finds the object of the faster, checks that it continues the same history, and continues after it |
 //! | a response is lost | the next attempt finds the object, as if another archiver had written it |
-//! | the store or the cluster fails | the session ends, and another begins after a delay. Memory is limited to one segment and two messages |
-//! | the clock jumps | nothing depends on the wall clock but the times in segments, and when the first snapshot of a session is due |
-//! | the cluster is recovered as another cluster | before each write, the archiver asks the replicator for its cluster, and changes folders |
+//! | the store fails | the write is repeated after a delay. Reading pauses once a segment is full |
+//! | the cluster fails | the operations that were read are written, and another session begins after a delay |
+//! | the clock jumps | the times in objects jump too. Retention ignores a jump ahead |
+//! | the cluster is recovered as another cluster | after each read, the archiver asks the replicator for its cluster, and changes folders |
 //! | the cluster has lost archived operations and kept its ID | the running hashes differ, and the archiver ends with an error |
 //!
 //! [`retention`] deletes the oldest objects of the log, and the snapshots that end before the rest. An archiver that has not seen the end of
@@ -44,6 +45,7 @@
 //!
 //! Operations have no time of their own. A segment records when the archiver received each operation, by the archiver's clock.
 
+mod ahead;
 pub mod archiver;
 pub mod chain;
 mod client_source;
@@ -54,6 +56,7 @@ mod location;
 pub mod names;
 pub mod object;
 pub mod objects;
+pub mod operations;
 pub mod restore;
 pub mod retention;
 pub mod segment;

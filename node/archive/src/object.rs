@@ -11,7 +11,7 @@
 //! | 8 | cluster ID |
 //! | 8 + 8 | first and last operation |
 //! | 8 + 8 | running hash before the first and after the last operation |
-//! | 8 + 8 | earliest and latest time at which an operation was received, in milliseconds since 1970; 0 if there is none |
+//! | 8 + 8 | earliest and latest time at which an operation was received, in milliseconds since 1970; for gaps and snapshots, their own time |
 //! | 8 + 4 | length and CRC-32 of the body |
 //! | 4 | CRC-32 of all fields above |
 
@@ -70,6 +70,16 @@ pub struct Times {
     pub latest: i64,
 }
 
+impl Times {
+    /// A single moment.
+    pub fn at(time: i64) -> Self {
+        Self {
+            earliest: time,
+            latest: time,
+        }
+    }
+}
+
 /// The head of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
@@ -104,6 +114,11 @@ impl Head {
     /// Index of the first operation.
     pub fn first(&self) -> u64 {
         self.before.index.saturating_add(1)
+    }
+
+    /// Length of the whole object.
+    pub fn object_bytes(&self) -> u64 {
+        self.body_bytes.saturating_add(HEAD_BYTES as u64)
     }
 
     /// The whole object. `body` is that of [`Head::new`].

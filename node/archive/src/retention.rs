@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use crate::{
     error::Error,
     names::{self, Named, SnapshotName},
-    object::Kind,
-    snapshot,
+    operations::place_at,
+    snapshot::{self, Manifest},
     store::{Contents, Store},
 };
 
@@ -18,10 +18,14 @@ use crate::{
 pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error> {
     let names = store.names(cluster).await?;
     let contents = Contents::of(cluster, &names);
-    let Some(base) = base(store, cluster, &contents, time).await? else {
+    let Some((base, manifest)) = base(store, cluster, &contents, time).await? else {
         return Ok(0);
     };
     let deletable = deletable(cluster, &names, &contents, base);
+    if !deletable.is_empty() {
+        // Without an intact base, the older objects are the only way to the operations after it.
+        snapshot::check(store, (cluster, base), &manifest, &mut |_| {}).await?;
+    }
     for name in &deletable {
         store.delete(name).await?;
     }
@@ -34,30 +38,35 @@ async fn base(
     cluster: u64,
     contents: &Contents,
     time: i64,
-) -> Result<Option<SnapshotName>, Error> {
-    let mut base = None;
-    // Earlier runs have deleted most that is older, so few have to be read.
+) -> Result<Option<(SnapshotName, Manifest)>, Error> {
+    let mut old = Vec::new();
+    // Earlier runs have deleted most that is older, so few have to be read. After the first young snapshot, an old time is that of a clock
+    // that was set back.
     for name in &contents.snapshots {
-        let Some(listed) = contents.containing(name.index) else {
-            continue;
-        };
-        let (manifest, _) = snapshot::read_manifest(store, cluster, *name).await?;
-        if manifest.times.latest > time {
-            break;
-        }
-        let head = store.read_head(cluster, listed.first).await?;
-        let has_last = match head.kind {
-            Kind::Gap => name.index == head.after.index,
-            _ => name.index <= head.after.index,
-        };
-        if has_last
-            && head.times.latest <= time
-            && snapshot::matches_log(store, cluster, contents, manifest.after).await?
-        {
-            base = Some(*name);
+        match intact(snapshot::read_manifest(store, cluster, *name).await)? {
+            Some((head, _)) if head.times.latest > time => break,
+            Some((head, manifest)) => old.push((*name, head.after, manifest)),
+            None => {}
         }
     }
-    Ok(base)
+    for (name, place, manifest) in old.into_iter().rev() {
+        if let Some(listed) = contents.containing(name.index)
+            && let Some((head, operations)) = intact(store.read_segment(cluster, listed.first).await)?
+            && head.times.latest <= time
+            && place_at(&head, &operations, name.index) == Some(place)
+        {
+            return Ok(Some((name, manifest)));
+        }
+    }
+    Ok(None)
+}
+
+/// `None` for a damaged object, which must not stop retention for ever.
+fn intact<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+    match read {
+        Err(error) if error.is_temporary() => Err(error),
+        read => Ok(read.ok()),
+    }
 }
 
 /// The names before `base`, in the order in which they are deleted: the log, then manifests, then the data of snapshots.

@@ -11,6 +11,9 @@ use raftlog_raft::replicated_state::running_hash;
 
 use crate::object::{Head, Kind, Place, Times};
 
+/// Room for the three numbers of a usual operation.
+const NUMBERS_BYTES: usize = 8;
+
 /// A committed operation, and when the archiver received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
@@ -31,7 +34,11 @@ pub fn encode(cluster: u64, before: Place, operations: &[Operation]) -> Option<V
         earliest: first.received,
         latest: first.received,
     };
-    let (mut body, mut term, mut received) = (Vec::new(), 0, 0);
+    let bytes = operations
+        .iter()
+        .map(|operation| operation.data.len() + NUMBERS_BYTES)
+        .sum();
+    let (mut body, mut term, mut received) = (Vec::with_capacity(bytes), 0, 0);
     for operation in operations {
         encode_varint(operation.term.wrapping_sub(term), &mut body);
         encode_varint(zigzag(operation.received.wrapping_sub(received)), &mut body);

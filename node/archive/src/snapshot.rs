@@ -1,17 +1,19 @@
 //! Snapshots in an archive: their data in parts, and a manifest, which is written last. A snapshot without a manifest does not exist.
 
-use std::fmt::Write as _;
+use std::{fmt::Write as _, sync::Arc};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use futures::{Stream, TryStreamExt as _};
 use raftlog_proto::v1::SnapshotManifest;
 use raftlog_raft::replicated_state::{Decoder, Parent};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    ahead,
     error::Error,
     names::{self, SnapshotName},
     object::{Head, Kind, Place, Times},
-    segment,
+    operations::place_at,
     source::{Data, Source, Taken},
     store::{Contents, Store},
 };
@@ -122,6 +124,11 @@ pub async fn archive(source: &impl Source, store: &Store, cluster: u64, now: i64
             metadata.cluster
         )));
     }
+    if taken.place.index == 0 {
+        return Err(Error::temporary(
+            "the node's replicator has executed no operation yet: see 'raftctl status'",
+        ));
+    }
     let name = SnapshotName {
         index: taken.place.index,
         crc: taken.manifest.crc,
@@ -141,10 +148,7 @@ pub async fn archive(source: &impl Source, store: &Store, cluster: u64, now: i64
         index: taken.place.index.saturating_sub(1),
         running_hash: 0,
     };
-    let times = Times {
-        earliest: now,
-        latest: now,
-    };
+    let times = Times::at(now);
     let head = Head::new(Kind::Snapshot, cluster, (before, taken.place), times, &body);
     let object = head.encode(&body).into();
     store.create(&names::manifest(cluster, name), object).await?;
@@ -263,16 +267,13 @@ pub async fn matches_log(
     let Some(listed) = contents.containing(place.index).or_else(next) else {
         return Ok(true);
     };
-    let (head, body) = match store.read_log(cluster, listed.first).await {
-        Ok(read) => read,
-        Err(error) if error.is_temporary() => return Err(error),
-        Err(_) => return Ok(true),
-    };
-    let operations = segment::decode_any(&head, body).unwrap_or_default();
-    let places = operations.iter().map(|operation| operation.place);
-    let mut places = [head.before, head.after].into_iter().chain(places);
-    let known = places.find(|known| known.index == place.index);
-    Ok(known.is_none_or(|known| known == place))
+    match store.read_segment(cluster, listed.first).await {
+        Ok((head, operations)) => {
+            Ok(place_at(&head, &operations, place.index).is_none_or(|known| known == place))
+        }
+        Err(error) if error.is_temporary() => Err(error),
+        Err(_) => Ok(true),
+    }
 }
 
 /// Reads the manifest of a snapshot.
@@ -292,6 +293,34 @@ pub async fn read_manifest(
         return Err(store.damaged(&path, "it describes another snapshot: it was exchanged"));
     }
     Ok((head, manifest))
+}
+
+/// Reads all parts of a snapshot's data in order, and checks them.
+pub(crate) fn parts(
+    store: &Store,
+    snapshot: (u64, SnapshotName),
+    manifest: &Manifest,
+) -> impl Stream<Item = Result<Bytes, Error>> + Unpin {
+    let manifest = Arc::new(manifest.clone());
+    let reads = (0..manifest.parts.len()).map(move |number| {
+        let (store, manifest) = (store.clone(), Arc::clone(&manifest));
+        async move { read_part(&store, snapshot, &manifest, number).await }
+    });
+    ahead::read(ahead::OBJECTS, reads)
+}
+
+/// Checks all data of a snapshot. `seen` is called with the length of each part.
+pub(crate) async fn check(
+    store: &Store,
+    snapshot: (u64, SnapshotName),
+    manifest: &Manifest,
+    seen: &mut dyn FnMut(u64),
+) -> Result<(), Error> {
+    let mut parts = parts(store, snapshot, manifest);
+    while let Some(part) = parts.try_next().await? {
+        seen(part.len() as u64);
+    }
+    Ok(())
 }
 
 /// Reads a part of a snapshot's data, and checks it.

@@ -17,8 +17,8 @@ pub trait Source: Sync {
     /// The ID of the cluster.
     fn cluster(&self) -> impl Future<Output = Result<u64, Error>> + Send;
 
-    /// Reads the committed operations from this index on. With `until_current`, up to those that are committed now.
-    fn operations(&self, from: u64, until_current: bool) -> Self::Operations;
+    /// Reads the committed operations of this cluster from this index on. With `until_current`, up to those that are committed now.
+    fn operations(&self, cluster: u64, from: u64, until_current: bool) -> Self::Operations;
 
     /// Has a node take a snapshot.
     fn snapshot(&self) -> impl Future<Output = Result<(Taken, Self::Data), Error>> + Send;
@@ -28,9 +28,6 @@ pub trait Source: Sync {
 pub trait Operations: Send {
     /// Waits for more operations. Nothing is lost if the returned future is dropped.
     fn next(&mut self) -> impl Future<Output = Result<Next, Error>> + Send;
-
-    /// The cluster that the last operations came from, by now.
-    fn cluster(&self) -> impl Future<Output = Result<u64, Error>> + Send;
 }
 
 /// The next part of a log.
@@ -42,7 +39,7 @@ pub enum Next {
     End,
     /// The cluster no longer holds the next operation.
     NoLongerHeld,
-    /// The cluster was recovered as another cluster, with a different history.
+    /// The replicators belong to another cluster by now.
     OtherHistory,
 }
 

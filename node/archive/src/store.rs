@@ -1,6 +1,6 @@
 //! An archive in an object store. It creates and deletes objects, and never changes them.
 
-use std::sync::Arc;
+use std::{ops::RangeInclusive, sync::Arc};
 
 use bytes::Bytes;
 
@@ -9,6 +9,7 @@ use crate::{
     names::{self, Named, SnapshotName},
     object::{HEAD_BYTES, Head, Kind, OBJECT_BYTES_MAX, Place},
     objects::{Created, Objects},
+    segment::{self, Operation},
 };
 
 /// An archive.
@@ -52,13 +53,24 @@ impl Contents {
             contents.bytes += bytes;
             match names::parse(cluster, name) {
                 Some(Named::Log(first)) => contents.log.push(Listed { first, bytes: *bytes }),
-                Some(Named::Manifest(name)) => contents.snapshots.push(name),
-                Some(Named::Data(_)) | None => {}
+                // Earlier archivers saved snapshots of empty clusters, which cannot be read.
+                Some(Named::Manifest(name)) if name.index > 0 => contents.snapshots.push(name),
+                _ => {}
             }
         }
         contents.log.sort_unstable_by_key(|listed| listed.first);
         contents.snapshots.sort_unstable();
         contents
+    }
+
+    /// The objects that have any of these operations.
+    pub fn covering(&self, indexes: &RangeInclusive<u64>) -> &[Listed] {
+        if indexes.is_empty() {
+            return &[];
+        }
+        let after = |index: u64| self.log.partition_point(|listed| listed.first <= index);
+        let places = after(*indexes.start()).saturating_sub(1)..after(*indexes.end());
+        self.log.get(places).unwrap_or_default()
     }
 
     /// The object that has this operation, unless the operation is after the end of the archive.
@@ -119,6 +131,14 @@ impl Store {
         let (head, body) = Head::split(&object).map_err(|why| self.damaged(&name, &why))?;
         self.check_head(&name, &head, cluster, first)?;
         Ok((head, body))
+    }
+
+    /// Reads the operations in an object of the log, and checks them. A gap has none.
+    pub async fn read_segment(&self, cluster: u64, first: u64) -> Result<(Head, Vec<Operation>), Error> {
+        let (head, body) = self.read_log(cluster, first).await?;
+        let operations = segment::decode_any(&head, body)
+            .map_err(|why| self.damaged(&names::log(cluster, first), &why))?;
+        Ok((head, operations))
     }
 
     /// Reads only the head of an object of the log.
@@ -184,6 +204,15 @@ impl Store {
             Some(last) => Ok(self.read_head(cluster, last.first).await?.after),
             None => Ok(Place::default()),
         }
+    }
+
+    /// The error of an operation that no object has.
+    pub(crate) fn missing(&self, cluster: u64, index: u64) -> Error {
+        Error::lasting(format!(
+            "{} is missing in {}, and no other object has operation {index}: run 'raftctl archive list' and 'raftctl archive verify'",
+            names::log(cluster, index),
+            self.url()
+        ))
     }
 
     /// The error of an object that is not what it should be.

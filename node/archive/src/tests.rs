@@ -1,5 +1,7 @@
 //! The archiver with a cluster in memory.
 
+mod faults;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
@@ -67,10 +69,6 @@ impl Operations for Reader {
             None => pending().await,
         }
     }
-
-    async fn cluster(&self) -> Result<u64, Error> {
-        Ok(CLUSTER)
-    }
 }
 
 struct Pieces(Vec<Bytes>);
@@ -89,7 +87,7 @@ impl Source for Cluster {
         Ok(CLUSTER)
     }
 
-    fn operations(&self, from: u64, _until_current: bool) -> Reader {
+    fn operations(&self, _cluster: u64, from: u64, _until_current: bool) -> Reader {
         if from < self.first {
             return Reader(Mutex::new(vec![Next::NoLongerHeld]));
         }
@@ -168,6 +166,8 @@ struct Memory {
     loses_responses: bool,
     /// Objects are replaced, against the request.
     overwrites: bool,
+    /// No new object is accepted before this time.
+    full_until: Option<Instant>,
 }
 
 impl Memory {
@@ -185,6 +185,8 @@ impl Objects for Memory {
         let mut objects = self.objects();
         let created = if objects.contains_key(name) && !self.overwrites {
             Ok(Created::Before)
+        } else if name != names::CHECK && self.full_until.is_some_and(|until| Instant::now() < until) {
+            Err(Error::temporary("it is full"))
         } else {
             objects.insert(name.to_owned(), object);
             if self.loses_responses {

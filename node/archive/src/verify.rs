@@ -5,14 +5,14 @@ use serde::Serialize;
 
 use crate::{
     error::Error,
+    inventory::chains_of,
     names::{self, SnapshotName},
-    object::Place,
-    segment, snapshot,
+    object::{Head, Place},
+    operations::{place_at, segments},
+    segment::Operation,
+    snapshot,
     store::{Contents, Store},
 };
-
-/// Number of objects that are read at the same time.
-const CONCURRENT_READS: usize = 4;
 
 /// The result for a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -27,7 +27,7 @@ pub struct Verified {
     pub problems: Vec<String>,
 }
 
-/// Checks the archive of a cluster. `seen` is called with the number of bytes of each object of the log. Fails only if the store does.
+/// Checks the archive of a cluster. `seen` is called with the number of bytes of each object. Fails only if the store does.
 pub async fn verify(store: &Store, cluster: u64, seen: &mut dyn FnMut(u64)) -> Result<Verified, Error> {
     loop {
         let contents = store.contents(cluster).await?;
@@ -47,36 +47,43 @@ async fn verify_contents(
 ) -> Result<Verified, Error> {
     let mut walk = Walk::new(store, cluster);
     for name in &contents.snapshots {
-        match check_snapshot(store, cluster, *name).await {
+        match check_snapshot(store, cluster, *name, seen).await {
             Ok(place) => walk.snapshots.push((*name, place)),
             Err(error) if error.is_temporary() => return Err(error),
             Err(error) => walk.problem(error.to_string()),
         }
     }
-    let reads = contents
-        .log
-        .iter()
-        .map(|listed| async move { (*listed, store.read_log(cluster, listed.first).await) });
-    let mut reads = stream::iter(reads).buffered(CONCURRENT_READS);
-    while let Some((listed, read)) = reads.next().await {
+    let mut reads = segments(store, cluster, &contents.log).zip(stream::iter(&contents.log));
+    while let Some((read, listed)) = reads.next().await {
         match read {
-            Ok((head, body)) => match segment::decode_any(&head, body) {
-                Ok(operations) => walk.object(head.before, head.after, &operations),
-                Err(why) => walk.damaged(listed.first, &why),
-            },
+            Ok((head, operations)) => walk.object(&head, &operations),
             Err(error) if error.is_temporary() => return Err(error),
             Err(error) => walk.problem(error.to_string()),
         }
         seen(listed.bytes);
     }
+    if walk.verified.problems.is_empty() {
+        for chain in chains_of(store, cluster, contents).await? {
+            // The first snapshot of a new archive may still be on its way.
+            if chain.first > 1 && chain.restorable_from(&contents.snapshots).is_none() {
+                walk.problem(format!(
+                    "{}/snapshots in {} has no snapshot for the operations from {} on: a manifest or an earlier segment is missing",
+                    names::cluster(cluster), store.url(), chain.first
+                ));
+            }
+        }
+    }
     Ok(walk.verified)
 }
 
-async fn check_snapshot(store: &Store, cluster: u64, name: SnapshotName) -> Result<Place, Error> {
+async fn check_snapshot(
+    store: &Store,
+    cluster: u64,
+    name: SnapshotName,
+    seen: &mut dyn FnMut(u64),
+) -> Result<Place, Error> {
     let (head, manifest) = snapshot::read_manifest(store, cluster, name).await?;
-    for number in 0..manifest.parts.len() {
-        snapshot::read_part(store, (cluster, name), &manifest, number).await?;
-    }
+    snapshot::check(store, (cluster, name), &manifest, seen).await?;
     Ok(head.after)
 }
 
@@ -117,7 +124,8 @@ impl<'a> Walk<'a> {
         self.problem(self.store.damaged(&name, why).to_string());
     }
 
-    fn object(&mut self, before: Place, after: Place, operations: &[segment::Operation]) {
+    fn object(&mut self, head: &Head, operations: &[Operation]) {
+        let Head { before, after, .. } = *head;
         if let Some(last) = self.last
             && last != before
         {
@@ -130,22 +138,18 @@ impl<'a> Walk<'a> {
         }
         self.last = Some(after);
         self.verified.operations += operations.len() as u64;
-        let places = operations.iter().map(|operation| operation.place);
-        self.compare_snapshots(
-            &[before, after].into_iter().chain(places).collect::<Vec<_>>(),
-            after,
-        );
+        self.compare_snapshots(head, operations);
     }
 
-    /// Compares the snapshots up to `after` with the places of operations. A snapshot between them belongs to no chain: another archiver
+    /// Compares the snapshots up to the end of an object with the places of operations. A snapshot between them belongs to no chain: another archiver
     /// took it while a gap was written.
-    fn compare_snapshots(&mut self, places: &[Place], after: Place) {
+    fn compare_snapshots(&mut self, head: &Head, operations: &[Operation]) {
         let count = self
             .snapshots
-            .partition_point(|(name, _)| name.index <= after.index);
+            .partition_point(|(name, _)| name.index <= head.after.index);
         for (name, place) in self.snapshots.drain(..count) {
-            match places.iter().find(|known| known.index == place.index) {
-                Some(known) if *known == place => self.verified.snapshots += 1,
+            match place_at(head, operations, place.index) {
+                Some(known) if known == place => self.verified.snapshots += 1,
                 Some(known) => {
                     let manifest = names::manifest(self.cluster, name);
                     let why = format!(

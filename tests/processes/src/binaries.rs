@@ -1,4 +1,5 @@
-//! Builds the programs under test once per test run, with the cargo that runs the tests.
+//! Builds the programs under test once per test run, with the cargo that runs the tests. `RAFT_TEST_PROGRAMS` names a
+//! folder with programs to use instead.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,10 +14,23 @@ use test_support::cargo;
 /// When the build fails or makes no such program.
 pub fn path(name: &str) -> &'static Path {
     static BUILT: OnceLock<BTreeMap<String, PathBuf>> = OnceLock::new();
-    let built = BUILT.get_or_init(build);
+    let built = BUILT.get_or_init(|| {
+        std::env::var_os("RAFT_TEST_PROGRAMS").map_or_else(build, |folder| in_folder(folder.as_ref()))
+    });
     built
         .get(name)
         .unwrap_or_else(|| panic!("the workspace builds no program {name}: it builds {built:?}"))
+}
+
+fn in_folder(folder: &Path) -> BTreeMap<String, PathBuf> {
+    let entries = workspace()
+        .join(folder)
+        .read_dir()
+        .expect("RAFT_TEST_PROGRAMS names a folder");
+    entries
+        .flatten()
+        .map(|entry| (entry.file_name().display().to_string(), entry.path()))
+        .collect()
 }
 
 fn build() -> BTreeMap<String, PathBuf> {

@@ -16,8 +16,10 @@ use crate::wait::eventually;
 const PROGRAM: &str = "versitygw";
 /// The bucket that exists at the start.
 pub const BUCKET: &str = "backups";
-const KEY: &str = "raftlog";
-const SECRET: &str = "a-secret-of-the-test";
+/// The access key.
+pub const KEY: &str = "raftlog";
+/// The secret key.
+pub const SECRET: &str = "a-secret-of-the-test";
 
 /// An S3 server, which keeps its buckets when it is killed and started again.
 #[derive(Debug)]
@@ -87,6 +89,11 @@ impl S3 {
         }
     }
 
+    /// The port on 127.0.0.1.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
     /// The folder of the bucket.
     pub fn bucket(&self) -> PathBuf {
         self.folder.join(BUCKET)
@@ -128,10 +135,27 @@ impl S3 {
 
     /// Starts `raftctl archive`.
     pub fn start_archive(&self, name: &str, cluster: &Cluster, arguments: &[&str]) -> Process {
+        self.start_archive_with(name, cluster, arguments, &[])
+    }
+
+    /// Starts `raftctl archive` with other variables too.
+    pub fn start_archive_with(
+        &self,
+        name: &str,
+        cluster: &Cluster,
+        arguments: &[&str],
+        more: &[(&'static str, &str)],
+    ) -> Process {
         let arguments = cluster.with_addresses(&[&["archive"], arguments].concat());
         let environment = self.environment();
         let raftctl = binaries::path("raftctl");
-        Process::spawn_with(name, raftctl, &arguments, &borrowed(&environment), Stdio::null())
+        Process::spawn_with(
+            name,
+            raftctl,
+            &arguments,
+            &[&borrowed(&environment), more].concat(),
+            Stdio::null(),
+        )
     }
 }
 

@@ -10,7 +10,7 @@
 
 mod folder;
 
-use bytes::Bytes;
+use futures::TryStreamExt as _;
 use raftlog_raft::{
     ids::{ClusterId, MemberId},
     membership::{Configuration, Member},
@@ -21,11 +21,13 @@ use raftlog_raft::{
 use raftlog_storage::{Disk, snapshots::Manifest as NodeManifest};
 
 use crate::{
+    ahead,
     error::Error,
     inventory::{Chain, chains_of},
     names::{self, SnapshotName},
-    object::{Head, Place},
-    segment::{self, Operation},
+    object::{Head, Kind, Place},
+    operations,
+    segment::Operation,
     snapshot::{self, Manifest, Metadata, PART_BYTES},
     store::{Contents, Store},
 };
@@ -84,6 +86,15 @@ impl<'a> Restore<'a> {
     /// Finds the target, and all that is needed to restore it.
     pub async fn prepare(store: &'a Store, cluster: u64, target: Target) -> Result<Self, Error> {
         let contents = store.contents(cluster).await?;
+        let no_snapshot = || {
+            Error::lasting(format!(
+                "{} has no snapshot of cluster {cluster:016x} yet, which names its members: run 'raftctl archive --to URL --once'",
+                store.url()
+            ))
+        };
+        if contents.snapshots.is_empty() {
+            return Err(no_snapshot());
+        }
         let chains = chains_of(store, cluster, &contents).await?;
         let last = chains.last().map_or(0, |chain| chain.last);
         let index = match target {
@@ -108,31 +119,20 @@ impl<'a> Restore<'a> {
         let after = contents.snapshots.iter().filter(|name| name.index > index);
         let mut nearest = None;
         for name in before.chain(after) {
-            let (manifest, _) = snapshot::read_manifest(store, cluster, *name).await?;
-            if snapshot::matches_log(store, cluster, &contents, manifest.after).await? {
-                nearest = Some(name);
+            let found = read_snapshot(store, cluster, *name).await?;
+            if snapshot::matches_log(store, cluster, &contents, found.metadata.place).await? {
+                nearest = Some(found);
                 break;
             }
         }
-        let nearest = nearest.ok_or_else(|| {
-            Error::lasting(format!(
-                "{} has no snapshot of cluster {cluster:016x} yet, which names its members: run 'raftctl archive --to URL --once'",
-                store.url()
-            ))
-        })?;
-        let nearest = read_snapshot(store, cluster, *nearest).await?;
+        let nearest = nearest.ok_or_else(no_snapshot)?;
         let replicated_state = read_replicated_state(store, cluster, &nearest).await?;
         let (place, term, received) = match read_operation(store, cluster, &contents, index).await? {
             Some(operation) => (operation.place, operation.term, Some(operation.received)),
             None if nearest.metadata.place.index == index => {
                 (nearest.metadata.place, nearest.metadata.term, None)
             }
-            None => {
-                return Err(Error::lasting(format!(
-                    "operation {index} is missing in {}",
-                    store.url()
-                )));
-            }
+            None => return Err(store.missing(cluster, index)),
         };
         Ok(Self {
             store,
@@ -162,7 +162,7 @@ impl<'a> Restore<'a> {
         Some(&self.nearest).filter(|snapshot| snapshot.metadata.place.index <= self.target.index)
     }
 
-    /// Writes the data folder of `node`, which must be empty. `seen` is called with the index of the last operation so far.
+    /// Writes the data folder of `node`, which must be empty. `seen` is called with the length of each object that was read.
     pub async fn write(
         &self,
         disk: &mut dyn Disk,
@@ -175,12 +175,11 @@ impl<'a> Restore<'a> {
             member: MemberId::random(random),
         };
         let mut folder = Folder::create(disk, restored.member)?;
-        if self.is_replayed() {
-            if let Some(base) = self.base() {
-                self.copy_snapshot(&mut folder, base).await?;
-            }
-            self.copy_operations(&mut folder, seen).await?;
-        } else {
+        if let Some(base) = self.base().filter(|_| self.is_replayed()) {
+            self.copy_snapshot(&mut folder, base, seen).await?;
+        }
+        self.copy_operations(&mut folder, seen).await?;
+        if !self.is_replayed() {
             self.write_executed(&mut folder).await?;
         }
         let parent = ClusterId::new(self.cluster)
@@ -239,7 +238,12 @@ impl<'a> Restore<'a> {
         receiving.finish()
     }
 
-    async fn copy_snapshot(&self, folder: &mut Folder<'_>, base: &Archived) -> Result<(), Error> {
+    async fn copy_snapshot(
+        &self,
+        folder: &mut Folder<'_>,
+        base: &Archived,
+        seen: &mut dyn FnMut(u64),
+    ) -> Result<(), Error> {
         let Manifest {
             last_log_index: index,
             last_log_term: term,
@@ -250,38 +254,49 @@ impl<'a> Restore<'a> {
         let manifest: NodeManifest =
             folder::manifest(LogPosition { index, term }, base.metadata.encode(), (bytes, crc));
         let mut receiving = folder.receive(manifest)?;
-        for number in 0..base.manifest.parts.len() {
-            let place = (self.cluster, base.name);
-            receiving.push(&snapshot::read_part(self.store, place, &base.manifest, number).await?)?;
+        let mut parts = snapshot::parts(self.store, (self.cluster, base.name), &base.manifest);
+        while let Some(part) = parts.try_next().await? {
+            receiving.push(&part)?;
+            seen(part.len() as u64);
         }
         receiving.finish()
     }
 
-    /// Appends the operations after the base, up to the target.
+    /// The position of the base, or else the start of the log.
+    fn start(&self) -> Place {
+        self.base().map_or(Place::default(), |base| base.metadata.place)
+    }
+
+    /// Length of the objects that [`Restore::write`] reads.
+    pub fn bytes(&self) -> u64 {
+        let log = self
+            .contents
+            .covering(&(self.start().index + 1..=self.target.index));
+        let base = self.base().filter(|_| self.is_replayed());
+        let base = base.map_or(0, |base| base.manifest.bytes);
+        log.iter()
+            .map(|listed| listed.bytes)
+            .fold(base, u64::saturating_add)
+    }
+
+    /// Checks that the operations lead from the base to the target, and appends them if they are applied again.
     async fn copy_operations(&self, folder: &mut Folder<'_>, seen: &mut dyn FnMut(u64)) -> Result<(), Error> {
-        let mut last = self.base().map_or(Place::default(), |base| base.metadata.place);
-        while last.index < self.target.index {
-            let (head, operations) =
-                read_segment(self.store, self.cluster, &self.contents, last.index + 1).await?;
-            let places = operations.iter().map(|operation| operation.place);
-            if !places.chain([head.before]).any(|place| place == last) {
-                let name = names::log(self.cluster, head.first());
-                let why = format!(
-                    "it does not continue operation {}: an object was exchanged",
-                    last.index
-                );
-                return Err(self.store.damaged(&name, &why));
+        let mut take = |head: &Head, operations| {
+            if self.is_replayed() {
+                folder.append(operations)?;
             }
-            let wanted = last.index + 1..=self.target.index;
-            let next: Vec<_> = operations
-                .into_iter()
-                .filter(|operation| wanted.contains(&operation.place.index))
-                .collect();
-            last = next.last().map_or(last, |operation| operation.place);
-            folder.append(next)?;
-            seen(last.index);
-        }
-        Ok(())
+            seen(head.object_bytes());
+            Ok(())
+        };
+        let (start, log) = (self.start(), (self.cluster, &self.contents));
+        operations::read(
+            self.store,
+            log,
+            start.index + 1..=self.target.index,
+            Some(start),
+            &mut take,
+        )
+        .await
     }
 }
 
@@ -319,24 +334,6 @@ async fn read_replicated_state(
     })
 }
 
-/// Reads the segment that contains an operation. A gap has no operations.
-async fn read_segment(
-    store: &Store,
-    cluster: u64,
-    contents: &Contents,
-    index: u64,
-) -> Result<(Head, Vec<Operation>), Error> {
-    let listed = contents.containing(index);
-    let missing = || store.damaged(&names::log(cluster, index), "it is missing");
-    let (head, body): (Head, Bytes) = store.read_log(cluster, listed.ok_or_else(missing)?.first).await?;
-    if head.after.index < index {
-        return Err(missing());
-    }
-    let operations = segment::decode_any(&head, body)
-        .map_err(|why| store.damaged(&names::log(cluster, head.first()), &why))?;
-    Ok((head, operations))
-}
-
 /// Reads an operation. `None` if it is in a gap, or before all segments.
 async fn read_operation(
     store: &Store,
@@ -344,10 +341,13 @@ async fn read_operation(
     contents: &Contents,
     index: u64,
 ) -> Result<Option<Operation>, Error> {
-    if contents.log.first().is_none_or(|first| index < first.first) {
+    let Some(listed) = contents.containing(index) else {
         return Ok(None);
+    };
+    let (head, operations) = store.read_segment(cluster, listed.first).await?;
+    if head.after.index < index {
+        return Err(store.missing(cluster, head.after.index + 1));
     }
-    let (_, operations) = read_segment(store, cluster, contents, index).await?;
     Ok(operations
         .into_iter()
         .find(|operation| operation.place.index == index))
@@ -355,14 +355,27 @@ async fn read_operation(
 
 /// The last operation that was received at or before this time. Clocks jump, so the search goes back from the end.
 async fn index_at(store: &Store, cluster: u64, contents: &Contents, time: i64) -> Result<u64, Error> {
-    for listed in contents.log.iter().rev().filter(|listed| !listed.is_gap()) {
-        if store.read_head(cluster, listed.first).await?.times.earliest > time {
+    let reads = contents.log.iter().rev().map(|listed| {
+        let (store, first) = (store.clone(), listed.first);
+        async move { store.read_head(cluster, first).await }
+    });
+    let mut heads = ahead::read(ahead::HEADS, reads);
+    let mut later: Option<Head> = None;
+    while let Some(head) = heads.try_next().await? {
+        let is_continued = later
+            .replace(head)
+            .is_none_or(|later| later.before.index == head.after.index);
+        // Gaps of earlier archivers have no time.
+        if head.times.earliest > time || (head.kind, head.times.latest) == (Kind::Gap, 0) {
             continue;
         }
-        let (_, operations) = read_segment(store, cluster, contents, listed.first).await?;
-        if let Some(last) = operations.iter().rfind(|operation| operation.received <= time) {
-            return Ok(last.place.index);
+        let (_, operations) = store.read_segment(cluster, head.first()).await?;
+        let last = operations.iter().rfind(|operation| operation.received <= time);
+        let index = last.map_or(head.after.index, |last| last.place.index);
+        if index == head.after.index && !is_continued {
+            return Err(store.missing(cluster, index + 1));
         }
+        return Ok(index);
     }
     Err(Error::lasting(format!(
         "{} has no operation of cluster {cluster:016x} from that time or before: 'raftctl archive list' shows the times",

@@ -23,6 +23,9 @@ pub(crate) struct ArchiveArgs {
     /// Interval between snapshots, which make restores of state machines faster
     #[arg(long, value_name = "DURATION", default_value = "24h", value_parser = interval)]
     pub(super) snapshot_every: Duration,
+    /// Time limit for a node to take a snapshot
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = interval)]
+    pub(super) snapshot_timeout: Duration,
     /// Delete what is not needed to restore the cluster as it was within this period, such as 30d [default: keep everything]
     #[arg(long, value_name = "DURATION", value_parser = period)]
     pub(super) keep: Option<Duration>,
@@ -50,11 +53,29 @@ pub(super) enum ArchiveCommand {
         #[arg(value_name = "URL", value_parser = Location::parse)]
         location: Option<Location>,
     },
+    /// Print archived operations, as 'raftctl watch' prints those of a cluster
+    Read(ReadArgs),
     /// Create the data folder of a new cluster from the archive
     ///
     /// The folder belongs to the only voter of a new cluster, with the operations up to --at. The command describes the result and
     /// asks for confirmation.
     Restore(RestoreArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct ReadArgs {
+    /// URL of the archive, instead of --from
+    #[arg(value_name = "URL", value_parser = Location::parse)]
+    pub(super) location: Option<Location>,
+    /// ID of the archived cluster, if there are several
+    #[arg(long, value_name = "ID", value_parser = cluster)]
+    pub(super) cluster: Option<u64>,
+    /// First operation to print [default: the first in the archive]
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) first: Option<u64>,
+    /// Last operation to print [default: the last in the archive]
+    #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) last: Option<u64>,
 }
 
 #[derive(Clone, Debug, Args)]

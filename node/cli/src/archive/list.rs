@@ -64,7 +64,11 @@ fn rows(store: &Store, views: &[ChainView]) -> String {
         let parent = view.parent_cluster.as_ref().zip(view.parent_index);
         vec![
             view.cluster.clone(),
-            format!("{} to {}", view.first, view.last),
+            if view.first <= view.last {
+                format!("{} to {}", view.first, view.last)
+            } else {
+                "-".to_owned()
+            },
             view.restorable_from
                 .map_or_else(|| "-".to_owned(), |from| format!("{from} to {}", view.last)),
             view.snapshots.len().to_string(),

@@ -5,6 +5,7 @@ mod first_start;
 mod list;
 mod monitor;
 mod program;
+mod read;
 mod restore;
 mod run;
 mod service;
@@ -18,7 +19,7 @@ use raftlog_archive::{Error, Location, OpenBucket, Store, open_folder};
 pub(crate) use args::ArchiveArgs;
 use args::ArchiveCommand;
 
-use crate::{args::Common, failure::Failure};
+use crate::{args::Common, failure::Failure, text};
 
 /// Runs an `archive` command. `s3` opens archives in S3, if this program can.
 pub(crate) async fn run(
@@ -36,6 +37,9 @@ pub(crate) async fn run(
         Some(ArchiveCommand::List { location }) => list::run(common, &open(location.or(url), false)?).await,
         Some(ArchiveCommand::Verify { location }) => {
             verify::run(common, &open(location.or(url), false)?).await
+        }
+        Some(ArchiveCommand::Read(mut read)) => {
+            read::run(common, &open(read.location.take().or(url), false)?, &read).await
         }
         Some(ArchiveCommand::Restore(restore)) if restore.first_start && !first_start::is_due(&restore)? => {
             Ok(())
@@ -62,6 +66,27 @@ fn open(
         (Location::Folder(path), _) => Ok(open_folder(&path, create)?),
         (Location::Bucket(location), Some(open)) => Ok(Store::new(open(&location, endpoint)?)),
         (Location::Bucket(_), None) => Err(program::start()),
+    }
+}
+
+/// The given cluster, or else the only cluster in the archive.
+async fn cluster(store: &Store, given: Option<u64>) -> Result<u64, Failure> {
+    let clusters = store.clusters().await?;
+    match (given, clusters.as_slice()) {
+        (Some(given), clusters) if clusters.contains(&given) => Ok(given),
+        (None, [only]) => Ok(*only),
+        (_, []) => Err(Failure::failed(format!(
+            "{} contains no archive: check the URL",
+            store.url()
+        ))),
+        (_, clusters) => {
+            let ids: Vec<_> = clusters.iter().map(|cluster| text::id(*cluster)).collect();
+            Err(Failure::usage(format!(
+                "{} contains the clusters {}: give --cluster ID",
+                store.url(),
+                ids.join(", ")
+            )))
+        }
     }
 }
 

@@ -26,6 +26,10 @@ struct State {
     snapshot_index: Option<u64>,
     /// Length of all objects of the cluster.
     bytes: Option<u64>,
+    /// The last operation of the latest gap since the start.
+    gap_index: Option<u64>,
+    /// Why the snapshot that is due is not archived, in one line.
+    snapshot_problem: Option<String>,
     /// Why nothing is archived, in one line.
     problem: Option<String>,
 }
@@ -39,6 +43,8 @@ pub(super) struct Monitor {
     bytes: Gauge<u64, AtomicU64>,
     failing: Gauge<i64, AtomicI64>,
     missed: Counter,
+    failed_snapshots: Counter,
+    failed_deletions: Counter,
 }
 
 impl Monitor {
@@ -52,6 +58,17 @@ impl Monitor {
         registry.register("failing", "1 while nothing can be archived", failing.clone());
         let help = "Operations that replicators dropped before they were archived";
         registry.register("missed_operations", help, missed.clone());
+        let (failed_snapshots, failed_deletions) = (Counter::default(), Counter::default());
+        registry.register(
+            "snapshot_failures",
+            "Failed attempts to archive a snapshot",
+            failed_snapshots.clone(),
+        );
+        registry.register(
+            "retention_failures",
+            "Failed attempts to delete old objects",
+            failed_deletions.clone(),
+        );
         Self {
             state: Mutex::default(),
             registry,
@@ -59,6 +76,8 @@ impl Monitor {
             bytes,
             failing,
             missed,
+            failed_snapshots,
+            failed_deletions,
         }
     }
 
@@ -67,10 +86,14 @@ impl Monitor {
         match event {
             Event::Begun(cluster, end) => {
                 state.cluster_id = Some(text::id(*cluster));
+                state.snapshot_problem = None;
                 self.archived(&mut state, end.index);
             }
             Event::Archived(end) => self.archived(&mut state, end.index),
+            // The archive of a cluster that is older, or was restored, begins with a snapshot.
+            Event::Missed(1, last) => self.archived(&mut state, *last),
             Event::Missed(first, last) => {
+                state.gap_index = Some(*last);
                 self.missed.inc_by(last.saturating_sub(*first).saturating_add(1));
                 self.archived(&mut state, *last);
             }
@@ -78,9 +101,19 @@ impl Monitor {
                 state.bytes = Some(*bytes);
                 self.bytes.set(*bytes);
             }
-            Event::Snapshot(place) => state.snapshot_index = Some(place.index),
+            Event::Snapshot(place) => {
+                state.snapshot_index = Some(place.index);
+                state.snapshot_problem = None;
+            }
+            Event::NoSnapshot(error) => {
+                state.snapshot_problem = Some(error.to_string());
+                self.failed_snapshots.inc();
+            }
+            Event::NotDeleted(_) => {
+                self.failed_deletions.inc();
+            }
             Event::Failing(error) => self.fail(&mut state, error.to_string()),
-            Event::NoSnapshot(_) | Event::Deleted(_) | Event::NotDeleted(_) => {}
+            Event::Deleted(_) => {}
         }
     }
 
@@ -147,5 +180,11 @@ mod tests {
         monitor.note(&Event::Archived(place(9)));
         assert_eq!(monitor.status()["index"], 9);
         assert!(monitor.ready().yes);
+        monitor.note(&Event::Missed(10, 20));
+        monitor.note(&Event::NoSnapshot(Error::temporary("no room")));
+        assert_eq!(monitor.status()["gap_index"], 20);
+        assert_eq!(monitor.status()["snapshot_problem"], "no room");
+        monitor.note(&Event::Snapshot(place(20)));
+        assert_eq!(monitor.status()["snapshot_problem"], Value::Null);
     }
 }

@@ -12,7 +12,7 @@ use raftlog_server::confirm::{Answer, confirm};
 use raftlog_storage::{FileDisk, LOCK_FILE};
 use serde::Serialize;
 
-use super::{args::RestoreArgs, progress_bar, utc};
+use super::{args::RestoreArgs, cluster, progress_bar, utc};
 use crate::{
     args::Common,
     failure::Failure,
@@ -34,6 +34,18 @@ struct RestoredView {
     running_hash: String,
 }
 
+/// The result of `--dry-run`.
+#[derive(Serialize)]
+struct PlanView {
+    archived_cluster_id: String,
+    /// The last operation that would be restored.
+    index: u64,
+    running_hash: String,
+    received: Option<String>,
+    /// Length of the objects that would be read.
+    bytes: u64,
+}
+
 pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs) -> Result<(), Failure> {
     let folder = &arguments.data_dir;
     let cluster = cluster(store, arguments.cluster).await?;
@@ -41,13 +53,22 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     let restore = Restore::prepare(store, cluster, target).await?;
     let node = node_of(arguments, &restore)?;
     check_empty(folder)?;
-    if common.output == Format::Table || arguments.dry_run {
-        let mut output = Output::stdout();
-        output.line(&plan(arguments, store, &restore, &node))?;
-        if arguments.dry_run {
-            output.line("Nothing was changed. Give --yes instead of --dry-run to create the folder.")?;
-            return output.flush();
-        }
+    let plan = plan(arguments, store, &restore, &node);
+    let mut output = Output::stdout();
+    if arguments.dry_run {
+        let view = PlanView {
+            archived_cluster_id: text::id(cluster),
+            index: restore.target.index,
+            running_hash: format!("{:016x}", restore.target.running_hash),
+            received: restore.received.map(utc),
+            bytes: restore.bytes(),
+        };
+        let table =
+            || format!("{plan}\nNothing was changed. Give --yes instead of --dry-run to create the folder.");
+        return output.result(common.output, &view, table, || view.index.to_string());
+    }
+    if common.output == Format::Table {
+        output.line(&plan)?;
         output.flush()?;
     }
     if !arguments.yes {
@@ -62,34 +83,13 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     print(common, arguments, &restore, restored)
 }
 
-/// The cluster to restore.
-async fn cluster(store: &Store, given: Option<u64>) -> Result<u64, Failure> {
-    let clusters = store.clusters().await?;
-    match (given, clusters.as_slice()) {
-        (Some(given), clusters) if clusters.contains(&given) => Ok(given),
-        (None, [only]) => Ok(*only),
-        (_, []) => Err(Failure::failed(format!(
-            "{} contains no archive: check the URL",
-            store.url()
-        ))),
-        (_, clusters) => {
-            let ids: Vec<_> = clusters.iter().map(|cluster| text::id(*cluster)).collect();
-            Err(Failure::usage(format!(
-                "{} contains the clusters {}: give --cluster ID",
-                store.url(),
-                ids.join(", ")
-            )))
-        }
-    }
-}
-
 async fn write(folder: &Path, restore: &Restore<'_>, node: Member) -> Result<Restored, Failure> {
     let mut disk = FileDisk::open(folder).map_err(|error| Failure::failed(error.to_string()))?;
     let bar = progress_bar(
-        "restoring {bar:40} {pos} of {len} operations, {eta}",
-        restore.target.index,
+        "restoring {bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}",
+        restore.bytes(),
     );
-    let mut seen = |index| bar.set_position(index);
+    let mut seen = |bytes| bar.inc(bytes);
     let restored = restore.write(&mut disk, node, &mut rand::rng(), &mut seen).await;
     bar.finish_and_clear();
     Ok(restored?)

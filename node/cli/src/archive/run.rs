@@ -2,12 +2,13 @@
 
 use std::time::{Duration, SystemTime};
 
+use indicatif::ProgressBar;
 use raftlog_archive::{Archiver, ClusterSource, Event, Settings, Store};
 use raftlog_client::Options;
 use raftlog_telemetry::signals::Signals;
 use serde::Serialize;
 
-use super::{ArchiveArgs, milliseconds};
+use super::{ArchiveArgs, milliseconds, progress_bar};
 use crate::{
     args::Common,
     failure::Failure,
@@ -18,8 +19,6 @@ use crate::{
 
 /// Time limit for finding the replicators.
 const FIND_TIMEOUT: Duration = Duration::from_secs(15);
-/// Time limit for a snapshot, and for each pause of its download.
-const TIMEOUT: Duration = Duration::from_mins(1);
 
 /// An event for programs.
 #[derive(Serialize)]
@@ -49,12 +48,19 @@ pub(super) async fn archive(
 ) -> Result<(), Failure> {
     let replicators = replicators::find(common, FIND_TIMEOUT).await?.endpoints;
     let options = Options {
-        timeout: TIMEOUT,
+        timeout: arguments.snapshot_timeout,
         ..Options::default()
     };
     let client = common.client(options)?;
     let log = common.log_of(replicators.clone(), Options::default())?;
     let source = ClusterSource::new(client, log, replicators);
+    let bar = if arguments.once
+        && let Ok(committed) = source.committed().await
+    {
+        progress_bar("archiving {bar:40} {pos} of {len} operations", committed)
+    } else {
+        ProgressBar::hidden()
+    };
     let archiver = Archiver {
         source: &source,
         store,
@@ -76,10 +82,13 @@ pub(super) async fn archive(
         if printed.is_ok()
             && let Some(view) = describe(store, event)
         {
-            printed = print(common.output, &mut output, &mut records, &view);
+            bar.set_position(view.index.unwrap_or(0).max(bar.position()));
+            printed = bar.suspend(|| print(common.output, &mut output, &mut records, &view));
         }
     };
-    archiver.run(stop, &mut report).await?;
+    let ended = archiver.run(stop, &mut report).await;
+    bar.finish_and_clear();
+    ended?;
     printed
 }
 
@@ -114,6 +123,13 @@ fn describe(store: &Store, event: Event) -> Option<EventView> {
             "archived",
             Some(end.index),
             format!("archived the operations up to {}", end.index),
+        ),
+        Event::Missed(1, last) => (
+            "missed",
+            Some(last),
+            format!(
+                "the archive begins with a snapshot after operation {last}: the replicators do not have all earlier operations"
+            ),
         ),
         Event::Missed(first, last) => {
             let message = format!(

@@ -1,6 +1,6 @@
 //! `archive verify`.
 
-use raftlog_archive::{Store, verify};
+use raftlog_archive::{Store, names, verify};
 
 use super::progress_bar;
 use crate::{
@@ -13,14 +13,18 @@ use crate::{
 pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
     let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
     let mut problems = Vec::new();
-    for cluster in store.clusters().await? {
-        let bytes = store
-            .contents(cluster)
-            .await?
-            .log
-            .iter()
-            .map(|listed| listed.bytes)
-            .sum();
+    let clusters = store.clusters().await?;
+    if clusters.is_empty() && store.read(names::CHECK).await?.is_none() {
+        return Err(Failure::failed(format!(
+            "{} contains no archive: check the URL",
+            store.url()
+        )));
+    }
+    if clusters.is_empty() && common.output == Format::Table {
+        output.line(&format!("{} contains no operations yet", store.url()))?;
+    }
+    for cluster in clusters {
+        let bytes = store.contents(cluster).await?.bytes;
         let bar = progress_bar(
             "checking {bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}",
             bytes,

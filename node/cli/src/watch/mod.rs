@@ -156,7 +156,7 @@ pub(crate) async fn get(common: &Common, arguments: &GetArgs) -> Result<(), Fail
     output.flush()
 }
 
-fn print(
+pub(crate) fn print(
     operation: &LoggedOperation,
     resume_token: Option<String>,
     output: &mut Output,

@@ -198,3 +198,130 @@ async fn archive_commands_refuse_what_they_cannot_use() {
     restored.expect(1, &[named, "damaged"]);
     assert!(!std::path::Path::new(&folder).exists());
 }
+
+/// The archiver runs from before the first operation until after a restore to an earlier operation.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let nowhere = format!("file://{}", cluster.folder().display());
+    cluster
+        .raftctl(&["archive", "verify", &nowhere])
+        .await
+        .expect(1, &["no archive"]);
+    for command in ["--once", "list", "verify"] {
+        archive(&cluster, &[command]).await.expect(0, &[]);
+    }
+    let mut archiver = cluster.start_raftctl(
+        "archiver",
+        &["archive", "--to", &url(&cluster), "--flush-interval=20ms"],
+    );
+    submit(&cluster, 1..=40).await;
+    archiver.wait_for_line("archived the operations up to 40").await;
+    archiver
+        .wait_for_line_after(0, "a snapshot", |line| line.starts_with("archived a snapshot"))
+        .await;
+    let read = archive(&cluster, &["read", "--first=7", "--last=8", "-o", "raw"]).await;
+    assert_eq!(read.expect(0, &[]).text(), "operation-7\noperation-8\n");
+    archive(&cluster, &["read", "--first=41"])
+        .await
+        .expect(1, &["archive list"]);
+
+    let restored = restore(&mut cluster, "7").await;
+    cluster.wait_until_ready().await;
+    archiver
+        .wait_for_line_after(0, "the new archive", |line| {
+            line.starts_with("the archive begins")
+        })
+        .await;
+    let id = restored["cluster_id"].as_str().expect("an ID");
+    let folder = format!("--data-dir={}/again", cluster.folder().display());
+    let flags = [
+        "restore",
+        "--cluster",
+        id,
+        "--at=2999-01-01T00:00:00Z",
+        &folder,
+        "--id=1",
+        "--dry-run",
+        "-o",
+        "json",
+    ];
+    assert_eq!(json(&archive(&cluster, &flags).await)["index"], 7);
+    archive(&cluster, &["verify"]).await.expect(0, &[]);
+}
+
+/// Operations wait for the flush interval when the whole cluster is lost.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn received_operations_are_archived_without_their_cluster() {
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    submit(&cluster, 1..=5).await;
+    cluster.wait_until_executed(5).await;
+    let mut archiver = cluster.start_raftctl(
+        "archiver",
+        &["archive", "--to", &url(&cluster), "--flush-interval=1h"],
+    );
+    archiver
+        .wait_for_line("archived a snapshot after operation 5")
+        .await;
+    cluster.kill_all().await;
+    archiver.signal(rustix::process::Signal::TERM);
+    assert!(archiver.wait().await.success(), "{:?}", archiver.stderr());
+    assert_eq!(
+        json(&archive(&cluster, &["list", "-o", "json"]).await)["restorable_to"],
+        5
+    );
+}
+
+/// The replicator keeps its folder, so the log of the recovered cluster continues at the same address.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recovered_cluster_is_archived_in_its_own_folder() {
+    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    submit(&cluster, 1..=5).await;
+    cluster.wait_until_executed(5).await;
+    let mut archiver = cluster.start_raftctl(
+        "archiver",
+        &["archive", "--to", &url(&cluster), "--flush-interval=20ms"],
+    );
+    archiver
+        .wait_for_line("archived a snapshot after operation 5")
+        .await;
+    cluster.node(1).kill().await;
+    let folder = format!("--data-dir={}", cluster.node(1).folder().display());
+    let flags = ["recover", &folder, "--as-single-voter", "--yes"];
+    processes::process::run(processes::binaries::path("raft-node"), &flags, &[])
+        .await
+        .expect(0, &[]);
+    cluster.node(1).start();
+    cluster.wait_until_ready().await;
+    submit(&cluster, 6..=9).await;
+    let views = eventually("both clusters to be restorable", async || {
+        let listed = archive(&cluster, &["list", "-o", "json"]).await.text();
+        let mut views: Vec<Value> = listed
+            .lines()
+            .map(|line| serde_json::from_str(line).expect("it is JSON"))
+            .collect();
+        views.sort_by_key(|view| view["last"].as_u64());
+        let ends = views.iter().map(|view| view["restorable_to"].as_u64());
+        ends.eq([Some(5), Some(9)]).then_some(views).ok_or(listed)
+    })
+    .await;
+    assert_eq!(
+        (&views[1]["parent_cluster"], &views[1]["parent_index"]),
+        (&views[0]["cluster"], &5.into())
+    );
+    for view in views {
+        let id = view["cluster"].as_str().expect("an ID");
+        for at in [&view["restorable_from"], &view["restorable_to"]] {
+            let flags = [
+                "restore",
+                "--cluster",
+                id,
+                &format!("--at={at}"),
+                &format!("{folder}-{id}-{at}"),
+                "--id=1",
+                "--yes",
+            ];
+            archive(&cluster, &flags).await.expect(0, &[]);
+        }
+    }
+}

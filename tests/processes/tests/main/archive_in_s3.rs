@@ -1,5 +1,9 @@
 //! Archives in a real S3 server, which is killed, stopped, full and damaged.
 
+mod credentials;
+mod restores;
+mod servers;
+
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -333,4 +337,20 @@ async fn missing_program_for_s3_is_named() {
     fs::copy(binaries::path("raftctl"), &alone).expect("programs can be copied");
     let listed = process::run(&alone, &["archive", "list", URL], &[]).await;
     listed.expect(1, &["raftctl-archive", "cargo install"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lost_responses_do_not_end_a_single_run() {
+    let Some((cluster, s3)) = start("lost_responses_do_not_end_a_single_run").await else {
+        return;
+    };
+    let proxy = servers::unreliable_proxy(s3.port()).await;
+    for _ in 0..4 {
+        submit(&cluster, 2).await;
+        s3.archive(&cluster, &["--to", URL, "--endpoint", &proxy, "--once"])
+            .await
+            .expect(0, &[]);
+    }
+    let verified = json(&s3.archive(&cluster, &["verify", URL, "-o", "json"]).await);
+    assert_eq!(verified["operations"], 8, "{verified}");
 }

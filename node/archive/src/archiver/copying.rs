@@ -1,0 +1,230 @@
+//! Reads the log, and writes the objects that [`Chain`] decides.
+
+use std::time::Duration;
+
+use raftlog_proto::v1::LoggedOperation;
+use tokio::time::{Instant, sleep_until};
+
+use super::{Backoff, Ended, Event, RETRY_DELAYS, Session};
+use crate::{
+    chain::{Chain, Object},
+    error::Error,
+    names,
+    object::{Head, Kind, Place},
+    objects::Created,
+    segment::Operation,
+    snapshot,
+    source::{Next, Operations as _, Source},
+};
+
+/// The end of the archive counts as known for this time, or for half of the retention period if that is shorter. Later, retention of another
+/// archiver may have deleted the objects that follow.
+const END_KNOWN: Duration = Duration::from_hours(1);
+
+/// The result of a step: how the session ends, if it does.
+type Step = Result<Option<Ended>, Error>;
+
+/// The operations of a session. Every call may be interrupted: an interrupted write is like a lost response.
+pub(super) struct Copying<'a, S> {
+    session: &'a Session<'a, S>,
+    chain: Chain,
+    backoff: Backoff,
+    /// No write is tried before this time.
+    retry_at: Instant,
+}
+
+impl<'a, S: Source> Copying<'a, S> {
+    pub(super) fn new(session: &'a Session<'a, S>, end: Place) -> Self {
+        Self {
+            session,
+            chain: Chain::new(
+                session.cluster,
+                end,
+                session.settings.flush_interval,
+                (session.wall)(),
+            ),
+            backoff: Backoff::new(),
+            retry_at: Instant::now(),
+        }
+    }
+
+    /// The last archived operation.
+    pub(super) fn end(&self) -> Place {
+        self.chain.end()
+    }
+
+    pub(super) async fn run(&mut self) -> Result<Ended, Error> {
+        let mut operations = self.read();
+        loop {
+            let due = self
+                .chain
+                .due()
+                .map(|due| self.retry_at.max(self.session.started.0 + due));
+            let ended = tokio::select! {
+                () = sleep_until(due.unwrap_or(self.retry_at)), if due.is_some() => self.try_write().await?,
+                next = operations.next() => match next {
+                    Ok(Next::Operations(read)) => self.take(read).await?,
+                    Ok(Next::End) => self.flush().await?.or(Some(Ended::Complete)),
+                    Ok(Next::OtherHistory) => self.flush().await?.or(Some(Ended::Outdated)),
+                    Ok(Next::NoLongerHeld) => {
+                        let ended = self.skip().await?;
+                        operations = self.read();
+                        ended
+                    }
+                    Err(error) => {
+                        // If the cluster is lost, these are the only copies.
+                        self.flush().await?;
+                        return Err(error);
+                    }
+                },
+            };
+            if let Some(ended) = ended {
+                return Ok(ended);
+            }
+        }
+    }
+
+    fn read(&self) -> S::Operations {
+        let Session {
+            source,
+            cluster,
+            settings,
+            ..
+        } = self.session;
+        source.operations(*cluster, self.end().index + 1, settings.once)
+    }
+
+    async fn take(&mut self, read: Vec<LoggedOperation>) -> Step {
+        self.session.arrived.notify_one();
+        let (received, now) = ((self.session.wall)(), self.session.started.0.elapsed());
+        for operation in read {
+            if self.chain.is_full()
+                && let Some(ended) = self.flush().await?
+            {
+                return Ok(Some(ended));
+            }
+            let operation = Operation {
+                place: Place {
+                    index: operation.index,
+                    running_hash: operation.running_hash,
+                },
+                term: operation.term,
+                received,
+                data: operation.data,
+            };
+            self.chain.take(operation, now).map_err(Error::lasting)?;
+        }
+        Ok(None)
+    }
+
+    /// Tries to write until no operation waits.
+    async fn flush(&mut self) -> Step {
+        while self.chain.due().is_some() {
+            sleep_until(self.retry_at).await;
+            if let Some(ended) = self.try_write().await? {
+                return Ok(Some(ended));
+            }
+        }
+        Ok(None)
+    }
+
+    /// After a failure of the store, the operations keep waiting, with the times at which they were received.
+    async fn try_write(&mut self) -> Step {
+        match self.write().await {
+            Err(error) if error.is_temporary() && !self.session.settings.once => {
+                (self.session.report)(Event::Failing(error));
+                self.retry_at = Instant::now() + self.backoff.next(RETRY_DELAYS.1);
+                Ok(None)
+            }
+            written => {
+                self.backoff = Backoff::new();
+                written
+            }
+        }
+    }
+
+    /// Writes the operations that wait.
+    pub(super) async fn write(&mut self) -> Step {
+        while let Some(segment) = self.chain.segment() {
+            if let Some(ended) = self.create(segment).await? {
+                return Ok(Some(ended));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Continues after a new snapshot, because the next operation is lost.
+    async fn skip(&mut self) -> Step {
+        if let Some(ended) = self.flush().await? {
+            return Ok(Some(ended));
+        }
+        let Session {
+            source,
+            store,
+            cluster,
+            wall,
+            ..
+        } = *self.session;
+        let place = snapshot::archive(source, store, cluster, wall()).await?;
+        let gap = self.chain.gap(place, wall()).ok_or_else(|| {
+            Error::temporary(format!(
+                "no replicator holds operation {}, and the node's snapshot ends with operation {}: waiting for a newer snapshot",
+                self.end().index + 1,
+                place.index
+            ))
+        })?;
+        self.create(gap).await
+    }
+
+    /// Whether the next name is still the right place to write to. Looks again if the end of the archive was seen long ago.
+    async fn may_continue(&mut self) -> Result<bool, Error> {
+        let Session {
+            store,
+            cluster,
+            settings,
+            wall,
+            ..
+        } = *self.session;
+        let known = settings.keep.map_or(END_KNOWN, |keep| END_KNOWN.min(keep / 2));
+        let now = wall();
+        if !self.chain.is_outdated(now, known) {
+            return Ok(true);
+        }
+        let contents = store.contents(cluster).await?;
+        let still = store.end(cluster, &contents).await? == self.end();
+        if still {
+            self.chain.saw_end(now);
+        }
+        Ok(still)
+    }
+
+    /// Creates the next object, or else continues after the object that has its name.
+    async fn create(&mut self, Object { first, bytes }: Object) -> Step {
+        if !self.may_continue().await? {
+            return Ok(Some(Ended::Outdated));
+        }
+        let Session {
+            store,
+            cluster,
+            wall,
+            report,
+            ..
+        } = *self.session;
+        let own = Head::decode(&bytes).map_err(Error::lasting)?;
+        let name = names::log(cluster, first);
+        let head = match store.create(&name, bytes.into()).await? {
+            Created::Now => own,
+            Created::Before => store.read_log(cluster, first).await?.0,
+        };
+        self.chain
+            .advance(&head, wall())
+            .map_err(|why| store.damaged(&name, &why))?;
+        self.session
+            .set_size(self.session.bytes.get().saturating_add(head.object_bytes()));
+        report(match head.kind {
+            Kind::Gap => Event::Missed(first, head.after.index),
+            _ => Event::Archived(head.after),
+        });
+        Ok(None)
+    }
+}

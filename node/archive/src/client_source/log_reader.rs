@@ -1,0 +1,224 @@
+//! Reads the log of a cluster from its replicators.
+//!
+//! A recovered cluster continues the log of its parent, also at the same replicators. So the reader asks the replicator for its cluster
+//! before it passes operations on. They can then be written even if the whole cluster is lost.
+//!
+//! An open watch costs the replicator a message for each commit. While the cluster is busy, the reader closes its watch for a moment, and
+//! then gets many operations in a few messages.
+
+use std::time::Duration;
+
+use prost::Message as _;
+use raftlog_client::{Endpoint, Error as ClientError, OperationLog, Watch};
+use raftlog_proto::v1::{GetLogStatusResponse, LoggedOperation};
+use tokio::{
+    sync::mpsc,
+    task::JoinHandle,
+    time::{Instant, sleep},
+};
+
+use super::{STATUS_TIMEOUT, temporary};
+use crate::{
+    error::Error,
+    source::{Next, Operations},
+};
+
+/// Number of groups of operations that are read ahead of the archiver.
+const READ_AHEAD: usize = 2;
+/// A group ends with the message in which it reaches this length.
+const GROUP_BYTES: usize = 2 << 20;
+/// The pause of a reader that has caught up with a busy cluster. The times in the archive may be late by as much.
+const PAUSE: Duration = Duration::from_millis(200);
+/// A cluster is busy if it commits this many operations within the time of a pause.
+const BUSY_OPERATIONS: usize = 16;
+/// While nothing arrives, the cluster is checked at this interval: a restored cluster may have a shorter log.
+const QUIET_MAX: Duration = Duration::from_secs(3);
+
+/// The replicators of a cluster.
+#[derive(Debug, Clone)]
+pub(super) struct Replicators {
+    pub(super) log: OperationLog,
+    pub(super) endpoints: Vec<Endpoint>,
+}
+
+impl Replicators {
+    /// Prefers a replicator whose node runs: others may be left from the cluster before a recovery.
+    pub(super) async fn any_status(&self) -> Result<GetLogStatusResponse, Error> {
+        let mut result = Err(Error::lasting("no replicators: give --replicators HOST:PORT,..."));
+        for replicator in &self.endpoints {
+            match self.status(replicator).await {
+                Ok(status) if status.disconnected_milliseconds == 0 => return Ok(status),
+                other => result = result.or(other),
+            }
+        }
+        result
+    }
+
+    async fn status(&self, replicator: &Endpoint) -> Result<GetLogStatusResponse, Error> {
+        match self.log.status_of(replicator, STATUS_TIMEOUT).await {
+            Ok(status) if status.cluster_id == 0 => Err(Error::temporary(format!(
+                "the replicator at {replicator} has never been connected to a node: start its node"
+            ))),
+            status => status.map_err(|error| temporary(&error)),
+        }
+    }
+
+    /// Waits until they belong to another cluster.
+    async fn leave(&self, cluster: u64) {
+        loop {
+            sleep(QUIET_MAX).await;
+            if self
+                .any_status()
+                .await
+                .is_ok_and(|found| found.cluster_id != cluster)
+            {
+                return;
+            }
+        }
+    }
+
+    /// Sends groups of operations. Returns the reason why there are no more.
+    async fn read(&self, cluster: u64, from: u64, until_current: bool, sender: &mpsc::Sender<Read>) -> Read {
+        let mut watch = self.log.watch(from, until_current, false);
+        let mut pace = Pace::new(Instant::now());
+        loop {
+            let mut group = Group::default();
+            let end = tokio::select! {
+                end = group.fill(&mut watch) => end,
+                () = self.leave(cluster) => return Ok(Next::OtherHistory),
+            };
+            let is_busy = pace.is_busy(group.operations.len(), Instant::now());
+            let next = watch.next_index().unwrap_or(from);
+            let pauses = is_busy && group.is_current && !until_current;
+            if pauses {
+                // The new watch connects only when it is read.
+                watch = self.log.watch(next, until_current, false);
+            }
+            if let Some(replicator) = &group.replicator {
+                if self.status(replicator).await?.cluster_id != cluster {
+                    return Ok(Next::OtherHistory);
+                }
+                // This task is aborted together with the receiver.
+                let _ = sender.send(Ok(Next::Operations(group.operations))).await;
+            }
+            if let Some(end) = end {
+                return end;
+            }
+            if pauses {
+                sleep(PAUSE).await;
+            }
+        }
+    }
+}
+
+type Read = Result<Next, Error>;
+
+/// The operations of consecutive messages.
+#[derive(Default)]
+struct Group {
+    operations: Vec<LoggedOperation>,
+    /// The sender of the last message.
+    replicator: Option<Endpoint>,
+    /// The replicator had no later operations.
+    is_current: bool,
+}
+
+impl Group {
+    /// Reads until the group is full or current. Returns the end of the watch, if that comes first.
+    async fn fill(&mut self, watch: &mut Watch) -> Option<Read> {
+        let mut bytes = 0;
+        while bytes < GROUP_BYTES && !self.is_current {
+            let batch = match watch.next().await {
+                Ok(Some(batch)) => batch,
+                Ok(None) => return Some(Ok(Next::End)),
+                Err(ClientError::NoLongerHeld { .. }) => return Some(Ok(Next::NoLongerHeld)),
+                Err(ClientError::OtherPast(_)) => return Some(Ok(Next::OtherHistory)),
+                Err(error) => return Some(Err(temporary(&error))),
+            };
+            bytes += batch
+                .operations
+                .iter()
+                .map(LoggedOperation::encoded_len)
+                .sum::<usize>();
+            self.is_current = batch
+                .operations
+                .last()
+                .is_some_and(|last| last.index >= batch.commit_index);
+            self.replicator = watch.replicator().cloned();
+            self.operations.extend(batch.operations);
+        }
+        None
+    }
+}
+
+/// Counts the operations within the time of a pause.
+struct Pace {
+    since: Instant,
+    operations: usize,
+}
+
+impl Pace {
+    fn new(since: Instant) -> Self {
+        Self { since, operations: 0 }
+    }
+
+    fn is_busy(&mut self, arrived: usize, now: Instant) -> bool {
+        if now >= self.since + PAUSE {
+            *self = Self::new(now);
+        }
+        self.operations += arrived;
+        self.operations >= BUSY_OPERATIONS
+    }
+}
+
+/// Reads the log in a task of its own, because an interrupted read would have to connect again.
+#[derive(Debug)]
+pub struct LogReader {
+    receiver: mpsc::Receiver<Read>,
+    task: JoinHandle<()>,
+}
+
+impl LogReader {
+    pub(super) fn start(replicators: Replicators, cluster: u64, from: u64, until_current: bool) -> Self {
+        let (sender, receiver) = mpsc::channel(READ_AHEAD);
+        let task = tokio::spawn(async move {
+            let end = replicators.read(cluster, from, until_current, &sender).await;
+            let _ = sender.send(end).await;
+        });
+        Self { receiver, task }
+    }
+}
+
+impl Drop for LogReader {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+impl Operations for LogReader {
+    async fn next(&mut self) -> Read {
+        let read = self.receiver.recv().await;
+        read.unwrap_or_else(|| Err(Error::temporary("the log was read to its end")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_many_operations_in_a_short_time_cause_a_pause() {
+        let start = Instant::now();
+        let mut pace = Pace::new(start);
+        for (milliseconds, arrived, is_busy) in [
+            (0, 10, false),
+            (300, 10, false),
+            (310, 10, true),
+            (510, 900, true),
+            (710, 1, false),
+        ] {
+            let now = start + Duration::from_millis(milliseconds);
+            assert_eq!(pace.is_busy(arrived, now), is_busy, "after {milliseconds} ms");
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! Full stores, jumping clocks and damaged objects.
+
+use super::*;
+use crate::{object::HEAD_BYTES, retention};
+
+const HOUR: i64 = 3_600_000;
+
+async fn run(cluster: &Cluster, store: &Store, settings: Settings, wall: impl Fn() -> i64) -> Vec<Event> {
+    let archiver = Archiver {
+        source: cluster,
+        store,
+        settings,
+        wall,
+    };
+    let (stop, mut events) = (sleep(Duration::from_hours(3)), Vec::new());
+    archiver.run(stop, &mut |event| events.push(event)).await.unwrap();
+    events
+}
+
+/// Ten operations and a snapshot at each of the hours 1, 2 and 3.
+async fn three_hours() -> (Arc<Memory>, Store) {
+    let (objects, store) = store();
+    for hour in 1..=3_i64 {
+        let cluster = Cluster::new(10 * hour.unsigned_abs(), 1, "log");
+        run(&cluster, &store, settings(true), || hour * HOUR).await;
+    }
+    (objects, store)
+}
+
+fn live(operations: u64) -> Cluster {
+    Cluster {
+        is_live: true,
+        ..Cluster::new(operations, 1, "log")
+    }
+}
+
+async fn target(store: &Store, target: Target) -> Result<u64, String> {
+    let restore = Restore::prepare(store, CLUSTER, target).await;
+    restore
+        .map(|restore| restore.target.index)
+        .map_err(|error| error.to_string())
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_store_is_a_single_failure_and_changes_no_times() {
+    let start = Instant::now();
+    let (_, store) = store_with(Memory {
+        full_until: Some(start + Duration::from_mins(10)),
+        ..Memory::default()
+    });
+    let wall = || i64::try_from(start.elapsed().as_millis()).unwrap();
+    let events = run(&live(20), &store, settings(false), wall).await;
+    assert!(events.iter().any(|event| matches!(event, Event::Failing(_))));
+    let sessions = events.iter().filter(|event| matches!(event, Event::Begun(..)));
+    assert_eq!(
+        sessions.count(),
+        1,
+        "a new session ends the failure in the status"
+    );
+    assert_eq!(target(&store, Target::Time(1000)).await, Ok(20));
+}
+
+#[tokio::test]
+async fn size_grows_with_each_segment() {
+    let (_, store) = store();
+    archive(&Cluster::new(10, 1, "log"), &store).await;
+    let events = archive(&Cluster::new(20, 1, "log"), &store).await;
+    assert!(events.contains(&Event::Size(store.contents(CLUSTER).await.unwrap().bytes)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn jumps_of_the_clock_delete_nothing_and_leave_no_gap() {
+    for jump in [10_000 * HOUR, -10_000 * HOUR] {
+        let (_, store) = three_hours().await;
+        let start = Instant::now();
+        let wall = || 4 * HOUR + if start.elapsed().as_secs() < 30 { 0 } else { jump };
+        let keeping = Settings {
+            keep: Some(Duration::from_hours(24)),
+            ..settings(false)
+        };
+        run(&live(40), &store, keeping, wall).await;
+        assert_eq!(verified(&store).await, (40, 4, Vec::new()), "{jump}");
+    }
+}
+
+#[tokio::test]
+async fn retention_does_not_rely_on_a_damaged_snapshot() {
+    let (objects, store) = three_hours().await;
+    let part = names::data(CLUSTER, store.contents(CLUSTER).await.unwrap().snapshots[1], 0);
+    objects.objects().insert(part.clone(), "damaged".into());
+    let refused = retention::apply(&store, CLUSTER, 2 * HOUR).await.unwrap_err();
+    assert!(refused.to_string().contains(&part), "{refused}");
+    assert_eq!(verified(&store).await.0, 30);
+}
+
+#[tokio::test]
+async fn damaged_manifest_stops_neither_archiver_nor_retention() {
+    let (objects, store) = three_hours().await;
+    let newest = names::manifest(CLUSTER, store.contents(CLUSTER).await.unwrap().snapshots[2]);
+    objects.objects().insert(newest, "damaged".into());
+    run(&Cluster::new(40, 1, "log"), &store, settings(true), || 4 * HOUR).await;
+    retention::apply(&store, CLUSTER, 4 * HOUR).await.unwrap();
+    assert_eq!(verified(&store).await, (10, 1, Vec::new()));
+}
+
+#[tokio::test]
+async fn time_in_a_lost_segment_does_not_select_an_earlier_operation() {
+    let (objects, store) = three_hours().await;
+    let name = names::log(CLUSTER, 11);
+    objects.objects().get_mut(&name).unwrap().truncate(HEAD_BYTES);
+    assert!(
+        target(&store, Target::Time(2 * HOUR))
+            .await
+            .unwrap_err()
+            .contains(&name)
+    );
+    objects.objects().remove(&name);
+    assert!(
+        target(&store, Target::Time(2 * HOUR))
+            .await
+            .unwrap_err()
+            .contains(&name)
+    );
+}
+
+#[tokio::test]
+async fn time_after_a_gap_selects_its_snapshot() {
+    let (_, store) = three_hours().await;
+    run(&Cluster::new(50, 45, "log"), &store, settings(true), || 5 * HOUR).await;
+    assert_eq!(target(&store, Target::Time(4 * HOUR)).await, Ok(30));
+    assert_eq!(target(&store, Target::Time(5 * HOUR)).await, Ok(50));
+}
+
+#[tokio::test]
+async fn chains_without_snapshots_are_not_offered() {
+    let (objects, store) = three_hours().await;
+    archive(&Cluster::new(50, 45, "log"), &store).await;
+    objects.objects().retain(|name, _| !name.ends_with("manifest"));
+    let view = inventory::view(&store, CLUSTER).await.unwrap();
+    let offered: Vec<_> = view.chains.iter().map(|chain| chain.restorable_from).collect();
+    assert_eq!(offered, [None, None]);
+    assert!(verified(&store).await.2[0].contains("from 51 on"));
+}
+
+#[tokio::test]
+async fn damage_between_snapshot_and_target_is_refused_for_every_executor() {
+    for executor in ["log", "state-machine"] {
+        let (objects, store) = store();
+        for operations in [10, 20, 30] {
+            archive(&Cluster::new(operations, 1, executor), &store).await;
+        }
+        let name = names::log(CLUSTER, 11);
+        objects.objects().get_mut(&name).unwrap().truncate(100);
+        let folder = tempfile::tempdir().unwrap();
+        let mut disk = FileDisk::open(folder.path()).unwrap();
+        let restore = Restore::prepare(&store, CLUSTER, Target::Last).await.unwrap();
+        let written = restore
+            .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
+            .await;
+        assert!(written.unwrap_err().to_string().contains(&name), "{executor}");
+        assert!(Identity::load(&mut disk).unwrap().is_none());
+    }
+}

@@ -1,0 +1,310 @@
+//! For each executor, two archivers write through a slow connection that loses responses, while all kinds of processes
+//! are killed. Clusters are then restored to random operations; `RAFT_TEST_RESTORES` says how many.
+
+use std::fs;
+use std::io::Write as _;
+use std::time::Duration;
+
+use processes::cluster::{Cluster, Options};
+use processes::history::Logged;
+use processes::machines::{Kind, Machines};
+use processes::s3::S3;
+use processes::seed;
+use processes::wait::{PATIENCE, eventually};
+use raftlog_client::{Options as ClientOptions, WaitFor};
+use raftlog_raft::replicated_state::running_hash;
+use rand::RngExt as _;
+use rand_chacha::ChaCha8Rng;
+use tempfile::NamedTempFile;
+use test_support::{turn, variables};
+use tokio::sync::oneshot;
+use tokio::time::sleep;
+
+use super::{URL, json, servers, wait_for};
+
+const NODES: u32 = 3;
+const KILLS: u32 = 8;
+const RESTORES: u32 = 8;
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn log_prints_nothing_again() {
+    check("log_prints_nothing_again", "log").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn http_posts_nothing_again() {
+    check("http_posts_nothing_again", "http").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn exec_runs_nothing_again() {
+    check("exec_runs_nothing_again", "exec").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn state_machine_has_its_original_state() {
+    check("state_machine_has_its_original_state", "state-machine").await;
+}
+
+async fn check(test: &str, executor: &str) {
+    if !turn::is_now(test) {
+        return;
+    }
+    let (_, mut random) = seed::announce(&format!("archive_in_s3::restores::{test}"));
+    let Some(mut rig) = Rig::start(test, executor).await else {
+        return;
+    };
+    let log = rig.archive_with_faults(&mut random).await;
+    let mut restored = &log[..];
+    for _ in 0..variables::number("RAFT_TEST_RESTORES").unwrap_or(RESTORES) {
+        restored = &log[..random.random_range(1..=log.len())];
+        rig.restore(restored).await;
+    }
+    rig.add_member(restored.len() as u64).await;
+}
+
+fn patient() -> ClientOptions {
+    ClientOptions {
+        timeout: PATIENCE,
+        ..ClientOptions::default()
+    }
+}
+
+struct Rig {
+    s3: S3,
+    cluster: Cluster,
+    machines: Option<Machines>,
+    /// A line with the index for each operation that `http` or `exec` executes. `log` has none.
+    effects: Option<NamedTempFile>,
+}
+
+impl Rig {
+    async fn start(test: &str, executor: &str) -> Option<Self> {
+        let mut options = Options::quick().of(NODES);
+        let effects = NamedTempFile::new().expect("a file");
+        let path = effects.path().display().to_string();
+        let flag = match executor {
+            "exec" => Some(format!(
+                "--exec-command={}",
+                serde_json::json!(["sh", "-c", "echo $RAFTLOG_INDEX >> $0", path])
+            )),
+            "http" => {
+                let receive = move |head: &str| {
+                    let line = format!("{}\n", servers::header(head, "raftlog-index").expect("an index"));
+                    let mut file = fs::File::options().append(true).open(&path).expect("it exists");
+                    file.write_all(line.as_bytes()).expect("it can be written");
+                    (200, String::new())
+                };
+                Some(format!("--http-url={}", servers::http(receive).await))
+            }
+            _ => None,
+        };
+        let effects = flag.is_some().then_some(effects);
+        if let Some(flag) = flag {
+            options
+                .replicator_flags
+                .extend([format!("--executor={executor}"), flag]);
+        }
+        let mut machines =
+            (executor == "state-machine").then(|| Machines::beside(&mut options, Kind::KeyValue));
+        machines.iter_mut().for_each(Machines::start_all);
+        let cluster = Cluster::start(options).await;
+        let s3 = S3::start(test, &cluster, &cluster.folder().join("s3"), &[]).await?;
+        Some(Self {
+            s3,
+            cluster,
+            machines,
+            effects,
+        })
+    }
+
+    /// Returns the log, in which operation N is `put key-N N`.
+    async fn archive_with_faults(&mut self, random: &mut ChaCha8Rng) -> Vec<Logged> {
+        let Self { cluster, s3, .. } = self;
+        let session = cluster.client(patient()).session("writer", 1).expect("a session");
+        let (stop, writing) = oneshot::channel::<()>();
+        let writer = tokio::spawn(async move {
+            for number in (1_u64..).take_while(|_| !stop.is_closed()) {
+                session
+                    .submit(format!("put key-{number} {number}"))
+                    .await
+                    .expect("it is committed");
+                sleep(Duration::from_millis(5)).await;
+            }
+        });
+        let proxy = servers::unreliable_proxy(s3.port()).await;
+        let flags = [
+            "--to",
+            URL,
+            "--endpoint",
+            &proxy,
+            "--flush-interval=20ms",
+            "--snapshot-every=500ms",
+        ];
+        let mut archivers = ["a", "b"].map(|name| s3.start_archive(name, cluster, &flags));
+        for kill in 0..KILLS {
+            for archiver in &mut archivers {
+                let mark = archiver.mark();
+                wait_for(archiver, mark, "archived the operations").await;
+            }
+            // The moment of the kill.
+            sleep(Duration::from_millis(random.random_range(0..200))).await;
+            let node = random.random_range(1..=NODES);
+            match kill % 4 {
+                0 => {
+                    archivers[0].kill().await;
+                    archivers[0] = s3.start_archive("a", cluster, &flags);
+                }
+                1 => {
+                    s3.kill().await;
+                    s3.restart().await;
+                }
+                2 => cluster.node(node).kill().await,
+                _ if kill + 1 == KILLS => cluster.kill_all().await,
+                _ => cluster.replicator(node).kill().await,
+            }
+            cluster.start_all();
+        }
+        cluster.wait_until_ready().await;
+        drop(writing);
+        writer.await.expect("the writer succeeds");
+        let log = cluster
+            .settled_logs(&cluster.numbers())
+            .await
+            .remove(&1)
+            .expect("node 1");
+        eventually("the archivers to have all operations", async || {
+            let listed = json(&s3.archive(cluster, &["list", URL, "-o", "json"]).await);
+            let is_whole = listed["restorable_from"] == 1 && listed["restorable_to"] == log.len();
+            is_whole.then_some(()).ok_or(listed.to_string())
+        })
+        .await;
+        for mut archiver in archivers {
+            archiver.kill().await;
+        }
+        let verified = json(&s3.archive(cluster, &["verify", URL, "-o", "json"]).await);
+        assert_eq!(verified["operations"], log.len(), "{verified}");
+        log
+    }
+
+    async fn lose_all_data(&mut self) {
+        self.cluster.kill_all().await;
+        for node in 1..=NODES {
+            self.cluster.node(node).delete_folder();
+            self.cluster.replicator(node).delete_folder();
+            if let Some(machines) = &mut self.machines {
+                machines.of(node).kill().await;
+                machines.of(node).delete_folder();
+            }
+        }
+        if let Some(effects) = &self.effects {
+            fs::write(effects, "").expect("it can be emptied");
+        }
+    }
+
+    fn start_member(&mut self, node: u32) {
+        if let Some(machines) = &mut self.machines {
+            machines.of(node).start();
+        }
+        self.cluster.replicator(node).start();
+        self.cluster.node(node).start();
+    }
+
+    /// Restores node 1 with these operations, and submits another.
+    async fn restore(&mut self, log: &[Logged]) {
+        self.lose_all_data().await;
+        let target = log.len() as u64;
+        let (at, folder) = (
+            target.to_string(),
+            self.cluster.node(1).folder().display().to_string(),
+        );
+        let flags = [
+            "restore",
+            URL,
+            "--at",
+            &at,
+            "--data-dir",
+            &folder,
+            "--id=1",
+            "--yes",
+        ];
+        self.s3.archive(&self.cluster, &flags).await.expect(0, &[]);
+        self.start_member(1);
+        self.cluster.wait_until_nodes_are_ready(&[1]).await;
+        let hash = log.iter().fold(0, |hash, operation| {
+            running_hash(hash, operation.index, operation.term, &operation.data)
+        });
+        let status = self.cluster.status(1).await.expect("it runs");
+        assert_eq!((status.commit_index, status.running_hash), (target, hash));
+        // The session is forgotten: its first number is new again.
+        let session = self
+            .cluster
+            .client(patient())
+            .session("writer", 1)
+            .expect("a session");
+        let next = session.submit_and_wait("put next 0", WaitFor::Executed).await;
+        assert_eq!(next.expect("it is executed").index, target + 1);
+        self.check_executed(1, target).await;
+    }
+
+    async fn add_member(&mut self, target: u64) {
+        self.start_member(2);
+        let address = self.cluster.address(2).to_string();
+        eventually("node 2 to be added", async || {
+            let added = self.cluster.raftctl(&["member", "add", &address]).await;
+            (added.code == 0).then_some(()).ok_or(added.stderr.join(" "))
+        })
+        .await;
+        self.cluster.promote(2).await;
+        self.check_executed(2, target).await;
+    }
+
+    /// The members up to `node` have executed only the operation after the target, or their state has all operations.
+    async fn check_executed(&mut self, node: u32, target: u64) {
+        let next = (target + 1).to_string();
+        if self.machines.is_some() {
+            for (query, expected) in [
+                ("get next".to_owned(), "value 0"),
+                ("count".to_owned(), &next),
+                (format!("get key-{target}"), &format!("value {target}")),
+            ] {
+                eventually(&query, async || {
+                    let mut client = processes::api::operations(self.cluster.address(node));
+                    let answer = processes::api::query(&mut client, &query, true)
+                        .await
+                        .map_err(|status| status.to_string())?;
+                    (answer.result == expected)
+                        .then_some(())
+                        .ok_or(format!("{answer:?}"))
+                })
+                .await;
+            }
+            return;
+        }
+        let expected: Vec<_> = (0..node).map(|_| next.clone()).collect();
+        let executed = eventually("the next operation to be executed", async || {
+            let executed = self.executed(node);
+            (executed.len() >= expected.len())
+                .then_some(executed)
+                .ok_or_else(|| "not yet".to_owned())
+        })
+        .await;
+        assert_eq!(executed, expected);
+    }
+
+    /// The indexes that the members up to `last` have executed since the restore.
+    fn executed(&mut self, last: u32) -> Vec<String> {
+        if let Some(effects) = &self.effects {
+            return fs::read_to_string(effects)
+                .expect("it exists")
+                .lines()
+                .map(str::to_owned)
+                .collect();
+        }
+        let lines = (1..=last).flat_map(|node| self.cluster.replicator(node).process().stdout());
+        lines
+            .filter(|line| line.contains(" executes op="))
+            .filter_map(|line| Some(line.rsplit_once('=')?.1.to_owned()))
+            .collect()
+    }
+}
