@@ -3141,6 +3141,11 @@ spec:
                     format: int64
                     nullable: true
                     type: integer
+                  gapIndex:
+                    description: The last operation that the replicators dropped before it was archived.
+                    format: int64
+                    nullable: true
+                    type: integer
                   index:
                     description: The last archived operation.
                     format: int64
@@ -3148,6 +3153,11 @@ spec:
                   lag:
                     description: The number of committed operations after it.
                     format: int64
+                    type: integer
+                  snapshotIndex:
+                    description: The last operation in the newest archived snapshot.
+                    format: int64
+                    nullable: true
                     type: integer
                 required:
                 - index

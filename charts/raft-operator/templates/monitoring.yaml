@@ -39,9 +39,12 @@ spec:
   selector:
     matchLabels:
       app.kubernetes.io/name: raft-log-replicator
-      app.kubernetes.io/component: node
+    matchExpressions:
+      - key: app.kubernetes.io/component
+        operator: In
+        values: [node, archive]
   podMetricsEndpoints:
-    {{- range tuple "node-http" "replicator-http" }}
+    {{- range tuple "node-http" "replicator-http" "archive-http" }}
     - port: {{ . }}
       relabelings:
         - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_instance]

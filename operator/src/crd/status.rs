@@ -89,6 +89,7 @@ pub struct TlsStatus {
 
 /// The archive of a cluster; updated at most every ten seconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct ArchiveStatus {
     /// The last archived operation.
     pub index: i64,
@@ -97,6 +98,12 @@ pub struct ArchiveStatus {
     /// Length of all objects of the cluster in the archive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub bytes: Option<i64>,
+    /// The last operation in the newest archived snapshot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub snapshot_index: Option<i64>,
+    /// The last operation that the replicators dropped before it was archived.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub gap_index: Option<i64>,
 }
 
 /// A member of the cluster.

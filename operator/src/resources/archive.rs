@@ -68,7 +68,7 @@ fn deployment(cluster: &RaftCluster, archive: &ArchiveSpec, images: &Images, nam
             "name": "archive",
             "args": arguments,
             "envFrom": credentials(&archive.secret_name),
-            "ports": [{"name": "http", "containerPort": ARCHIVE_PORT, "protocol": "TCP"}],
+            "ports": [{"name": "archive-http", "containerPort": ARCHIVE_PORT, "protocol": "TCP"}],
             "livenessProbe": probe("/livez", 6),
             "readinessProbe": probe("/readyz", 1),
             "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": "512Mi"}},
@@ -88,7 +88,7 @@ fn credentials(secret_name: &str) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use super::super::tests::{cluster, images};
+    use super::super::tests::{arguments, cluster, images};
     use super::*;
 
     #[test]
@@ -101,14 +101,8 @@ mod tests {
         let pod = &deployment["spec"]["template"]["spec"];
         assert_eq!(pod["serviceAccountName"], "demo-archive");
         let container = &pod["containers"][0];
-        let arguments: Vec<&str> = container["args"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter_map(Value::as_str)
-            .collect();
         assert_eq!(
-            arguments.join(" "),
+            arguments(container),
             "archive --to s3://backups/raftlog --endpoint https://s3.example --flush-interval 60s --snapshot-every 24h --keep 7d \
              --http-listen [::]:8080"
         );

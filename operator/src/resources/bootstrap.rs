@@ -65,7 +65,7 @@ pub(super) fn container(
 #[cfg(test)]
 mod tests {
     use super::super::pod::template;
-    use super::super::tests::{cluster, images};
+    use super::super::tests::{arguments, cluster, images};
     use super::*;
 
     #[test]
@@ -73,14 +73,8 @@ mod tests {
         let restored = |spec: &str| template(&cluster(spec), &images())["spec"]["initContainers"][0].clone();
         assert_eq!(restored("replicas: 3"), Value::Null);
         let container = restored("bootstrap: {archive: {url: 's3://backups/raftlog', targetIndex: 42}}");
-        let arguments: Vec<&str> = container["args"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .filter_map(Value::as_str)
-            .collect();
         assert_eq!(
-            arguments.join(" "),
+            arguments(&container),
             "archive restore --from s3://backups/raftlog --at 42 --data-dir /var/lib/raftlog --id 1 --peer-address \
              demo-0.demo-peers.shop.svc:5002 --client-address demo-0.demo-peers.shop.svc:5001 --yes --first-start"
         );

@@ -97,6 +97,13 @@ pub(crate) mod tests {
         serde_saphyr::from_str(&yaml).unwrap()
     }
 
+    /// The arguments of a container, with spaces between them.
+    pub(crate) fn arguments(container: &serde_json::Value) -> String {
+        serde_json::from_value::<Vec<String>>(container["args"].clone())
+            .unwrap()
+            .join(" ")
+    }
+
     pub(crate) fn images() -> Images {
         Images {
             node: "raft-node:1".into(),

@@ -31,6 +31,12 @@ pub struct ArchiverStatus {
     pub index: Option<u64>,
     /// Length of all objects of the cluster.
     pub bytes: Option<u64>,
+    /// The last operation of the newest snapshot that this process has archived.
+    pub snapshot_index: Option<u64>,
+    /// The last operation of the latest gap that this process has met.
+    pub gap_index: Option<u64>,
+    /// Why the snapshot that is due is not archived.
+    pub snapshot_problem: Option<String>,
     /// Why nothing is archived.
     pub problem: Option<String>,
 }
@@ -82,7 +88,7 @@ impl ArchiverWatch {
         let has_problem = self
             .latest
             .as_ref()
-            .is_some_and(|status| status.problem.is_some());
+            .is_some_and(|status| status.problem.is_some() || status.snapshot_problem.is_some());
         let fails = has_problem && committed.is_some();
         self.failing_since = fails.then(|| self.failing_since.unwrap_or(now));
         let is_due = self

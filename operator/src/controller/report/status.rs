@@ -51,7 +51,7 @@ pub fn status(context: &Context<'_>, last: &RaftClusterStatus, now: Timestamp) -
         images: context.desired.images(context.observed),
         members: members(context, &last.members),
         tls: tls(context),
-        archive: archive(context),
+        archive: archive(context, last.archive),
         conditions: condition::dated(conditions, &last.conditions, generation, now),
     }
 }
@@ -73,14 +73,25 @@ fn tls(context: &Context<'_>) -> Option<TlsStatus> {
     })
 }
 
-fn archive(context: &Context<'_>) -> Option<ArchiveStatus> {
-    let status = context.observed.archive.as_ref()?.status.as_ref()?;
-    let archived = status.index?;
+/// Keeps the last values while a new operator or a new archiver does not know them.
+fn archive(context: &Context<'_>, last: Option<ArchiveStatus>) -> Option<ArchiveStatus> {
+    context.desired.cluster.spec.archive.as_ref()?;
+    let status = context
+        .observed
+        .archive
+        .as_ref()
+        .and_then(|view| view.status.as_ref());
+    let Some((status, archived)) = status.and_then(|status| Some((status, status.index?))) else {
+        return last;
+    };
+    let last = last.unwrap_or_default();
     let committed = context.raft.leader.map(|(_, leader)| leader.commit_index);
     Some(ArchiveStatus {
         index: index(archived),
         lag: committed.map_or(0, |committed| index(committed.saturating_sub(archived))),
         bytes: status.bytes.map(index),
+        snapshot_index: status.snapshot_index.map(index).or(last.snapshot_index),
+        gap_index: status.gap_index.map(index).or(last.gap_index),
     })
 }
 
@@ -132,7 +143,12 @@ fn without_indexes(status: &RaftClusterStatus) -> RaftClusterStatus {
     let mut status = status.clone();
     status.commit_index = None;
     status.disk = None;
-    status.archive = status.archive.map(|_| ArchiveStatus::default());
+    status.archive = status.archive.map(|archive| ArchiveStatus {
+        index: 0,
+        lag: 0,
+        bytes: None,
+        ..archive
+    });
     for member in &mut status.members {
         member.match_index = 0;
         member.applied_index = None;

@@ -40,7 +40,8 @@ pub fn is_new_refusal(last: &RaftClusterStatus, refusal: &Refusal) -> bool {
     })
 }
 
-/// Type, reason and message of an Event for a new leader, for volumes that are filling, and for each condition that became true or false.
+/// Type, reason and message of an Event for a new leader, for volumes that are filling, for the archive, and
+/// for each condition that became true or false.
 pub fn transitions(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Vec<(EventType, String, String)> {
     let new_leader = status.leader.as_ref().filter(|_| status.leader != last.leader);
     let leader = new_leader.map(|leader| {
@@ -56,7 +57,39 @@ pub fn transitions(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Vec<
     });
     let filling = disks::new_warning(last, status);
     let filling = filling.map(|message| (EventType::Warning, DISK_FILLING.to_owned(), message));
-    leader.into_iter().chain(filling).chain(conditions).collect()
+    leader
+        .into_iter()
+        .chain(filling)
+        .chain(of_archive(last, status))
+        .chain(conditions)
+        .collect()
+}
+
+fn of_archive(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Vec<(EventType, String, String)> {
+    let Some(archive) = status.archive else {
+        return Vec::new();
+    };
+    let mut events = Vec::new();
+    if last.archive.is_none() {
+        let message = "the archiver has reached the cluster and the store".to_owned();
+        events.push((EventType::Normal, "ArchiveStarted".to_owned(), message));
+    }
+    let last = last.archive.unwrap_or_default();
+    if let Some(index) = archive.gap_index.filter(|index| Some(*index) != last.gap_index) {
+        let message = format!(
+            "the archive has a gap up to operation {index}, because the replicators dropped operations before they were archived: raise \
+             spec.replicator.retention"
+        );
+        events.push((EventType::Warning, "ArchiveGap".to_owned(), message));
+    }
+    if let Some(index) = archive
+        .snapshot_index
+        .filter(|index| Some(*index) != last.snapshot_index)
+    {
+        let message = format!("the archive has a snapshot after operation {index}");
+        events.push((EventType::Normal, "SnapshotArchived".to_owned(), message));
+    }
+    events
 }
 
 fn transition(last: Option<&Condition>, condition: &Condition) -> Option<(EventType, String)> {
@@ -86,6 +119,9 @@ fn transition(last: Option<&Condition>, condition: &Condition) -> Option<(EventT
         ("False", true) if kind == EXECUTOR_FAILING => {
             Some((EventType::Normal, "ExecutorRecovered".to_owned()))
         }
+        ("False", true) if kind == ARCHIVE_BEHIND && reason == "UpToDate" => {
+            Some((EventType::Normal, "ArchiveRecovered".to_owned()))
+        }
         _ => None,
     }
 }
@@ -96,6 +132,7 @@ mod tests {
     use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
     use super::*;
+    use crate::crd::status::ArchiveStatus;
 
     fn with_condition(kind: &str, status: &str, reason: &str) -> RaftClusterStatus {
         let condition = Condition {
@@ -191,6 +228,13 @@ mod tests {
                 ("False", "A"),
                 &["ExecutorRecovered"],
             ),
+            (
+                "ArchiveBehind",
+                ("True", "Behind"),
+                ("False", "UpToDate"),
+                &["ArchiveRecovered"],
+            ),
+            ("ArchiveBehind", ("True", "Behind"), ("False", "NoArchive"), &[]),
             ("ExecutorFailing", ("Unknown", "A"), ("False", "B"), &[]),
             (
                 "StateDiverged",
@@ -212,6 +256,33 @@ mod tests {
                 .map(|(_, reason, _)| reason)
                 .collect();
             assert_eq!(reasons, expected, "{last:?} {next:?}");
+        }
+    }
+
+    #[test]
+    fn news_of_the_archive_are_reported_once() {
+        let mut last = RaftClusterStatus::default();
+        for (snapshot_index, gap_index, expected) in [
+            (None, None, &["ArchiveStarted"][..]),
+            (Some(5), None, &["SnapshotArchived"]),
+            (Some(5), Some(9), &["ArchiveGap"]),
+            (Some(5), Some(9), &[]),
+        ] {
+            let archive = Some(ArchiveStatus {
+                snapshot_index,
+                gap_index,
+                ..ArchiveStatus::default()
+            });
+            let next = RaftClusterStatus {
+                archive,
+                ..RaftClusterStatus::default()
+            };
+            let reasons: Vec<_> = transitions(&last, &next)
+                .into_iter()
+                .map(|(_, reason, _)| reason)
+                .collect();
+            assert_eq!(reasons, expected, "{archive:?}");
+            last = next;
         }
     }
 

@@ -62,6 +62,8 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
         submit(&cluster, &format!("saved-{number}"));
     }
     until_archived(&cluster, 5);
+    cluster.until_event("ArchiveStarted", "has reached");
+    cluster.until_event("SnapshotArchived", "after operation");
 
     drop(server);
     submit(&cluster, "during an outage of the store");
@@ -69,6 +71,7 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     let _server = start();
     until_archived(&cluster, 6);
     until_behind(&cluster, None);
+    cluster.until_event("ArchiveRecovered", "in time");
 
     let mut spec = small(REPLICAS);
     spec["bootstrap"] = json!({"archive": archive});

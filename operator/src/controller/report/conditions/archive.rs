@@ -44,6 +44,14 @@ impl Context<'_> {
             );
             return state(true, "Behind", &message);
         }
+        if let Some(problem) = status
+            .snapshot_problem
+            .as_ref()
+            .filter(|_| view.failing > PATIENCE)
+        {
+            let message = format!("operations are archived, but no snapshot: {}", one_line(problem));
+            return state(true, "NoSnapshot", &message);
+        }
         state(false, "UpToDate", "committed operations are archived in time")
     }
 }
