@@ -1,0 +1,56 @@
+//! Measures archives, with a real S3 server on this machine.
+//!
+//! `cargo bench --profile dist -p processes --bench archive -- writers`, or `-- restore`
+
+mod restore;
+mod writers;
+
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+use processes::cluster::Cluster;
+use processes::s3::S3;
+
+const URL: &str = "s3://backups/archive";
+
+/// Measures archives.
+#[derive(Debug, Parser)]
+struct Arguments {
+    #[command(subcommand)]
+    measurement: Option<Measurement>,
+    /// Passed by Cargo
+    #[arg(long, hide = true, global = true)]
+    bench: bool,
+}
+
+#[derive(Debug, Subcommand)]
+enum Measurement {
+    /// The throughput of writers with and without an archiver (default)
+    Writers(writers::Arguments),
+    /// Rate and memory of a large restore, beside a plain copy
+    Restore(restore::Arguments),
+}
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let judged = match Arguments::parse().measurement {
+        None => writers::measure(&writers::Arguments::parse_from(["writers"])).await,
+        Some(Measurement::Writers(arguments)) => writers::measure(&arguments).await,
+        Some(Measurement::Restore(arguments)) => restore::measure(&arguments).await,
+    };
+    if let Err(why) = judged {
+        eprintln!("{why}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+async fn start_s3(cluster: &Cluster) -> Result<S3, String> {
+    let s3 = S3::start("archive", cluster, &cluster.folder().join("s3"), &[]).await;
+    s3.ok_or_else(|| "There is no S3 server.".to_owned())
+}
+
+/// The archive at [`URL`], without the server.
+fn folder_url(s3: &S3) -> String {
+    format!("file://{}/archive", s3.bucket().display())
+}

@@ -1,0 +1,183 @@
+//! Archives a state machine, and restores it from S3 and from the same files as a folder. Half of the data are in a
+//! snapshot, and half in the operations after it.
+
+use std::fs;
+use std::io::Read;
+use std::path::Path;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use clap::Parser;
+use processes::cluster::{Cluster, Options};
+use processes::process::Process;
+use processes::s3::S3;
+use processes::wait::eventually_within;
+use raftlog_client::{Options as ClientOptions, WaitFor};
+use state_machine::{Batch, Failed, Listen, Position, QueryError, Snapshot, StateMachine, serve_until};
+
+use crate::{URL, folder_url, start_s3};
+
+const MEBIBYTE: usize = 1 << 20;
+/// Memory limit of archiver and restore in MiB, whatever the size of the archive.
+const MEMORY_MAX: u64 = 256;
+/// Time limit of a step, on a slow disk and without optimization.
+const PATIENCE: Duration = Duration::from_mins(30);
+/// The archiver runs after this many operations, before the replicator drops any.
+const ARCHIVE_EVERY: u32 = 512;
+
+#[derive(Debug, Parser)]
+pub(crate) struct Arguments {
+    /// GiB in the archive
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..=1024))]
+    gibibytes: u32,
+}
+
+/// A state machine whose snapshot after the first operation is large. Later snapshots are not archived, and are empty.
+struct Ballast {
+    position: Position,
+    mebibytes: u32,
+}
+
+impl StateMachine for Ballast {
+    fn position(&mut self) -> Result<Position, Failed> {
+        Ok(self.position)
+    }
+
+    fn apply(&mut self, batch: &Batch) -> Result<Vec<Vec<u8>>, Failed> {
+        self.position = batch.position();
+        Ok(batch.iter().map(|_| Vec::new()).collect())
+    }
+
+    fn query(&mut self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
+        Ok(Vec::new())
+    }
+
+    fn snapshot(&mut self) -> Result<Snapshot, Failed> {
+        let mebibytes = if self.position.applied_index == 1 {
+            self.mebibytes
+        } else {
+            0
+        };
+        let piece = vec![7; MEBIBYTE];
+        Ok(Box::new(move |out| {
+            for _ in 0..mebibytes {
+                out.write_all(&piece)?;
+            }
+            Ok(())
+        }))
+    }
+
+    fn restore(&mut self, position: Position, _: &mut dyn Read) -> Result<(), Failed> {
+        self.position = position;
+        Ok(())
+    }
+}
+
+pub(crate) async fn measure(arguments: &Arguments) -> Result<(), String> {
+    let half = arguments.gibibytes * 512;
+    let sockets = tempfile::tempdir().expect("a folder");
+    let mut cluster = start(&sockets.path().join("machine"), half).await;
+    let s3 = start_s3(&cluster).await?;
+    let mut most = fill(&cluster, &s3, half).await;
+    cluster.kill_all().await;
+    cluster.node(1).delete_folder();
+    cluster.replicator(1).delete_folder();
+    println!("The archiver needed {most} MiB of memory.");
+    let target = cluster.folder().join("target").display().to_string();
+    let bucket = s3.bucket().display().to_string();
+    let copy = [
+        "-c",
+        r#"cp -r --reflink=never "$0" "$1" && sync -f "$1""#,
+        &bucket,
+        &target,
+    ];
+    for (name, url) in [
+        ("cp and sync", None),
+        ("restore from a folder", Some(folder_url(&s3))),
+        ("restore from S3", Some(URL.to_owned())),
+    ] {
+        rustix::fs::sync();
+        let began = Instant::now();
+        let memory = finish(match &url {
+            None => Process::spawn(name, Path::new("/bin/sh"), &copy),
+            Some(url) => s3.start_archive(
+                name,
+                &cluster,
+                &["restore", url, "--data-dir", &target, "--id", "1", "--yes"],
+            ),
+        })
+        .await;
+        let rate = f64::from(2 * half) / began.elapsed().as_secs_f64();
+        let files = fs::read_dir(&target).expect("it was created").flatten();
+        let bytes: u64 = files.filter_map(|file| Some(file.metadata().ok()?.len())).sum();
+        assert!(
+            url.is_none() || bytes >> 30 >= u64::from(arguments.gibibytes),
+            "only {bytes} bytes were restored"
+        );
+        println!("{name:22} {rate:6.0} MiB/s {memory:5} MiB of memory");
+        most = most.max(memory);
+        fs::remove_dir_all(&target).expect("it can be deleted");
+    }
+    if most > MEMORY_MAX {
+        return Err(format!("That is more than {MEMORY_MAX} MiB of memory."));
+    }
+    Ok(())
+}
+
+async fn start(socket: &Path, mebibytes: u32) -> Cluster {
+    let url = format!("unix://{}", socket.display());
+    let listen = Listen::Unix(socket.to_owned());
+    let machine = Ballast {
+        position: Position::default(),
+        mebibytes,
+    };
+    tokio::spawn(async move { serve_until(&listen, machine, std::future::pending()).await });
+    let mut options = Options::with_default_timings().of(1);
+    options
+        .replicator_flags
+        .extend(["--executor", "state-machine", "--state-machine", &url].map(str::to_owned));
+    Cluster::start(options).await
+}
+
+/// Archives a first operation with its snapshot, and then this many more. Returns the most memory of the archiver.
+async fn fill(cluster: &Cluster, s3: &S3, operations: u32) -> u64 {
+    let client = cluster.client(ClientOptions {
+        timeout: PATIENCE,
+        ..ClientOptions::default()
+    });
+    let session = client.session("writer", 1).expect("a session");
+    let (operation, mut memory) = (Bytes::from(vec![7; MEBIBYTE]), 0);
+    for number in 0..=operations {
+        session
+            .submit_and_wait(operation.clone(), WaitFor::Executed)
+            .await
+            .expect("it is executed");
+        if number % ARCHIVE_EVERY == 0 {
+            memory = finish(s3.start_archive("archiver", cluster, &["--to", URL, "--once"]))
+                .await
+                .max(memory);
+            println!("archived {} of {} MiB", operations + number, 2 * operations);
+        }
+    }
+    memory
+}
+
+/// Waits for the success of a process, and returns its most resident memory in MiB.
+async fn finish(mut process: Process) -> u64 {
+    let (file, mut kibibytes) = (format!("/proc/{}/status", process.id()), 0);
+    let status = eventually_within(PATIENCE, "the process to end", async || {
+        let status = fs::read_to_string(&file).unwrap_or_default();
+        let peak = status.lines().find_map(|line| {
+            line.strip_prefix("VmHWM:")?
+                .trim()
+                .strip_suffix(" kB")?
+                .parse::<u64>()
+                .ok()
+        });
+        kibibytes = peak.unwrap_or(kibibytes);
+        process.try_status().ok_or_else(|| "it runs".to_owned())
+    })
+    .await;
+    assert!(status.success(), "{:?}", process.stderr());
+    kibibytes >> 10
+}
