@@ -37,7 +37,7 @@ fn traced(nodes: u32, url: &str, executor: &[&str]) -> Options {
 /// Runs `raftctl submit` at a node. Variables and arguments are separated by spaces.
 async fn submit(cluster: &Cluster, node: u32, variables: &str, arguments: &str) -> Finished {
     let (raftctl, address) = (
-        binaries::path("raftctl").to_str().unwrap(),
+        binaries::path("raftctl").to_str().expect("a path in UTF-8"),
         cluster.address(node).to_string(),
     );
     let mut words: Vec<&str> = variables.split_whitespace().collect();
@@ -53,7 +53,10 @@ fn names(path: &[Span]) -> Vec<&str> {
 }
 
 async fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
-    let metrics = http::get(cluster.http_port(1), "/metrics").await.unwrap().body;
+    let metrics = http::get(cluster.http_port(1), "/metrics")
+        .await
+        .expect("metrics")
+        .body;
     metrics
         .lines()
         .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
