@@ -60,12 +60,22 @@ pub(crate) struct CommonFlags {
     pub(crate) credentials: CredentialFlags,
 }
 
+/// The origin of the endpoints of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The user has chosen them.
+    Chosen,
+    /// The default ports of this machine. Some may be unused, and several may belong to the same node.
+    Default,
+    /// Port-forwards to all pods. The addresses that nodes name cannot be reached from here.
+    Forwarded,
+}
+
 /// The cluster of a command, and the format of its output.
 #[derive(Clone, Debug)]
 pub(crate) struct Common {
     pub(crate) endpoints: Endpoints,
-    /// Whether no user has chosen the endpoints, so that some of them may not exist.
-    pub(crate) has_default_endpoints: bool,
+    pub(crate) origin: Origin,
     /// `None` if the nodes have to name them.
     pub(crate) replicators: Option<Endpoints>,
     pub(crate) credentials: Credentials,
@@ -80,6 +90,10 @@ impl Common {
 
     /// A client of these nodes.
     pub(crate) fn client_of(&self, nodes: Vec<Endpoint>, options: Options) -> Result<Client, Failure> {
+        let options = Options {
+            follow_leader: options.follow_leader && self.origin != Origin::Forwarded,
+            ..options
+        };
         Ok(Client::with_credentials(
             nodes,
             options,

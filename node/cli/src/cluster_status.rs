@@ -1,13 +1,20 @@
 //! The status of all members of a cluster: of the given endpoints, and of the members that they name.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use raftlog_client::{Client, Endpoint, Error};
 use raftlog_proto::v1::{Member, NodeStatus, Role};
 use serde::Serialize;
 
+use crate::args::Origin;
 use crate::executor_status::ExecutorView;
 use crate::text;
+
+/// The error of a member that no port-forward leads to.
+pub(crate) const POD_IS_SILENT: &str = "its pod does not answer";
 
 /// The response of an endpoint.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
@@ -50,6 +57,9 @@ pub(crate) struct View {
     pub(crate) executor: Option<ExecutorView>,
     /// Voters in its configuration.
     pub(crate) voters: usize,
+    /// All members in its configuration.
+    #[serde(skip)]
+    pub(crate) members: Vec<Member>,
     pub(crate) ready: bool,
     pub(crate) reason: String,
     /// Members that the node tries to reach in vain.
@@ -114,10 +124,10 @@ type Answer = (Endpoint, Result<NodeStatus, Error>);
 
 /// Requests the status of all endpoints, and then of the members that they name. If nobody has chosen the endpoints, those without a
 /// node are left out as soon as a cluster is found.
-pub(crate) async fn fetch(client: &Client, timeout: Duration, has_default_endpoints: bool) -> Vec<NodeView> {
+pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: Origin) -> Vec<NodeView> {
     let mut answers = request(client, client.endpoints(), timeout).await;
     let others = other_members(&answers);
-    if has_default_endpoints && has_cluster(&answers) {
+    if origin != Origin::Chosen && has_cluster(&answers) {
         let is_member = |endpoint: &Endpoint| {
             others
                 .iter()
@@ -127,23 +137,41 @@ pub(crate) async fn fetch(client: &Client, timeout: Duration, has_default_endpoi
     }
     let is_asked = |address: &Endpoint| answers.iter().any(|(endpoint, _)| endpoint == address);
     let mut members: Vec<(Endpoint, Member)> = Vec::new();
-    for member in others {
+    for member in &others {
         if let Ok(address) = Endpoint::parse(&member.client_address)
             && !is_asked(&address)
         {
-            members.push((address, member));
+            members.push((address, member.clone()));
         }
     }
-    let endpoints = members.iter().map(|(address, _)| address.clone()).collect();
-    let found = request(client, endpoints, timeout).await;
-    let mut views: Vec<NodeView> = answers.into_iter().map(node_view).collect();
-    views.extend(
-        found
-            .into_iter()
-            .zip(members)
-            .map(|(answer, (_, member))| found_view(answer, &member)),
-    );
-    views
+    let endpoints = members.iter().map(|(address, _)| address.clone());
+    let found = if origin == Origin::Forwarded {
+        let silent = |endpoint| (endpoint, Err(Error::Failed(POD_IS_SILENT.to_owned())));
+        endpoints.map(silent).collect()
+    } else {
+        request(client, endpoints.collect(), timeout).await
+    };
+    let given = answers.into_iter().map(|answer| given_view(answer, &others));
+    let found = found.into_iter().zip(members);
+    let views = given.chain(found.map(|(answer, (_, member))| found_view(answer, &member)));
+    match origin {
+        Origin::Chosen => views.collect(),
+        Origin::Default | Origin::Forwarded => distinct(views.collect()),
+    }
+}
+
+/// Like [`fetch`], for commands that count nodes: a node appears once, even if the user gives several of its addresses.
+pub(crate) async fn fetch_distinct(client: &Client, timeout: Duration, origin: Origin) -> Vec<NodeView> {
+    distinct(fetch(client, timeout, origin).await)
+}
+
+fn distinct(mut nodes: Vec<NodeView>) -> Vec<NodeView> {
+    let mut seen = BTreeSet::new();
+    nodes.retain(|node| {
+        let view = node.status.as_ref();
+        view.is_none_or(|view| seen.insert((view.member_id.clone(), view.client_address.clone())))
+    });
+    nodes
 }
 
 /// Requests the status of all endpoints.
@@ -198,6 +226,18 @@ fn other_members(answers: &[Answer]) -> Vec<Member> {
     members.filter(|member| !has_answered(member)).cloned().collect()
 }
 
+/// The view of an endpoint. If it does not answer, the other members may know its node number.
+fn given_view(answer: Answer, silent: &[Member]) -> NodeView {
+    let (endpoint, status) = &answer;
+    let member = silent
+        .iter()
+        .find(|member| status.is_err() && member.client_address == endpoint.as_str());
+    NodeView {
+        unreachable_node: member.map(|member| member.node),
+        ..node_view(answer)
+    }
+}
+
 /// The view of a member that another member names. Seen from here, its address may lead to another process, or nowhere.
 fn found_view((endpoint, status): Answer, member: &Member) -> NodeView {
     let status = status.and_then(|status| {
@@ -245,9 +285,7 @@ fn node_view((endpoint, status): Answer) -> NodeView {
 
 fn view(status: NodeStatus) -> View {
     let role = role_name(status.role());
-    let voters = status.configuration.map_or(0, |configuration| {
-        configuration.members.iter().filter(|m| m.voter).count()
-    });
+    let members = status.configuration.unwrap_or_default().members;
     let replicator_address = status
         .replicator
         .as_ref()
@@ -279,7 +317,8 @@ fn view(status: NodeStatus) -> View {
         persisted_index: status.persisted_index,
         executed_index,
         executor: executor.map(ExecutorView::from),
-        voters,
+        voters: members.iter().filter(|member| member.voter).count(),
+        members,
         ready: status.ready,
         reason: status.reason,
         unreachable_members: unreachable.collect(),
@@ -341,6 +380,7 @@ pub(crate) mod tests {
             executed_index: Some(9),
             executor: None,
             voters: 5,
+            members: Vec::new(),
             ready: true,
             reason: "follows node 1".to_owned(),
             unreachable_members: Vec::new(),

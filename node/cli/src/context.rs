@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
 use crate::{
-    args::{Common, CommonFlags, ContextCommand, Endpoints},
+    args::{Common, CommonFlags, ContextCommand, Endpoints, Origin},
     credentials::CredentialFlags,
     failure::Failure,
     output::{Format, Output, table},
@@ -87,7 +87,7 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
     if let (Some(endpoints), true) = (&endpoints, !chosen.context) {
         return Ok(Common {
             endpoints: endpoints.clone(),
-            has_default_endpoints: false,
+            origin: Origin::Chosen,
             replicators,
             credentials: credentials.credentials()?,
             output,
@@ -120,7 +120,7 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
     };
     Ok(Common {
         endpoints: context.endpoints().map_err(invalid)?,
-        has_default_endpoints: false,
+        origin: Origin::Chosen,
         replicators: match replicators {
             Some(replicators) if !chosen.context || chosen.replicators => Some(replicators),
             _ => context.replicators().map_err(invalid)?,
@@ -134,7 +134,7 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
 pub(crate) fn this_machine(output: Format) -> Result<Common, Failure> {
     Ok(Common {
         endpoints: Endpoints::on_this_machine(FIRST_PORT).map_err(Failure::usage)?,
-        has_default_endpoints: true,
+        origin: Origin::Default,
         replicators: None,
         credentials: Credentials::default(),
         output,

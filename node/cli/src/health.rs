@@ -10,7 +10,7 @@ use raftlog_client::Options;
 use serde::Serialize;
 
 use crate::{
-    args::{Common, HealthArgs},
+    args::{Common, HealthArgs, Origin},
     cluster_status::{self, NodeView, View},
     failure::Failure,
     output::Output,
@@ -62,8 +62,8 @@ pub(crate) async fn run(common: &Common, arguments: &HealthArgs) -> Result<(), F
     };
     let deadline = Instant::now() + wait;
     let health = loop {
-        let nodes = cluster_status::fetch(&client, answer_timeout, common.has_default_endpoints).await;
-        let health = if !common.has_default_endpoints && is_local_check(&nodes) {
+        let nodes = cluster_status::fetch(&client, answer_timeout, common.origin).await;
+        let health = if common.origin == Origin::Chosen && is_local_check(&nodes) {
             evaluate_locally(&nodes)
         } else {
             evaluate(&nodes)

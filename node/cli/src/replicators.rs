@@ -7,7 +7,7 @@ use raftlog_proto::v1::GetLogStatusResponse;
 use tokio::task::JoinSet;
 
 use crate::{
-    args::{Common, Endpoints},
+    args::{Common, Endpoints, Origin},
     cluster_status::{self, NodeView},
     failure::Failure,
     text,
@@ -44,8 +44,7 @@ pub(crate) async fn find(common: &Common, limit: Duration) -> Result<Replicators
     let client = common.client(Options::default())?;
     let deadline = Instant::now() + limit;
     loop {
-        let nodes =
-            cluster_status::fetch(&client, ANSWER_TIMEOUT.min(limit), common.has_default_endpoints).await;
+        let nodes = cluster_status::fetch(&client, ANSWER_TIMEOUT.min(limit), common.origin).await;
         let named = named(&nodes);
         let mut clusters = nodes.iter().filter_map(|node| node.status.as_ref());
         if let Some(view) = clusters.find(|view| !view.cluster_id.is_empty()) {
@@ -65,7 +64,7 @@ pub(crate) async fn find(common: &Common, limit: Duration) -> Result<Replicators
             };
         }
         // As long as no node answers, the replicators on this machine may still serve the log.
-        if common.has_default_endpoints {
+        if common.origin == Origin::Default {
             return Ok(default_replicators()?.into());
         }
         if Instant::now() + RETRY_INTERVAL > deadline {

@@ -7,7 +7,7 @@ use raftlog_archive::OpenBucket;
 
 use crate::{
     archive,
-    args::{Arguments, Command, Common, LeaderCommand, StatusCommand},
+    args::{Arguments, Command, Common, LeaderCommand, Origin, StatusCommand},
     bench, cert, completions, context, demo, explain,
     failure::Failure,
     health, leader, listening, member, query, snapshot, status, submit, test_client, ui, usage, verify,
@@ -16,6 +16,15 @@ use crate::{
 
 /// Runs raftctl. `s3` opens archives in S3, if this program can.
 pub(crate) fn main(arguments: impl Iterator<Item = OsString>, s3: Option<OpenBucket>) -> ExitCode {
+    main_with(arguments, s3, None)
+}
+
+/// Runs raftctl. `origin` is that of `--endpoints`, if the user has not chosen them.
+pub(crate) fn main_with(
+    arguments: impl Iterator<Item = OsString>,
+    s3: Option<OpenBucket>,
+    origin: Option<Origin>,
+) -> ExitCode {
     let parsed = Arguments::command()
         .try_get_matches_from(arguments)
         .and_then(|matches| {
@@ -47,7 +56,10 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>, s3: Option<OpenBuc
         Command::Demo(_) => {
             context::this_machine(common.output).and_then(|common| run_with_threads(&common, command, s3))
         }
-        command => context::resolve(common, chosen).and_then(|common| run_with_threads(&common, command, s3)),
+        command => context::resolve(common, chosen).and_then(|common| {
+            let origin = origin.unwrap_or(common.origin);
+            run_with_threads(&Common { origin, ..common }, command, s3)
+        }),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -21,7 +21,7 @@ struct Status {
 /// Prints the status of each node. Fails only if no node answers.
 pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), Failure> {
     let client = common.client(Options::default())?;
-    let nodes = cluster_status::fetch(&client, arguments.timeout, common.has_default_endpoints).await;
+    let nodes = cluster_status::fetch(&client, arguments.timeout, common.origin).await;
     let has_answer = nodes.iter().any(|node| node.status.is_some());
     let status = Status { nodes };
     Output::stdout().result(

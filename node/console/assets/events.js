@@ -26,16 +26,19 @@ function elections(before, now) {
   return events;
 }
 
+// A member may be reached at another address than before.
+const isSame = (a, b) => a.address === b.address || (a.node !== null && a.node === b.node && (a.error === null) !== (b.error === null));
+
 function members(before, now) {
   const events = [];
   for (const member of now.members) {
-    const earlier = before.members.find((other) => other.address === member.address);
+    const earlier = before.members.find((other) => isSame(other, member));
     if (!earlier) events.push(`${nameOf(member)} was added`);
     else if (earlier.error === null && member.error !== null) events.push(`${nameOf(member)} does not answer`);
     else if (earlier.error !== null && member.error === null) events.push(`${nameOf(member)} answers again`);
   }
   for (const member of before.members) {
-    if (!now.members.some((other) => other.address === member.address)) events.push(`${nameOf(member)} was removed`);
+    if (!now.members.some((other) => isSame(other, member))) events.push(`${nameOf(member)} was removed`);
   }
   return events;
 }

@@ -31,9 +31,10 @@ export function rateSince(milliseconds) {
   return seconds > 0 ? (last.committed - first.committed) / seconds : 0;
 }
 
-// A slow cluster commits nothing in most seconds, so its rate is that of a minute.
+// A slow cluster commits nothing in most seconds, so its rate is that of a minute. A fast cluster that has stopped is not slow.
 export function rate() {
   if (!samples.length) return 0;
   const recent = rateSince(5_000);
-  return recent >= 2 ? recent : rateSince(60_000);
+  const minute = rateSince(60_000);
+  return Math.max(recent, minute) < 2 ? minute : recent;
 }

@@ -15,13 +15,14 @@ function operationsPerCell(members, last) {
 
 function describe(member, committed) {
   if (member.error !== null) return member.error;
-  const parts = [`${number(member.committed)} committed`];
-  if (member.last > member.committed) parts.push(`${number(member.last - member.committed)} uncommitted`);
-  if (member.executed === null) parts.push('no replicator');
-  else parts.push(member.executed >= committed ? 'all executed' : `${number(committed - member.executed)} to execute`);
-  if (member.disk_bytes > 0) parts.push(`${bytes(member.disk_free_bytes)} of disk free`);
-  // Lines break between the parts.
-  return parts.map((part) => part.replaceAll(' ', '\u00a0')).join(' · ');
+  const log = [`${number(member.committed)} committed`];
+  if (member.last > member.committed) log.push(`${number(member.last - member.committed)} uncommitted`);
+  const rest = [];
+  if (member.executed === null) rest.push('no replicator');
+  else rest.push(member.executed >= committed ? 'all executed' : `${number(committed - member.executed)} to execute`);
+  if (member.disk_bytes > 0) rest.push(`${bytes(member.disk_free_bytes)} of disk free`);
+  // Always two lines, so that the page does not jump when the numbers change.
+  return `${log.join(' · ')}\n${rest.join(' · ')}`;
 }
 
 function row() {

@@ -7,8 +7,11 @@ const REFRESH_MS = 1_000;
 
 let selected = null;
 
-export function showOperations(operations) {
-  find('no-operations').hidden = operations.length > 0;
+export function showOperations({ operations, unreadable, members }) {
+  const isEmpty = operations.length === 0 && members.every((member) => member.committed === 0);
+  find('no-operations').hidden = !isEmpty || unreadable !== null;
+  find('unreadable').hidden = unreadable === null;
+  write(find('unreadable'), unreadable === null ? '' : `Operations cannot be read: ${unreadable}`);
   const list = find('operations');
   while (list.children.length > operations.length) list.lastElementChild.remove();
   while (list.children.length < operations.length) {

@@ -25,6 +25,13 @@ function showSummary(cluster) {
   document.title = problems === 0 ? title : `(${problems}) ${title}`;
 }
 
+// A paragraph in which the text between backticks is code.
+function withCommands(text) {
+  const paragraph = make('p');
+  paragraph.append(...text.split('`').map((part, position) => (position % 2 ? make('code', '', part) : part)));
+  return paragraph;
+}
+
 function showFindings(findings) {
   find('problems').hidden = findings.length === 0;
   const texts = JSON.stringify(findings);
@@ -35,7 +42,7 @@ function showFindings(findings) {
     item.append(
       make('p', 'cause', `${finding.cause}.`),
       make('p', 'consequence', `${finding.consequence}.`),
-      make('p', '', `Next: ${finding.next}.`),
+      withCommands(`Next: ${finding.next}.`),
     );
     return item;
   }));
@@ -54,7 +61,7 @@ function show(cluster) {
   showMembers(cluster);
   showCharts();
   showLogs(cluster);
-  showOperations(cluster.operations);
+  showOperations(cluster);
   showEvents(cluster);
   journey.follow(cluster);
 }

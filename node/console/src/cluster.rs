@@ -17,6 +17,8 @@ pub struct Cluster {
     pub members: Vec<Member>,
     /// The latest committed operations, the newest first.
     pub operations: Vec<Operation>,
+    /// The reason if operations cannot be read, such as a missing permission.
+    pub unreadable: Option<String>,
     /// The problems, the most important first.
     pub findings: Vec<Finding>,
 }

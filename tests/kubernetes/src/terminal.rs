@@ -87,7 +87,10 @@ fn copy_manifests(from: &Path, to: &Path, images: &[(&str, &str)]) {
 }
 
 /// Builds raftctl for the profile of this test, unless that is done, and returns its folder.
-fn programs() -> String {
+///
+/// # Panics
+/// When the build fails.
+pub fn programs() -> String {
     let test = std::env::current_exe().expect("the test's own path");
     let folder = test
         .parent()

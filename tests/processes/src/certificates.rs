@@ -51,9 +51,15 @@ impl Certificates {
     /// # Panics
     /// When it cannot be created.
     pub fn issue_for_members(&self) {
-        let pair = self
-            .peers
-            .issue("members", &self.names, Purpose::Member, SystemTime::now());
+        self.issue_for_members_at(SystemTime::now());
+    }
+
+    /// Replaces the certificate of the members by a certificate that was issued at this time.
+    ///
+    /// # Panics
+    /// When it cannot be created.
+    pub fn issue_for_members_at(&self, at: SystemTime) {
+        let pair = self.peers.issue("members", &self.names, Purpose::Member, at);
         let pair = pair.expect("a certificate");
         // Programs read both again, in between as well.
         self.write("peer.crt", &pair.certificate);

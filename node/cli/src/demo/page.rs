@@ -4,7 +4,7 @@ use raftlog_client::{Credentials, Endpoint};
 
 use super::{certificates::Certificates, plan};
 use crate::{
-    args::{Common, Endpoints},
+    args::{Common, Endpoints, Origin},
     context,
     failure::Failure,
     output::Format,
@@ -32,7 +32,7 @@ async fn open(options: &plan::Options<'_>) -> Result<Page, Failure> {
     let common = Common {
         endpoints: Endpoints(nodes),
         credentials: certificates.map_or_else(Credentials::default, Certificates::of_client),
-        has_default_endpoints: false,
+        origin: Origin::Chosen,
         ..context::this_machine(Format::Table)?
     };
     let open = async |port| Page::open(&common, "--port", ui::on_this_machine(port), Vec::new()).await;

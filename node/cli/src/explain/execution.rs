@@ -59,7 +59,7 @@ fn failing(situation: &Situation<'_>) -> Vec<Finding> {
     let mut groups: BTreeMap<(u64, bool), (Vec<u32>, &FailureView)> = BTreeMap::new();
     for view in &situation.members {
         let Some(executor) = &view.executor else { continue };
-        if let Some(failure) = &executor.failure {
+        if let Some(failure) = executor.failure.as_ref().filter(|_| !is_away(executor)) {
             let group = groups.entry((failure.index, executor.stopped));
             group.or_insert((Vec::new(), failure)).0.push(view.node);
         }
@@ -115,6 +115,15 @@ fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &Fail
     }
 }
 
+/// Whether a state machine cannot be reached. A state machine that ends at an operation fails instead.
+fn is_away(executor: &ExecutorView) -> bool {
+    let has_no_connection =
+        |failure: &FailureView| failure.index == 0 && failure.message.starts_with("no connection");
+    executor.kind == "state-machine"
+        && !executor.connected
+        && executor.failure.as_ref().is_none_or(has_no_connection)
+}
+
 /// States of an executor that is not failing.
 fn unusual(node: u32, executor: &ExecutorView) -> Option<Finding> {
     let finding = |problem, cause, consequence: &str, next: &str| Finding {
@@ -136,10 +145,17 @@ fn unusual(node: u32, executor: &ExecutorView) -> Option<Finding> {
             "wait; `raftctl status` shows the progress",
         ));
     }
-    if executor.kind == "state-machine" && !executor.connected && executor.failure.is_none() {
+    if is_away(executor) {
+        let error = executor
+            .failure
+            .as_ref()
+            .map(|failure| format!(": {}", failure.message));
         return Some(finding(
             "executor-away",
-            format!("The state machine of node {node} is not connected to its replicator"),
+            format!(
+                "The state machine of node {node} is not connected to its replicator{}",
+                error.unwrap_or_default()
+            ),
             "Operations are committed, and wait to be executed",
             "start the state machine; `raftctl status` shows when it executes",
         ));

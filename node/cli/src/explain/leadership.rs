@@ -34,6 +34,24 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
         .iter()
         .map(|node| node.endpoint.as_str())
         .collect();
+    if errors
+        .iter()
+        .any(|error| error.contains("this port requires TLS") || error.contains("certificate"))
+    {
+        return Finding {
+            problem: "tls",
+            nodes: Vec::new(),
+            cause: format!(
+                "No connection to {} is accepted: {}",
+                endpoints.join(", "),
+                errors.join(", ")
+            ),
+            consequence: "A server runs there, but nothing is known about its cluster".to_owned(),
+            next:
+                "compare --cacert, --cert and --server-name with the TLS flags and certificates of the nodes"
+                    .to_owned(),
+        };
+    }
     Finding {
         problem: "no-answer",
         nodes: Vec::new(),

@@ -1,10 +1,10 @@
 //! Why members do not answer, or are not ready.
 
 use crate::{
-    cluster_status::{NodeView, UnreachableMember, View},
+    cluster_status::{NodeView, POD_IS_SILENT, UnreachableMember, View},
     explain::{
         finding::Finding,
-        situation::{Situation, is_about_leader, reasons},
+        situation::{Situation, hears_leader, is_about_leader, reasons},
         words,
     },
 };
@@ -12,7 +12,7 @@ use crate::{
 pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     let mut findings = silent(situation);
     findings.extend(situation.members.iter().filter_map(|view| not_ready(view)));
-    findings.extend(situation.unformed.iter().map(|view| not_added(view)));
+    findings.extend(situation.unformed.iter().map(|view| not_added(view, situation)));
     findings.extend(deposed(situation));
     findings.extend(out_of_reach(situation));
     findings
@@ -27,15 +27,25 @@ enum Silence {
     TimedOut,
     /// Another member answers there.
     OtherNode,
+    /// No port-forward leads to it.
+    Pod,
     Failed,
 }
 
 impl Silence {
-    const ALL: [Self; 4] = [Self::Refused, Self::TimedOut, Self::OtherNode, Self::Failed];
+    const ALL: [Self; 5] = [
+        Self::Refused,
+        Self::TimedOut,
+        Self::OtherNode,
+        Self::Pod,
+        Self::Failed,
+    ];
 
     fn of(node: &NodeView) -> Self {
         let error = node.unreachable.as_deref().unwrap_or_default();
-        if error.contains("refused") {
+        if error == POD_IS_SILENT {
+            Self::Pod
+        } else if error.contains("refused") {
             Self::Refused
         } else if error.contains("no answer") || error.contains("no connection") {
             Self::TimedOut
@@ -51,7 +61,7 @@ impl Silence {
             Self::Refused => "not-running",
             Self::TimedOut => "not-responding",
             Self::OtherNode => "wrong-address",
-            Self::Failed => "unreachable",
+            Self::Pod | Self::Failed => "unreachable",
         }
     }
 }
@@ -61,7 +71,11 @@ fn silent(situation: &Situation<'_>) -> Vec<Finding> {
     let silent = situation.nodes.iter().filter(|node| {
         node.status.is_none() && (Silence::of(node) == Silence::OtherNode || !situation.answers_leader(node))
     });
-    let silent: Vec<&NodeView> = silent.collect();
+    let is_explained = |node: &&NodeView| {
+        node.unreachable_node
+            .is_some_and(|node| situation.has_lost_data(node))
+    };
+    let silent: Vec<&NodeView> = silent.filter(|node| !is_explained(node)).collect();
     let all_voters_answer = situation.working_voters() >= situation.voters;
     let of_kind = |kind| {
         let nodes: Vec<&NodeView> = silent
@@ -102,12 +116,21 @@ fn describe(
             format!("{names} cannot be found at the address that it advertises: another node answers there"),
             "correct --advertise of the node, and compare the addresses in `raftctl member list`",
         ),
+        Silence::Pod => (
+            format!("{names} cannot be reached: the pod is missing, does not run, or is cut off"),
+            "`kubectl describe raft` shows the reason that the operator sees, and `kubectl describe pod` the events of the pod",
+        ),
+        Silence::Failed if !numbers.is_empty() => (
+            format!("{names} cannot be reached: {error}"),
+            "check that its machine or pod runs, and the network to it",
+        ),
         Silence::Failed => (
             format!("{names} cannot be used: {error}"),
             "check the address in --endpoints, and that a node listens there: `raftctl status`",
         ),
     };
-    if all_voters_answer && kind != Silence::OtherNode {
+    // An address with a node number belongs to a member, such as a learner.
+    if all_voters_answer && numbers.is_empty() {
         return Finding {
             problem: "wrong-endpoint",
             nodes: numbers,
@@ -150,7 +173,7 @@ fn not_ready(view: &View) -> Option<Finding> {
     if others.is_empty() {
         return None;
     }
-    let was_removed = others.iter().any(|reason| reason.contains("was removed"));
+    let was_removed = is_removed(view);
     let next = if was_removed {
         format!(
             "stop node {} for good, or start it again and run `raftctl member add {}`",
@@ -171,8 +194,31 @@ fn not_ready(view: &View) -> Option<Finding> {
     })
 }
 
-/// A node without a cluster, while there is one.
-fn not_added(view: &View) -> Finding {
+fn is_removed(view: &View) -> bool {
+    reasons(view).any(|reason| reason.contains("was removed"))
+}
+
+fn follows(view: &View, situation: &Situation<'_>) -> bool {
+    view.leader == situation.leader && hears_leader(view)
+}
+
+/// A node without a cluster, while others have a cluster.
+fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
+    if situation.has_lost_data(view.node) {
+        return Finding {
+            problem: "data-lost",
+            nodes: vec![view.node],
+            cause: format!(
+                "Node {} has started without its data, so it is no longer the member that the others know",
+                view.node
+            ),
+            consequence: situation.reserve(),
+            next: format!(
+                "start it with its earlier data folder, or else run `raftctl member replace {}`; on Kubernetes the operator does that",
+                view.node
+            ),
+        };
+    }
     let reason = view.reason.strip_prefix("not ready: ").unwrap_or(&view.reason);
     Finding {
         problem: "not-added",
@@ -189,7 +235,7 @@ fn deposed(situation: &Situation<'_>) -> Option<Finding> {
     let behind = situation
         .members
         .iter()
-        .filter(|view| view.leader != Some(leader));
+        .filter(|view| !follows(view, situation) && !is_removed(view));
     let behind: Vec<u32> = behind.map(|view| view.node).collect();
     if behind.is_empty() {
         return None;
@@ -219,7 +265,7 @@ fn out_of_reach(situation: &Situation<'_>) -> Vec<Finding> {
     let failures = leaders.flat_map(|leader| leader.unreachable_members.iter());
     let answering = failures.filter(|failure| {
         let mut members = situation.members.iter();
-        members.any(|view| view.member_id == failure.member_id && view.leader != situation.leader)
+        members.any(|view| view.member_id == failure.member_id && !follows(view, situation))
     });
     let finding = |failure: &UnreachableMember| Finding {
         problem: "disconnected",

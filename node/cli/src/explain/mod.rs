@@ -9,6 +9,7 @@ mod leadership;
 mod members;
 mod operation;
 mod room;
+mod security;
 mod situation;
 #[cfg(test)]
 mod tests;
@@ -50,7 +51,7 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
         _ => None,
     };
     let client = common.client(Options::default())?;
-    let nodes = cluster_status::fetch(&client, arguments.timeout, common.has_default_endpoints).await;
+    let nodes = cluster_status::fetch_distinct(&client, arguments.timeout, common.origin).await;
     let situation = Situation::new(&nodes);
     let operation = match arguments.index {
         None => None,
@@ -86,6 +87,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         findings.extend(members::findings(situation));
         findings.extend(room::findings(situation));
         findings.extend(execution::findings(situation));
+        findings.extend(security::findings(situation));
     }
     findings
 }

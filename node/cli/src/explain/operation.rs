@@ -136,6 +136,8 @@ fn why_not_executed(index: u64, view: &View) -> Option<Waiting> {
     let reason = match view.executed_index {
         None => "its replicator is not connected".to_owned(),
         Some(_) if !remark.is_empty() => remark.trim_start_matches("; ").to_owned(),
+        Some(_) if view.commit_index < index => "it does not know the operation as committed".to_owned(),
+        Some(executed) if executed + 1 == index => "its executor has not finished it".to_owned(),
         Some(executed) => format!(
             "{} to execute before it",
             text::count(index - 1 - executed.min(index - 1), "operation")

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use crate::{
     cluster_status::{NodeView, View},
     explain::words,
+    text,
 };
 
 /// A member that has answered the leader within this time works, even if it cannot be reached from here.
@@ -37,7 +38,7 @@ impl<'a> Situation<'a> {
         }
         let mut clusters: Vec<&str> = sizes.keys().copied().collect();
         clusters.sort_by_key(|cluster| std::cmp::Reverse(sizes.get(cluster)));
-        let members: Vec<&View> = formed
+        let mut members: Vec<&View> = formed
             .into_iter()
             .filter(|view| {
                 clusters
@@ -45,6 +46,7 @@ impl<'a> Situation<'a> {
                     .is_some_and(|cluster| *cluster == view.cluster_id)
             })
             .collect();
+        members.sort_by_key(|view| view.node);
         // A deposed leader that has not heard of its successor has an older term.
         let latest = members
             .iter()
@@ -71,9 +73,10 @@ impl<'a> Situation<'a> {
         self.voters / 2 + 1
     }
 
-    /// The number of voters that answer, here or to the leader.
+    /// The number of voters that answer, here or to the leader, without those that are cut off from an existing leader.
     pub(crate) fn working_voters(&self) -> usize {
         let here = self.members.iter().filter(|view| view.role != "learner");
+        let here = here.filter(|view| self.leader.is_none() || hears_leader(view));
         let elsewhere = self.nodes.iter().filter(|node| {
             let member = node.unreachable_member.as_ref();
             member.is_some_and(|member| member.voter) && self.answers_leader(node)
@@ -89,11 +92,21 @@ impl<'a> Situation<'a> {
         contact.is_some_and(|&milliseconds| Duration::from_millis(milliseconds) <= CONTACT_MAX)
     }
 
+    /// Whether a node without a cluster answers at the address of a member, with another member ID.
+    pub(crate) fn has_lost_data(&self, node: u32) -> bool {
+        self.unformed.iter().filter(|view| view.node == node).any(|view| {
+            let mut known = self.members.iter().flat_map(|member| &member.members);
+            known.any(|member| {
+                member.peer_address == view.peer_address && text::id(member.member_id) != view.member_id
+            })
+        })
+    }
+
     /// Whether writes go on although some voters fail, as a sentence.
     pub(crate) fn reserve(&self) -> String {
         let (working, majority) = (self.working_voters(), self.majority());
         if self.leader.is_none() {
-            return "There is no leader, so no request that needs one is answered".to_owned();
+            return "There is no leader, so writes and linearizable reads wait".to_owned();
         }
         let spare = match working.saturating_sub(majority) {
             0 => "no other voter may fail".to_owned(),
@@ -121,7 +134,7 @@ impl<'a> Situation<'a> {
 
 /// Whether a node leads with a majority, or hears from the leader. Only the reason tells, as a node that has just lost its leader still
 /// names it.
-fn hears_leader(view: &View) -> bool {
+pub(crate) fn hears_leader(view: &View) -> bool {
     view.leader.is_some() && !reasons(view).any(is_about_leader)
 }
 

@@ -496,7 +496,7 @@ fn operation_is_found() {
             1,
             None,
             State::Committed,
-            &["no replicator has executed it", "0 operations to execute before"],
+            &["no replicator has executed it", "has not finished it"],
         ),
         (
             9,

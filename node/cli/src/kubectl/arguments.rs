@@ -19,7 +19,7 @@ Commands, with the arguments of raftctl:
   ui       Serve a web page that shows the cluster
   member   List and change the members, as in `member NAME list`
   leader   Transfer the leadership
-  snapshot Save a backup, as in `snapshot NAME save -`
+  snapshot Save a backup, as in `snapshot NAME save - > FILE`
 With the arguments of kubectl logs:
   logs     Print the log lines of all pods";
 
@@ -30,10 +30,20 @@ const COMMANDS: [&str; 13] = [
 /// Commands that need the port of nodes for each other, which only pods reach by the addresses that nodes report.
 const IN_A_POD: [&str; 3] = ["member", "leader", "snapshot"];
 
-/// Flags of kubectl, which have a value.
-const KUBECTL_FLAGS: [&str; 4] = ["-n", "--namespace", "--context", "--kubeconfig"];
+/// Their subcommands, which may stand before or after the name.
+const SUBCOMMANDS: [&str; 7] = ["list", "add", "promote", "remove", "replace", "transfer", "save"];
 
-#[derive(Debug, Default, PartialEq, Eq)]
+/// Flags of kubectl, which have a value.
+const KUBECTL_FLAGS: [&str; 6] = [
+    "-n",
+    "--namespace",
+    "--context",
+    "--kubeconfig",
+    "--as",
+    "--as-group",
+];
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Arguments {
     pub(super) command: String,
     /// Name of the `RaftCluster`.
@@ -58,18 +68,29 @@ impl Arguments {
             } else if KUBECTL_FLAGS.contains(&text) {
                 let value = arguments.next().ok_or_else(|| format!("{text} needs a value"))?;
                 flags.extend([argument, value]);
-            } else if KUBECTL_FLAGS.contains(&name) {
+            } else if KUBECTL_FLAGS.contains(&name) || text.starts_with("-n") {
                 flags.push(argument);
             } else {
                 others.push(argument);
             }
         }
+        if let [command, first, second, ..] = others.as_mut_slice()
+            && is_among(command, &IN_A_POD)
+            && is_among(first, &SUBCOMMANDS)
+            && !is_among(second, &SUBCOMMANDS)
+        {
+            std::mem::swap(first, second);
+        }
+        let asks_for_help = others
+            .iter()
+            .take(2)
+            .any(|word| is_among(word, &["-h", "--help"]));
         let mut others = others.into_iter();
         let command = others
             .next()
             .map(|command| command.to_string_lossy().into_owned());
-        let command = command.unwrap_or_else(|| "--help".to_owned());
-        if ["-h", "--help", "help"].contains(&command.as_str()) {
+        let command = command.unwrap_or_else(|| "help".to_owned());
+        if asks_for_help || command == "help" {
             return Ok(None);
         }
         if !COMMANDS.contains(&command.as_str()) {
@@ -106,12 +127,30 @@ impl Arguments {
         IN_A_POD.contains(&self.command.as_str())
     }
 
-    /// Whether the user gives a certificate or a token, which are sent over TLS only.
-    pub(super) fn has_credentials(&self) -> bool {
-        let flags = self.rest.iter().filter_map(|argument| argument.to_str());
-        let mut names = flags.map(|flag| flag.split_once('=').map_or(flag, |(name, _)| name));
-        names.any(|name| ["--cert", "--token-file"].contains(&name))
+    /// Whether the command connects to replicators.
+    pub(super) fn uses_replicators(&self) -> bool {
+        !["status", "health", "submit", "query"].contains(&self.command.as_str())
     }
+
+    /// The permission that the command needs, by its name in access rules.
+    pub(super) fn permission(&self) -> Option<&'static str> {
+        match self.command.as_str() {
+            "status" | "health" | "explain" => None,
+            "submit" => Some("submit"),
+            _ => Some("read"),
+        }
+    }
+
+    /// Whether the user gives this flag of raftctl.
+    pub(super) fn has_flag(&self, wanted: &str) -> bool {
+        let words = self.rest.iter().filter_map(|argument| argument.to_str());
+        let mut flags = words.take_while(|word| *word != "--");
+        flags.any(|flag| flag.split_once('=').map_or(flag, |(name, _)| name) == wanted)
+    }
+}
+
+fn is_among(word: &OsString, words: &[&str]) -> bool {
+    words.iter().any(|known| word == known)
 }
 
 /// Whether it can be the name of a Kubernetes object, so that it is neither a flag nor a selector.
@@ -142,6 +181,7 @@ mod tests {
         for (line, rest, flags) in [
             ("status demo", "", ""),
             ("status demo -o json -n shop", "-o json", "-n shop"),
+            ("status demo -nshop", "", "-nshop"),
             ("-n shop status demo", "", "-n shop"),
             (
                 "status --context=a demo --kubeconfig f",
@@ -161,8 +201,14 @@ mod tests {
     }
 
     #[test]
+    fn a_subcommand_may_stand_before_the_name() {
+        assert_eq!(parse("member remove demo 3"), parse("member demo remove 3"));
+        assert_eq!(parse("member add list").unwrap().unwrap().cluster, "add");
+    }
+
+    #[test]
     fn wrong_arguments_are_refused() {
-        for line in ["", "--help", "help"] {
+        for line in ["", "--help", "help", "status --help"] {
             assert_eq!(parse(line), Ok(None), "{line}");
         }
         for (line, expected) in [

@@ -1,97 +1,131 @@
-//! Ports of this machine that lead to a pod, made by `kubectl port-forward`.
+//! A port of this machine that leads to a port of a pod, made by `kubectl port-forward`.
+//!
+//! kubectl ends when the pod is replaced, or refuses a connection. So each port has its own kubectl, which is started again until this
+//! process ends.
 
 use std::{
-    io::{BufRead as _, BufReader, Read},
-    process::{Child, Command, Stdio},
-    sync::mpsc::{self, Receiver, Sender},
+    io::{BufRead as _, BufReader},
+    net::{Ipv4Addr, TcpListener},
+    process::{Command, Stdio},
+    sync::{
+        Arc, OnceLock,
+        mpsc::{self, Receiver},
+    },
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use super::{arguments::Arguments, not_started};
 use crate::failure::Failure;
 
-/// Ports of a node and its replicator for clients.
-const NODE: u16 = 5001;
-const REPLICATOR: u16 = 6001;
-
-/// Time limit for each port.
-const START_TIMEOUT: Duration = Duration::from_secs(30);
+/// Time limit for the first start of kubectl, which waits long for a machine that is cut off.
+const START_TIMEOUT: Duration = Duration::from_secs(15);
+/// Pause before kubectl is started again.
+const RESTART_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Ends kubectl when the standard input is closed, so also when this process is killed.
-const SCRIPT: &str = r#""$@" < /dev/null & child=$!; exec >&-; read -r _; kill "$child" 2>/dev/null"#;
+const SCRIPT: &str =
+    r#"trap '' INT; "$@" < /dev/null 2>&1 & child=$!; exec >&- 2>&-; read -r _; kill "$child""#;
 
-/// A running port-forward. It ends when this is dropped.
+/// A port-forward that is starting.
 pub(super) struct Forward {
-    child: Child,
-    /// Pairs of a port on this machine and the port of the pod.
-    ports: Receiver<(u16, u16)>,
+    /// The port of this machine. The first kubectl chooses it, unless it fails.
+    local: Arc<OnceLock<u16>>,
+    started: Receiver<Result<(), String>>,
+    deadline: Instant,
 }
 
-/// The ports on this machine.
-pub(super) struct Ports {
-    pub(super) node: u16,
-    pub(super) replicator: u16,
+/// A port of this machine.
+pub(super) struct Port {
+    pub(super) number: u16,
+    /// The reason if it does not lead to the pod yet.
+    pub(super) failure: Option<String>,
 }
 
 impl Forward {
-    /// Starts it for a pod, given as `pod/NAME`.
-    pub(super) fn start(arguments: &Arguments, pod: &str) -> Result<Self, Failure> {
-        let (node, replicator) = (format!(":{NODE}"), format!(":{REPLICATOR}"));
-        let forward = arguments.kubectl(&["port-forward", "--address=127.0.0.1", pod, &node, &replicator]);
-        let mut command = Command::new("sh");
-        command.args(["-c", SCRIPT, "sh"]).arg(forward.get_program());
-        command
-            .args(forward.get_args())
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
-        let mut child = command.spawn().map_err(|error| not_started(&error))?;
-        let (sender, ports) = mpsc::channel();
-        if let Some(output) = child.stdout.take() {
-            thread::spawn(move || report(output, &sender));
+    /// Starts it for a port of a pod, given as `pod/NAME`.
+    pub(super) fn start(arguments: &Arguments, pod: String, remote: u16) -> Self {
+        let (sender, started) = mpsc::sync_channel(1);
+        let local = Arc::new(OnceLock::new());
+        let (arguments, chosen) = (arguments.clone(), Arc::clone(&local));
+        thread::spawn(move || {
+            loop {
+                let ports = format!(
+                    "{}:{remote}",
+                    chosen.get().map(u16::to_string).unwrap_or_default()
+                );
+                let kubectl = arguments.kubectl(&["port-forward", "--address=127.0.0.1", &pod, &ports]);
+                // Only the first result is awaited.
+                let failure = run(&kubectl, |port| {
+                    let is_wanted = *chosen.get_or_init(|| port) == port;
+                    let _ = sender.try_send(Ok(()));
+                    is_wanted
+                });
+                let _ = sender.try_send(Err(failure));
+                thread::sleep(RESTART_INTERVAL);
+            }
+        });
+        Self {
+            local,
+            started,
+            deadline: Instant::now() + START_TIMEOUT,
         }
-        Ok(Self { child, ports })
     }
 
-    /// Waits for the ports. `None` if kubectl fails, for example because the pod does not run; it reports the reason itself.
-    pub(super) fn ports(&self) -> Option<Ports> {
-        let (mut node, mut replicator) = (None, None);
-        while node.is_none() || replicator.is_none() {
-            match self.ports.recv_timeout(START_TIMEOUT).ok()? {
-                (local, NODE) => node = Some(local),
-                (local, REPLICATOR) => replicator = Some(local),
-                _ => {}
-            }
-        }
-        Some(Ports {
-            node: node?,
-            replicator: replicator?,
+    /// Waits for the first attempt. A pod that does not run gets a port too, which leads to it later.
+    pub(super) fn port(self) -> Result<Port, Failure> {
+        let started = self
+            .started
+            .recv_timeout(self.deadline.saturating_duration_since(Instant::now()));
+        let started = started.unwrap_or_else(|_| {
+            Err(format!(
+                "kubectl port-forward has not connected in {START_TIMEOUT:?}"
+            ))
+        });
+        let number = match self.local.get() {
+            Some(&number) => number,
+            None => free_port().map(|free| *self.local.get_or_init(|| free))?,
+        };
+        Ok(Port {
+            number,
+            failure: started.err(),
         })
     }
 }
 
-impl Drop for Forward {
-    fn drop(&mut self) {
-        drop(self.child.stdin.take());
-        // The shell ends at once.
-        let _ = self.child.wait();
-    }
+fn free_port() -> Result<u16, Failure> {
+    let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).and_then(|listener| listener.local_addr());
+    address
+        .map(|address| address.port())
+        .map_err(|error| Failure::failed(format!("cannot listen on 127.0.0.1: {error}; see ulimit -n")))
 }
 
-/// Reports the ports, and reads on: kubectl prints a line for each connection, and would stop if nobody read them.
-fn report(output: impl Read, ports: &Sender<(u16, u16)>) {
-    for line in BufReader::new(output).lines().map_while(Result::ok) {
-        if let Some(pair) = forwarded(&line) {
-            let _ = ports.send(pair);
-        }
-    }
+/// Runs kubectl until it ends, or `accept` rejects its port. Returns its last line.
+fn run(kubectl: &Command, accept: impl Fn(u16) -> bool) -> String {
+    let mut command = Command::new("sh");
+    command
+        .args(["-c", SCRIPT, "sh"])
+        .arg(kubectl.get_program())
+        .args(kubectl.get_args());
+    let mut child = match command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn() {
+        Ok(child) => child,
+        Err(error) => return not_started(&error),
+    };
+    let output = child.stdout.take().into_iter();
+    let lines = output.flat_map(|output| BufReader::new(output).lines().map_while(Result::ok));
+    let last = lines
+        .take_while(|line| forwarded(line).is_none_or(&accept))
+        .last();
+    // This closes the standard input, so the shell ends at once.
+    let _ = child.wait();
+    last.unwrap_or_else(|| "kubectl port-forward has ended".to_owned())
 }
 
-fn forwarded(line: &str) -> Option<(u16, u16)> {
-    let (local, remote) = line
+fn forwarded(line: &str) -> Option<u16> {
+    let (local, _) = line
         .strip_prefix("Forwarding from 127.0.0.1:")?
         .split_once(" -> ")?;
-    Some((local.parse().ok()?, remote.parse().ok()?))
+    local.parse().ok()
 }
 
 #[cfg(test)]
@@ -101,7 +135,7 @@ mod tests {
     #[test]
     fn ports_are_read_from_the_lines_of_kubectl() {
         for (line, expected) in [
-            ("Forwarding from 127.0.0.1:41234 -> 5001", Some((41234, 5001))),
+            ("Forwarding from 127.0.0.1:41234 -> 5001", Some(41234)),
             ("Forwarding from [::1]:41234 -> 5001", None),
             ("Handling connection for 41234", None),
             ("Forwarding from 127.0.0.1:x -> 5001", None),

@@ -1,7 +1,9 @@
 //! `kubectl raft`: runs commands of raftctl for a `RaftCluster`, given its name. kubectl calls raftctl as `kubectl-raft`.
 
 mod arguments;
+mod certificates;
 mod forward;
+mod resource;
 
 use std::{
     ffi::OsString,
@@ -9,14 +11,15 @@ use std::{
     process::{Command, ExitCode, Stdio},
 };
 
-use tempfile::NamedTempFile;
-
-use crate::{failure::Failure, run};
+use crate::{args::Origin, failure::Failure, run};
 use arguments::{Arguments, USAGE};
-use forward::Forward;
+use certificates::Certificates;
+use forward::{Forward, Port};
+use resource::Resource;
 
-/// The name in the certificates of all members that leads to them through a port of this machine.
-const SERVER_NAME: &str = "localhost";
+/// Ports of a node and its replicator for clients.
+const NODE: u16 = 5001;
+const REPLICATOR: u16 = 6001;
 
 /// Runs `kubectl raft`, given the arguments after this name.
 pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
@@ -33,56 +36,57 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>) -> ExitCode {
 }
 
 fn call(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    let resource = Resource::get(arguments)?;
     if arguments.command == "logs" {
-        return logs(arguments);
+        logs(arguments)
+    } else if arguments.runs_in_a_pod() {
+        run_in_a_pod(arguments)
+    } else {
+        run_here(arguments, &resource)
     }
-    if arguments.runs_in_a_pod() {
-        return run_in_a_pod(arguments);
+}
+
+/// Runs raftctl in this process, with port-forwards to all pods.
+fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Failure> {
+    let forward = |port| -> Vec<Forward> {
+        let pods = (0..resource.pods()).map(|ordinal| format!("pod/{}-{ordinal}", arguments.cluster));
+        pods.map(|pod| Forward::start(arguments, pod, port)).collect()
+    };
+    let (nodes, replicators) = (
+        forward(NODE),
+        arguments.uses_replicators().then(|| forward(REPLICATOR)),
+    );
+    // Nodes do not know why a pod cannot be scheduled or started.
+    if let Some(problem) = resource.problem().filter(|_| arguments.command == "explain") {
+        let _ = writeln!(std::io::stderr(), "The operator reports: {problem}\n");
     }
-    let clients = arguments.kubectl(&[
-        "get",
-        "raftcluster",
-        &arguments.cluster,
-        "-o",
-        "jsonpath={.spec.tls.clients}",
-    ]);
-    let clients = answer(clients)?;
-    let pods = answer(arguments.kubectl(&["get", "pods", "-l", &arguments.selector(), "-o", "name"]))?;
-    // They end when this is dropped, after the command.
-    let forwards: Vec<Forward> = pods
-        .lines()
-        .map(|pod| Forward::start(arguments, pod))
-        .collect::<Result<_, _>>()?;
-    let (mut nodes, mut replicators) = (Vec::new(), Vec::new());
-    for ports in forwards.iter().filter_map(Forward::ports) {
-        nodes.push(format!("127.0.0.1:{}", ports.node));
-        replicators.push(format!("127.0.0.1:{}", ports.replicator));
-    }
-    if nodes.is_empty() {
+    let nodes = ports(nodes)?;
+    let failures: Option<Vec<&str>> = nodes.iter().map(|port| port.failure.as_deref()).collect();
+    if let Some(failures) = failures {
         return Err(Failure::failed(format!(
-            "no pod of RaftCluster {0} can be reached: see `kubectl describe raft {0}`",
-            arguments.cluster
+            "no pod of RaftCluster {0} can be reached: {1}; see `kubectl describe raft {0}`",
+            arguments.cluster,
+            failures.first().unwrap_or(&"it has none")
         )));
     }
-    let mut call: Vec<OsString> = vec![
-        "raftctl".into(),
-        "--endpoints".into(),
-        nodes.join(",").into(),
-        "--replicators".into(),
-        replicators.join(",").into(),
-    ];
-    let authority = if clients == "Require" || arguments.has_credentials() {
-        Some(authority(arguments)?)
-    } else {
-        None
-    };
-    if let Some(file) = &authority {
-        call.extend(["--cacert".into(), file.path().into()]);
-        call.extend(["--server-name".into(), SERVER_NAME.into()]);
+    let mut call: Vec<OsString> = vec!["raftctl".into(), "--endpoints".into(), addresses(&nodes)];
+    if let Some(replicators) = replicators {
+        call.extend(["--replicators".into(), addresses(&ports(replicators)?)]);
     }
+    let certificates = Certificates::find(arguments, resource)?;
+    call.extend(certificates.flags());
     call.push(arguments.command.clone().into());
     call.extend(arguments.rest.iter().cloned());
-    Ok(run::main(call.into_iter(), None))
+    Ok(run::main_with(call.into_iter(), None, Some(Origin::Forwarded)))
+}
+
+fn ports(forwards: Vec<Forward>) -> Result<Vec<Port>, Failure> {
+    forwards.into_iter().map(Forward::port).collect()
+}
+
+fn addresses(ports: &[Port]) -> OsString {
+    let addresses = ports.iter().map(|port| format!("127.0.0.1:{}", port.number));
+    addresses.collect::<Vec<_>>().join(",").into()
 }
 
 /// Prints the log lines of all nodes and replicators.
@@ -94,7 +98,7 @@ fn logs(arguments: &Arguments) -> Result<ExitCode, Failure> {
         &selector,
         "--all-containers",
         "--prefix",
-        "--max-log-requests=27",
+        "--max-log-requests=64",
         // With a selector, kubectl prints only ten lines of each container by default.
         "--tail=-1",
     ]);
@@ -103,9 +107,16 @@ fn logs(arguments: &Arguments) -> Result<ExitCode, Failure> {
 
 /// Runs raftctl in a pod of the cluster, where it has all permissions and reaches all ports.
 fn run_in_a_pod(arguments: &Arguments) -> Result<ExitCode, Failure> {
+    if arguments.command == "snapshot" && !["-", "-h", "--help"].iter().any(|word| arguments.has_flag(word)) {
+        return Err(Failure::usage(format!(
+            "snapshot runs in a pod, without the files of this machine: use `kubectl raft snapshot {} save - > FILE`",
+            arguments.cluster
+        )));
+    }
     let pods = format!("statefulset/{}", arguments.cluster);
     let mut command = arguments.kubectl(&["exec", "--stdin", &pods, "--container=node"]);
-    if std::io::stdin().is_terminal() {
+    // A terminal in the pod would change the line ends of redirected output, and mix errors into it.
+    if std::io::stdin().is_terminal() && std::io::stdout().is_terminal() {
         command.arg("--tty");
     }
     command.args(["--", "/raftctl", &arguments.command]);
@@ -114,35 +125,26 @@ fn run_in_a_pod(arguments: &Arguments) -> Result<ExitCode, Failure> {
 
 /// Runs a command with the terminal of this process, and returns its exit code.
 fn status_of(command: &mut Command) -> Result<ExitCode, Failure> {
-    let status = command.status().map_err(|error| not_started(&error))?;
+    let status = command
+        .status()
+        .map_err(|error| Failure::failed(not_started(&error)))?;
     let code = status.code().and_then(|code| u8::try_from(code).ok());
     Ok(ExitCode::from(code.unwrap_or(1)))
 }
 
-/// The certificate authorities that clients of the cluster trust, in a temporary file.
-fn authority(arguments: &Arguments) -> Result<NamedTempFile, Failure> {
-    let name = format!("{}-ca", arguments.cluster);
-    let text = answer(arguments.kubectl(&["get", "configmap", &name, "-o", r"jsonpath={.data.ca\.crt}"]))?;
-    let written = NamedTempFile::new().and_then(|mut file| file.write_all(text.as_bytes()).map(|()| file));
-    written.map_err(|error| {
-        Failure::failed(format!(
-            "cannot write certificates into the temporary folder: {error}; set TMPDIR"
-        ))
-    })
-}
-
-/// The output of a command. kubectl explains its errors itself.
-fn answer(mut command: Command) -> Result<String, Failure> {
+/// The output of kubectl, or the last line of its error.
+fn answer(mut command: Command) -> Result<String, String> {
     let output = command
-        .stderr(Stdio::inherit())
+        .stdin(Stdio::null())
         .output()
         .map_err(|error| not_started(&error))?;
     if !output.status.success() {
-        return Err(Failure::failed("kubectl failed, see above"));
+        let error = String::from_utf8_lossy(&output.stderr);
+        return Err(error.trim().lines().last().unwrap_or("kubectl failed").to_owned());
     }
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-fn not_started(error: &std::io::Error) -> Failure {
-    Failure::failed(format!("cannot start kubectl: {error}; install it on PATH"))
+fn not_started(error: &std::io::Error) -> String {
+    format!("cannot start kubectl, which has to be on PATH: {error}")
 }

@@ -7,7 +7,7 @@ use raftlog_console::{Cluster, Details, Finding, Member, Source};
 
 use super::{operations::Operations, reads::Reads};
 use crate::{
-    args::Common,
+    args::{Common, Origin},
     cluster_status::{self, NodeView, View},
     explain::{self, Situation},
     failure::Failure,
@@ -22,7 +22,7 @@ const CONTENT_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Gatherer {
     client: Client,
-    has_default_endpoints: bool,
+    origin: Origin,
     operations: Operations,
     reads: Reads,
 }
@@ -31,14 +31,14 @@ impl Gatherer {
     pub(super) fn new(common: &Common) -> Result<Self, Failure> {
         Ok(Self {
             client: common.client(Options::default())?,
-            has_default_endpoints: common.has_default_endpoints,
+            origin: common.origin,
             operations: Operations::new(common)?,
             reads: Reads::new(common),
         })
     }
 
     async fn nodes(&self) -> Vec<NodeView> {
-        cluster_status::fetch(&self.client, ANSWER_TIMEOUT, self.has_default_endpoints).await
+        cluster_status::fetch_distinct(&self.client, ANSWER_TIMEOUT, self.origin).await
     }
 }
 
@@ -46,6 +46,8 @@ impl Source for Gatherer {
     async fn cluster(&self) -> Cluster {
         let nodes = self.nodes().await;
         let places = self.operations.places(&nodes).await;
+        let unreadable = places.as_ref().err().cloned();
+        let places = places.unwrap_or_default();
         let (operations, read) = tokio::join!(
             self.operations.latest(&places),
             self.reads.measure(&nodes, &places)
@@ -66,12 +68,13 @@ impl Source for Gatherer {
             findings: findings.collect(),
             members: nodes.iter().map(|node| member(node, &contacts)).collect(),
             operations,
+            unreadable,
         }
     }
 
     async fn operation(&self, index: u64) -> Details {
         let nodes = self.nodes().await;
-        let places = self.operations.places(&nodes).await;
+        let places = self.operations.places(&nodes).await.unwrap_or_default();
         let read = self.operations.content(&places, index).await;
         let location = explain::locate(index, &Situation::new(&nodes), &[], None);
         Details {

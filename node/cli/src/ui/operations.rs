@@ -37,26 +37,28 @@ impl Operations {
         })
     }
 
-    /// Finds the replicators that answer.
-    pub(super) async fn places(&self, nodes: &[NodeView]) -> Places {
-        let mut places = match &self.given {
-            Some(given) => self.answering(given).await,
-            None => named(nodes),
-        };
-        places.sort_by_key(|(last, _)| Reverse(*last));
-        places
-    }
-
-    async fn answering(&self, replicators: &[Endpoint]) -> Places {
+    /// Finds the replicators that answer. If there are none, returns the reason, such as a missing permission.
+    pub(super) async fn places(&self, nodes: &[NodeView]) -> Result<Places, String> {
         let mut requests = JoinSet::new();
-        for replicator in replicators.iter().cloned() {
+        for replicator in self.given.clone().unwrap_or_else(|| named(nodes)) {
             let log = self.log.clone();
-            requests.spawn(async move {
-                let status = log.status_of(&replicator, ANSWER_TIMEOUT).await.ok()?;
-                Some((status.commit_index, replicator))
-            });
+            requests.spawn(async move { (log.status_of(&replicator, ANSWER_TIMEOUT).await, replicator) });
         }
-        requests.join_all().await.into_iter().flatten().collect()
+        let (mut places, mut errors) = (Vec::new(), Vec::new());
+        for (status, replicator) in requests.join_all().await {
+            match status {
+                Ok(status) => places.push((status.commit_index, replicator)),
+                Err(error) => errors.push(error.to_string()),
+            }
+        }
+        if places.is_empty() {
+            return Err(errors
+                .into_iter()
+                .min()
+                .unwrap_or_else(|| "no node names a connected replicator".to_owned()));
+        }
+        places.sort_by_key(|(last, _)| Reverse(*last));
+        Ok(places)
     }
 
     /// Reads the latest operations from the most advanced replicator, except for those that are known already. The newest is
@@ -64,7 +66,8 @@ impl Operations {
     pub(super) async fn latest(&self, places: &Places) -> Vec<Operation> {
         let known = self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let Some((last, replicator)) = places.first().cloned() else {
-            return known;
+            // The permission to read them may have been withdrawn.
+            return Vec::new();
         };
         let first = last.saturating_sub(LATEST_MAX) + 1;
         let mut operations: Vec<Operation> = known
@@ -111,12 +114,11 @@ impl Operations {
     }
 }
 
-/// The connected replicators that the nodes name, and their last executed operations.
-fn named(nodes: &[NodeView]) -> Places {
+/// The connected replicators that the nodes name.
+fn named(nodes: &[NodeView]) -> Vec<Endpoint> {
     let views = nodes.iter().filter_map(|node| node.status.as_ref());
-    let places = views.filter_map(|view| {
-        let replicator = Endpoint::parse(&view.replicator_address).ok()?;
-        Some((view.executed_index?, replicator))
-    });
-    places.collect()
+    let connected = views.filter(|view| view.executed_index.is_some());
+    connected
+        .filter_map(|view| Endpoint::parse(&view.replicator_address).ok())
+        .collect()
 }

@@ -145,7 +145,7 @@ async fn verify(common: &Common, timeout: Duration, bar: &ProgressBar) -> Result
 /// from here, and count only if they answer.
 async fn nodes(common: &Common, options: Options, timeout: Duration) -> Result<Vec<Endpoint>, Failure> {
     let client = common.client(options)?;
-    let nodes = cluster_status::fetch(&client, timeout, common.has_default_endpoints).await;
+    let nodes = cluster_status::fetch_distinct(&client, timeout, common.origin).await;
     let is_compared =
         |node: &&cluster_status::NodeView| node.unreachable_member.is_none() || common.replicators.is_none();
     let endpoints = nodes

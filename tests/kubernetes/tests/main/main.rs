@@ -21,7 +21,9 @@ mod life;
 mod majority;
 mod manifests;
 mod many;
+mod monitoring;
 mod operators;
+mod plugin;
 mod rotation;
 mod security;
 mod storage;
@@ -67,6 +69,8 @@ fn main() -> ExitCode {
         deletion::a_cluster_recreated_at_once_starts_empty,
         trouble::missing_requirements_are_reported_and_recovery_is_automatic,
         trouble::invalid_specs_are_rejected_with_the_required_change,
+        plugin::kubectl_raft_needs_only_the_name_of_a_cluster,
+        monitoring::pod_monitors_find_all_programs_and_the_operators_alerts_fire,
         storage::a_cluster_with_full_disks_is_not_available,
     ];
     let alone = tests![

@@ -1,37 +1,35 @@
-//! The chart's alerts in a real Prometheus, while members and executors of a cluster fail.
+//! The chart's alerts in a real Prometheus, with a second in place of each minute, while parts of a cluster fail.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, VecDeque};
 use std::fs;
-use std::path::Path;
+use std::net::{Ipv4Addr, TcpStream};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{Cluster, Host, Options};
 use processes::http;
+use processes::load::Load;
 use processes::process::Process;
-use processes::wait::eventually;
+use processes::volume::Volume;
+use processes::wait::{eventually, holds_for};
 use serde_json::{Value, json};
-use test_support::{requirements, turn};
+use test_support::{alerts, requirements, turn};
 
-/// The alerts of clusters, relative to the checkout.
-const ALERTS: &str = "charts/raft-operator/files/alerts/cluster.yaml";
+use crate::{failing_snapshots, situations};
 
-/// The alerts, with a second in place of each minute.
-fn hurried_alerts() -> Value {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(ALERTS);
-    let text = fs::read_to_string(path).expect("the chart has alerts");
-    let mut rules: Value = serde_saphyr::from_str(&text).expect("the alerts are YAML");
-    for rule in rules["groups"][0]["rules"].as_array_mut().expect("rules") {
-        for key in ["expr", "for"] {
-            let text = rule[key].as_str().expect("text");
-            let text = text.replace("m]", "s]").replace("1h", "60m");
-            rule[key] = match text.strip_suffix('m') {
-                Some(minutes) if key == "for" => format!("{minutes}s"),
-                _ => text,
-            }
-            .into();
-        }
+const ALERTS: &str = include_str!("../../../../charts/raft-operator/files/alerts/cluster.yaml");
+const DASHBOARD: &str = include_str!("../../../../charts/raft-operator/files/dashboard.json");
+
+/// The program, if it is installed and the test has its turn.
+fn prometheus(test: &str) -> Option<PathBuf> {
+    if !turn::is_now(test) {
+        return None;
     }
-    rules["groups"][0]["interval"] = "500ms".into();
-    rules
+    let found = requirements::find_on_path("prometheus");
+    if found.is_none() {
+        requirements::skip(test, "prometheus is not on PATH");
+    }
+    found
 }
 
 struct Prometheus {
@@ -44,8 +42,8 @@ impl Prometheus {
     fn start(cluster: &Cluster, binary: &Path) -> Self {
         let folder = cluster.folder().join("prometheus");
         fs::create_dir(&folder).expect("a folder for Prometheus");
-        let write = |name: &str, content: &Value| {
-            fs::write(folder.join(name), content.to_string()).expect("a file for Prometheus");
+        let write = |name: &str, content: &str| {
+            fs::write(folder.join(name), content).expect("a file for Prometheus");
         };
         let target = |port: u16, node: u32| {
             let labels =
@@ -62,13 +60,13 @@ impl Prometheus {
                 ]
             })
             .collect();
-        write("alerts.yaml", &hurried_alerts());
+        write("alerts.yaml", &alerts::hurried(ALERTS));
         let configuration = json!({
-            "global": {"scrape_interval": "500ms", "scrape_timeout": "500ms"},
+            "global": {"scrape_interval": "500ms", "scrape_timeout": "500ms", "evaluation_interval": "500ms"},
             "rule_files": ["alerts.yaml"],
             "scrape_configs": [{"job_name": "raft", "static_configs": targets}],
         });
-        write("prometheus.yaml", &configuration);
+        write("prometheus.yaml", &configuration.to_string());
         let port = cluster.spare_port(0);
         let arguments = [
             format!("--config.file={}", folder.join("prometheus.yaml").display()),
@@ -84,6 +82,17 @@ impl Prometheus {
     async fn get(&self, path: &str) -> Result<Value, String> {
         let answer = http::get(self.port, path).await?;
         serde_json::from_str(&answer.body).map_err(|error| format!("{error}: {answer:?}"))
+    }
+
+    /// The present series of a query.
+    async fn query(&self, query: &str) -> Vec<Value> {
+        let escaped: Vec<String> = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
+        let path = format!("/api/v1/query?query={}", escaped.concat());
+        let answer = eventually("an answer of Prometheus", async || self.get(&path).await).await;
+        answer["data"]["result"]
+            .as_array()
+            .cloned()
+            .unwrap_or_else(|| panic!("{query}: {answer}"))
     }
 
     /// Waits until the targets that respond are exactly this many.
@@ -110,7 +119,9 @@ impl Prometheus {
             .map(|alert| {
                 let description = alert["annotations"]["description"].as_str().unwrap_or_default();
                 assert!(
-                    description.contains("cluster demo in namespace shop")
+                    description
+                        .to_lowercase()
+                        .contains("cluster demo in namespace shop")
                         && !description.contains("error expanding"),
                     "{alert}"
                 );
@@ -124,13 +135,29 @@ impl Prometheus {
 
     /// Waits until these alerts fire, perhaps beside others.
     async fn expect(&self, expected: &[&str]) {
+        self.provoke(expected, async || {}).await;
+    }
+
+    /// Repeats an action until these alerts fire.
+    async fn provoke(&self, expected: &[&str], mut action: impl AsyncFnMut()) {
         eventually(&format!("{expected:?}"), async || {
+            action().await;
             let firing = self.firing().await?;
             if expected.iter().all(|&name| firing.contains(name)) {
                 Ok(())
             } else {
                 Err(format!("{firing:?} fire"))
             }
+        })
+        .await;
+    }
+
+    async fn expect_none_for(&self, seconds: u64) {
+        holds_for(Duration::from_secs(seconds), "no alert", async || {
+            let fired = self
+                .query(r#"last_over_time(ALERTS{alertstate="firing"}[1h])"#)
+                .await;
+            fired.is_empty().then_some(()).ok_or_else(|| format!("{fired:?}"))
         })
         .await;
     }
@@ -150,12 +177,7 @@ impl Prometheus {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn alerts_fire_while_members_and_executors_fail() {
-    const TEST: &str = "alerts_fire_while_members_and_executors_fail";
-    if !turn::is_now(TEST) {
-        return;
-    }
-    let Some(binary) = requirements::find_on_path("prometheus") else {
-        requirements::skip(TEST, "prometheus is not on PATH");
+    let Some(binary) = prometheus("alerts_fire_while_members_and_executors_fail") else {
         return;
     };
     let mut options = Options::quick().of(3);
@@ -188,4 +210,188 @@ async fn alerts_fire_while_members_and_executors_fail() {
     prometheus.expect(&["RaftReplicatorDisconnected"]).await;
     cluster.submit(1, "poison").await.expect("the cluster works");
     prometheus.expect(&["RaftExecutionStopped"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alerts_fire_for_a_full_disk() {
+    let test = "alerts_fire_for_a_full_disk";
+    let Some(binary) = prometheus(test) else {
+        return;
+    };
+    let Some(volume) = Volume::mount(test, 64) else {
+        return;
+    };
+    let cluster = situations::on_volume(&volume, 1).await;
+    let prometheus = Prometheus::start(&cluster, &binary);
+    volume.fill(0);
+    situations::write_until_disk_is_full(&cluster).await;
+    prometheus
+        .expect(&["RaftDiskFull", "RaftDiskNearlyFull", "RaftSubmissionsRefused"])
+        .await;
+    volume.make_room();
+    prometheus.expect_none().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alerts_fire_for_a_stalled_disk() {
+    let test = "alerts_fire_for_a_stalled_disk";
+    let Some(binary) = prometheus(test) else {
+        return;
+    };
+    let Some(volume) = Volume::mount_disk(test, 256) else {
+        return;
+    };
+    let cluster = situations::on_volume(&volume, 1).await;
+    let prometheus = Prometheus::start(&cluster, &binary);
+    let frozen = volume.freeze();
+    tokio::spawn(processes::api::submit(cluster.address(1), "waits"));
+    prometheus.expect(&["RaftDiskSlow", "RaftCommitsSlow"]).await;
+    drop(frozen);
+    prometheus.expect_none().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alerts_fire_for_failing_snapshots() {
+    let test = "alerts_fire_for_failing_snapshots";
+    let Some(binary) = prometheus(test) else {
+        return;
+    };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (cluster, _) = failing_snapshots::start(folder.path()).await;
+    let prometheus = Prometheus::start(&cluster, &binary);
+    failing_snapshots::fill_log(&cluster).await;
+    prometheus
+        .expect(&["RaftSnapshotsFailing", "RaftSubmissionsRefused"])
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alerts_fire_for_slow_executors_and_changing_leaders() {
+    let test = "alerts_fire_for_slow_executors_and_changing_leaders";
+    let Some(binary) = prometheus(test) else {
+        return;
+    };
+    let cluster = situations::with_backlog(3, 2_000).await;
+    let prometheus = Prometheus::start(&cluster, &binary);
+    let mut rhythm = tokio::time::interval(Duration::from_secs(1));
+    let transfer = async || {
+        rhythm.tick().await;
+        cluster.raftctl(&["leader", "transfer"]).await;
+    };
+    prometheus
+        .provoke(&["RaftExecutionBehind", "RaftFrequentElections"], transfer)
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn alerts_fire_for_certificates_and_connections() {
+    let test = "alerts_fire_for_certificates_and_connections";
+    let Some(binary) = prometheus(test) else {
+        return;
+    };
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (mut options, certificates) = situations::secured(folder.path(), "clients: allow");
+    let week = Duration::from_hours(7 * 24);
+    certificates.issue_for_members_at(SystemTime::now() + week - raftlog_authority::VALIDITY);
+    let host = Host {
+        address: Ipv4Addr::LOCALHOST,
+        peer_address: Ipv4Addr::LOCALHOST,
+        launcher: ["sh", "-c", r#"ulimit -n 256 && exec "$@""#, "sh"]
+            .map(str::to_owned)
+            .to_vec(),
+    };
+    options.hosts.insert(1, host);
+    let cluster = Cluster::start(options).await;
+    let prometheus = Prometheus::start(&cluster, &binary);
+    certificates.write("access.yaml", "rules: [");
+    // The port accepts 64 connections.
+    let mut connections = VecDeque::new();
+    let connect = async || {
+        for _ in 0..4 {
+            connections.push_front(TcpStream::connect((Ipv4Addr::LOCALHOST, cluster.port(1))));
+        }
+        connections.truncate(100);
+    };
+    prometheus
+        .provoke(
+            &[
+                "RaftCertificateExpiring",
+                "RaftCertificateNotLoaded",
+                "RaftConnectionsRefused",
+            ],
+            connect,
+        )
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard() {
+    let test = "a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard";
+    let Some(binary) = prometheus(test) else {
+        return;
+    };
+    // The free space on the disk of this machine must not matter.
+    let Some(volumes) = Volume::mount_each(test, 3, 512) else {
+        return;
+    };
+    let mut options = Options::with_default_timings().of(3);
+    options.volumes = processes::volume::folders(&volumes);
+    let mut cluster = Cluster::start(options).await;
+    let prometheus = Prometheus::start(&cluster, &binary);
+    let load = Load::start_with_pauses("steady", &cluster.addresses(), 2, 1, Duration::from_millis(100));
+    prometheus.wait_for_targets(6).await;
+    let leader = cluster.leader().await;
+    for node in cluster.others(&[leader]).into_iter().chain([leader]) {
+        prometheus.expect_none_for(3).await;
+        cluster.node(node).terminate().await;
+        cluster.replicator(node).terminate().await;
+        prometheus.expect_none_for(1).await;
+        cluster.node(node).install("raft-node-later");
+        cluster.start_all();
+        cluster.wait_until_ready().await;
+    }
+    // Longer than any alert waits.
+    prometheus.expect_none_for(20).await;
+    cluster
+        .submit(1, vec![0; (1 << 20) + 1])
+        .await
+        .expect_err("it is too large");
+    eventually("data in all panels", async || {
+        let empty = empty_panels(&prometheus).await;
+        // This cluster has no certificates, no executor that can fail, and no operator.
+        let expected = [
+            "Certificates expire in",
+            "Failures of executors per second",
+            "Conditions that are true",
+            "Failed steps of the operator",
+        ];
+        let is_expected = empty.iter().all(|title| expected.contains(&title.as_str()));
+        is_expected
+            .then_some(())
+            .ok_or_else(|| format!("{empty:?} are empty"))
+    })
+    .await;
+    load.stop().await;
+}
+
+/// The titles of the dashboard's panels with a query that has no result.
+async fn empty_panels(prometheus: &Prometheus) -> Vec<String> {
+    let dashboard = DASHBOARD
+        .replace("$__rate_interval", "10s")
+        .replace("$namespace", "shop")
+        .replace("$raftcluster", "demo");
+    let dashboard: Value = serde_json::from_str(&dashboard).expect("the dashboard is JSON");
+    let mut empty = Vec::new();
+    for panel in dashboard["panels"].as_array().expect("panels") {
+        for target in panel["targets"].as_array().into_iter().flatten() {
+            if prometheus
+                .query(target["expr"].as_str().expect("a query"))
+                .await
+                .is_empty()
+            {
+                empty.push(panel["title"].as_str().expect("a title").to_owned());
+            }
+        }
+    }
+    empty
 }

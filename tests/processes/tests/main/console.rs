@@ -86,6 +86,27 @@ async fn page_shows_the_election_after_the_death_of_a_leader() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn page_lists_operations_that_wait_for_their_execution() {
+    let cluster = crate::situations::with_backlog(1, 1_000).await;
+    let arguments = [
+        "ui",
+        "--port",
+        "0",
+        "--endpoints",
+        &cluster.address(1).to_string(),
+    ];
+    let mut ui = Process::spawn("ui", processes::binaries::path("raftctl"), &arguments);
+    let address = address_of_page(&mut ui).await;
+    eventually("the last operation on the page", async || {
+        let state = state(&address).await?;
+        (state["operations"][0]["index"] == 1_000)
+            .then_some(())
+            .ok_or_else(|| state.to_string())
+    })
+    .await;
+}
+
 /// Collects everything that goes wrong in the page.
 const FAILURES: &str = "
     window.failures = [];
@@ -140,6 +161,18 @@ async fn wait_until(browser: &mut Browser, what: &str, expression: &str) {
         Err(format!("{expression} is not true: {text}"))
     })
     .await;
+}
+
+/// Gives a second copy of the page's history a cluster that was fast, and has committed nothing for ten seconds.
+async fn expect_no_rate_after_a_stop(browser: &mut Browser) {
+    let script = "import('/history.js?copy').then(({remember, rate}) => {
+        for (let second = 0; second <= 20; second++) {
+            remember({at: 1000 * second, members: [{error: null, committed: 20000 * Math.min(second, 10)}]});
+        }
+        window.rateAfterStop = rate();
+    })";
+    browser.evaluate(script).await.expect("a script");
+    wait_until(browser, "the rate 0", "window.rateAfterStop === 0").await;
 }
 
 async fn expect_width_to_fit(browser: &mut Browser) {
@@ -244,6 +277,7 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
     )
     .await;
     save_picture(&mut browser, "console-phone.png", false).await;
+    expect_no_rate_after_a_stop(&mut browser).await;
     let failures = browser.evaluate("failures").await;
     assert_eq!(failures, Ok(Value::Array(vec![])));
 }

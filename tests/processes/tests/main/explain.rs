@@ -1,12 +1,17 @@
 //! `raftctl explain` names the causes of real failures.
 
 use processes::cluster::{Cluster, Options};
+use processes::links::Losses;
+use processes::machines::{Kind, Machines};
+use processes::network::{self, Network};
 use processes::process::Finished;
 use processes::volume::Volume;
 use processes::wait::eventually;
 use rustix::process::Signal;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use test_support::turn;
+
+use crate::{failing_snapshots, situations};
 
 /// Runs `explain` until it reports exactly these problems. Returns what it says about them.
 async fn explained(cluster: &Cluster, arguments: &[&str], problems: &[&str]) -> Value {
@@ -21,12 +26,21 @@ async fn explained(cluster: &Cluster, arguments: &[&str], problems: &[&str]) -> 
             .collect();
         if found == problems {
             answer.expect(i32::from(!problems.is_empty()), &[]);
+            println!("{explanation}");
             Ok(explanation)
         } else {
             Err(explanation.to_string())
         }
     })
     .await
+}
+
+/// Checks that the explanation contains all these texts.
+#[track_caller]
+fn says(explanation: &Value, texts: &[&str]) {
+    for text in texts {
+        assert!(explanation.to_string().contains(text), "{text}: {explanation}");
+    }
 }
 
 fn parse(answer: &Finished) -> Value {
@@ -43,8 +57,10 @@ async fn explain_tells_paused_and_killed_members_apart() {
     let leader = cluster.leader().await;
     cluster.node(leader).process().signal(Signal::STOP);
     let paused = explained(&cluster, &["--timeout", "1s"], &["not-responding"]).await;
-    let port = cluster.port(leader).to_string();
-    assert!(paused.to_string().contains(&port), "{paused}");
+    says(
+        &paused,
+        &[&format!("Node {leader} at {}", cluster.address(leader))],
+    );
     cluster.node(leader).process().signal(Signal::CONT);
     explained(&cluster, &[], &[]).await;
 
@@ -131,25 +147,9 @@ async fn explain_names_full_disks() {
     let Some(volume) = Volume::mount(test, 64) else {
         return;
     };
-    let cluster = Cluster::start(Options {
-        volumes: BTreeMap::from([(1, volume.path().to_owned())]),
-        ..Options::quick()
-            .of(3)
-            .with_node_flags(&["--snapshot-every-bytes", "16MiB"])
-    })
-    .await;
+    let cluster = situations::on_volume(&volume, 3).await;
     volume.fill(0);
-    let operation = vec![b'.'; 256 << 10];
-    eventually("the full disk to be noticed", async || {
-        // The leader may change meanwhile.
-        let _ = cluster.submit(2, operation.clone()).await;
-        let status = cluster.status(1).await.map_err(|status| status.to_string())?;
-        status
-            .disk_full
-            .then_some(())
-            .ok_or_else(|| "there is room".to_owned())
-    })
-    .await;
+    situations::write_until_disk_is_full(&cluster).await;
     let full = explained(&cluster, &[], &["disk-full"]).await;
     assert!(full.to_string().contains("writes continue"), "{full}");
     volume.make_room();
@@ -169,6 +169,228 @@ async fn explain_recognizes_wrong_addresses() {
     nowhere.expect(1, &["No node answers", "--endpoints"]);
     let partly = explain(format!("{node},127.0.0.1:{unused}")).await;
     partly.expect(1, &["nothing listens there", "--endpoints"]);
+    let twice = explain(format!("{node},localhost:{}", cluster.port(1)))
+        .await
+        .text();
+    assert!(twice.contains("node 1 is ready"), "{twice}");
     let replicator = cluster.replicator_address(1).to_string();
     explain(replicator).await.expect(1, &["No node answers"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_members() {
+    let test = "explain_follows_a_cluster_from_its_first_start_through_changes_of_members";
+    if !turn::is_now(test) {
+        return;
+    }
+    let mut cluster = Cluster::prepare(Options::quick().of(3)).await;
+    cluster.node(1).start();
+    says(
+        &explained(&cluster, &[], &["not-formed"]).await,
+        &["start all nodes"],
+    );
+    cluster.start_all();
+    explained(&cluster, &[], &[]).await;
+
+    cluster.node(3).kill().await;
+    says(
+        &explained(&cluster, &[], &["not-running"]).await,
+        &["Node 3 at", "no other voter may fail"],
+    );
+    cluster.node(3).delete_folder();
+    cluster.node(3).start();
+    says(
+        &explained(&cluster, &[], &["data-lost"]).await,
+        &["raftctl member replace 3"],
+    );
+    cluster.raftctl(&["member", "replace", "3"]).await.expect(0, &[]);
+    explained(&cluster, &[], &[]).await;
+
+    let new = cluster.start_new_node().await;
+    let address = cluster.address(new).to_string();
+    says(
+        &explained(&cluster, &[], &["not-added"]).await,
+        &[&format!("raftctl member add {address}")],
+    );
+    cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);
+    explained(&cluster, &[], &[]).await;
+    cluster.node(new).kill().await;
+    says(
+        &explained(&cluster, &[], &["not-running"]).await,
+        &["Node 4 at", "3 of 3 voters"],
+    );
+    cluster.node(new).start();
+    explained(&cluster, &[], &[]).await;
+    cluster.raftctl(&["member", "remove", "4"]).await.expect(0, &[]);
+    says(&explained(&cluster, &[], &["removed"]).await, &["stop node 4"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_notices_addresses_of_different_clusters() {
+    let mut cluster = Cluster::prepare(Options::quick().of(2)).await;
+    for node in cluster.numbers() {
+        let own = format!("{node}={}", cluster.address(node));
+        cluster
+            .node(node)
+            .change_arguments(|flag| if flag.starts_with("1=") { &own } else { flag }.to_owned());
+    }
+    cluster.start_all();
+    explained(&cluster, &[], &["different-clusters"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_says_that_a_write_waits_for_a_stalled_disk() {
+    let Some(volume) = Volume::mount_disk("explain_says_that_a_write_waits_for_a_stalled_disk", 256) else {
+        return;
+    };
+    let cluster = situations::on_volume(&volume, 1).await;
+    let frozen = volume.freeze();
+    tokio::spawn(processes::api::submit(cluster.address(1), "waits"));
+    eventually("the operation to be appended", async || {
+        let status = cluster.status(1).await.map_err(|error| error.to_string())?;
+        (status.last_index == 1).then_some(()).ok_or(status.reason)
+    })
+    .await;
+    says(
+        &explained(&cluster, &["1"], &["disk-stalled"]).await,
+        &["appended, and not committed: 0 of 1"],
+    );
+    drop(frozen);
+    explained(&cluster, &[], &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_names_failing_snapshots_and_a_full_log() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (cluster, _) = failing_snapshots::start(folder.path()).await;
+    for _ in 0..10 {
+        cluster
+            .submit(1, vec![b'x'; 512 << 10])
+            .await
+            .expect("the log has room");
+    }
+    says(&explained(&cluster, &[], &["snapshots-fail"]).await, &["no room"]);
+    failing_snapshots::fill_log(&cluster).await;
+    says(
+        &explained(&cluster, &[], &["log-full"]).await,
+        &["no room", "BACKPRESSURE"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_names_a_missing_state_machine() {
+    let mut options = Options::quick().of(1);
+    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
+    let cluster = Cluster::start(options).await;
+    cluster
+        .submit(1, "waits")
+        .await
+        .expect("commits need no executor");
+    says(
+        &explained(&cluster, &["1"], &["executor-away"]).await,
+        &["no replicator has executed it", "state machine"],
+    );
+    machines.start_all();
+    explained(&cluster, &[], &[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_names_an_executor_that_has_stopped() {
+    let mut options = Options::quick().of(1);
+    let flags = [
+        "--executor",
+        "exec",
+        "--attempts-max",
+        "1",
+        "--exec-command",
+        r#"["false"]"#,
+    ];
+    options.replicator_flags.extend(flags.map(str::to_owned));
+    let cluster = Cluster::start(options).await;
+    cluster
+        .submit(1, "poison")
+        .await
+        .expect("commits need no executor");
+    says(
+        &explained(&cluster, &[], &["executor-stopped"]).await,
+        &["at operation 1", "restart"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_names_a_slow_executor() {
+    let test = "explain_names_a_slow_executor";
+    if !turn::is_now(test) {
+        return;
+    }
+    let cluster = situations::with_backlog(1, 101_000).await;
+    says(
+        &explained(&cluster, &["101000"], &["execution-lags"]).await,
+        &["to execute before it"],
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn explain_names_mistakes_with_tls_and_access_rules() {
+    let test = "explain_names_mistakes_with_tls_and_access_rules";
+    if !turn::is_now(test) {
+        return;
+    }
+    let folder = tempfile::tempdir().expect("a folder");
+    let (options, certificates) = situations::secured(folder.path(), "{peers: require, clients: require}");
+    let cluster = Cluster::start(options).await;
+    let [right, wrong] =
+        ["peer-ca.crt", "client-ca.crt"].map(|name| certificates.path(name).display().to_string());
+    says(&explained(&cluster, &[], &["tls"]).await, &["--cacert"]);
+    explained(&cluster, &["--cacert", &wrong], &["tls"]).await;
+    explained(&cluster, &["--cacert", &right], &[]).await;
+    certificates.write("access.yaml", "rules: [");
+    says(
+        &explained(&cluster, &["--cacert", &right], &["security-files"]).await,
+        &["access.yaml"],
+    );
+}
+
+#[test]
+fn explain_names_partitions() {
+    let test = "explain_names_partitions";
+    if !turn::is_now(test) {
+        return;
+    }
+    // Builds the programs before this thread leaves the machine's network.
+    processes::binaries::path("raft-node");
+    let Some(mut network) = Network::make(test, 3, 16) else {
+        return;
+    };
+    network::runtime().block_on(async {
+        let mut cluster = Cluster::prepare(Options {
+            hosts: network.hosts(),
+            ..Options::quick().of(3)
+        })
+        .await;
+        network
+            .relay(&[1, 2, 3].map(|node| (node, cluster.port(node))))
+            .await;
+        cluster.start_all();
+        cluster.wait_until_ready().await;
+        let mut losses = Losses::default();
+        let mut cut = |a, b| {
+            losses.lose((a, b), 100);
+            losses.lose((b, a), 100);
+            network.set_losses(&losses);
+        };
+        cut(1, 3);
+        cut(2, 3);
+        says(
+            &explained(&cluster, &[], &["without-leader", "disconnected"]).await,
+            &["cannot reach node 3", "2 of 3 voters"],
+        );
+        cut(1, 2);
+        says(
+            &explained(&cluster, &[], &["no-leader-disconnected"]).await,
+            &["cannot reach each other"],
+        );
+        network.set_losses(&Losses::default());
+        explained(&cluster, &[], &[]).await;
+    });
 }

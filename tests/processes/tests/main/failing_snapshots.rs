@@ -2,6 +2,7 @@
 
 use std::future::pending;
 use std::io::Read;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -53,10 +54,9 @@ async fn json_status(cluster: &Cluster) -> Result<Value, String> {
     serde_json::from_str(&answer.body).map_err(|error| error.to_string())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn failing_snapshots_are_reported_until_they_succeed() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let socket = folder.path().join("machine");
+/// Starts a single node whose snapshots fail until the returned flag is set.
+pub(crate) async fn start(folder: &Path) -> (Cluster, Arc<AtomicBool>) {
+    let socket = folder.join("machine");
     let mut options = Options::quick()
         .of(1)
         .with_node_flags(&["--snapshot-every-bytes", "4MiB"]);
@@ -69,15 +69,25 @@ async fn failing_snapshots_are_reported_until_they_succeed() {
         has_room: Arc::clone(&has_room),
     };
     tokio::spawn(async move { serve_until(&Listen::Unix(socket), machine, pending()).await });
-    let cluster = Cluster::start(options).await;
+    (Cluster::start(options).await, has_room)
+}
 
-    let refused = eventually("the log to be full", async || {
+/// Submits large operations to node 1 until it refuses them.
+pub(crate) async fn fill_log(cluster: &Cluster) -> tonic::Status {
+    eventually("the log to be full", async || {
         match cluster.submit(1, vec![b'x'; 512 << 10]).await {
             Ok(submitted) => Err(format!("operation {} is accepted", submitted.index)),
             Err(refused) => Ok(refused),
         }
     })
-    .await;
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn failing_snapshots_are_reported_until_they_succeed() {
+    let folder = tempfile::tempdir().expect("a temporary folder");
+    let (cluster, has_room) = start(folder.path()).await;
+    let refused = fill_log(&cluster).await;
     assert_eq!(
         reason_of(&refused).as_deref(),
         Some(reason::BACKPRESSURE),

@@ -1,0 +1,53 @@
+//! The parts of a `RaftCluster` that the plugin needs.
+
+use serde_json::Value;
+
+use super::{answer, arguments::Arguments};
+use crate::failure::Failure;
+
+/// Limits the number of port-forwards. The CRD allows fewer replicas.
+const PODS_MAX: u64 = 16;
+
+pub(super) struct Resource(Value);
+
+impl Resource {
+    pub(super) fn get(arguments: &Arguments) -> Result<Self, Failure> {
+        let name = &arguments.cluster;
+        let text = answer(arguments.kubectl(&["get", "raftcluster", name, "-o", "json"]));
+        let object = text.and_then(|text| serde_json::from_str(&text).map_err(|error| error.to_string()));
+        object.map(Self).map_err(|error| {
+            Failure::failed(format!(
+                "cannot read RaftCluster {name}: {error}; see `kubectl get raft --all-namespaces`"
+            ))
+        })
+    }
+
+    /// The number of pods that exist or should exist.
+    pub(super) fn pods(&self) -> u64 {
+        let numbers = ["/spec/replicas", "/status/replicas"].map(|field| self.0.pointer(field)?.as_u64());
+        numbers.into_iter().flatten().max().unwrap_or(0).min(PODS_MAX)
+    }
+
+    /// Whether `spec.tls.clients` has this value.
+    pub(super) fn has_client_tls(&self, mode: &str) -> bool {
+        self.0
+            .pointer("/spec/tls/clients")
+            .is_some_and(|given| given == mode)
+    }
+
+    /// Whether clients without an identity have this permission.
+    pub(super) fn allows_anonymous(&self, permission: &str) -> bool {
+        match self.0.pointer("/spec/access/anonymous").and_then(Value::as_array) {
+            Some(given) => given.iter().any(|given| given == permission || given == "admin"),
+            None => !self.has_client_tls("Require"),
+        }
+    }
+
+    /// The message of the condition `Degraded`, if that is true.
+    pub(super) fn problem(&self) -> Option<&str> {
+        let mut conditions = self.0.pointer("/status/conditions")?.as_array()?.iter();
+        let degraded =
+            conditions.find(|condition| condition["type"] == "Degraded" && condition["status"] == "True");
+        degraded?.get("message")?.as_str()
+    }
+}

@@ -1,0 +1,271 @@
+//! The chart's `monitoring.enabled`, with the CRDs of the Prometheus operator and a real Prometheus in the network of a machine.
+//!
+//! The Prometheus operator itself does not run: the test turns the stored `PodMonitors` into the configuration of Prometheus.
+
+use std::fs;
+use std::process::{Child, Stdio};
+
+use kubernetes_tests::command::{run, try_run, try_run_with};
+use kubernetes_tests::installation::{Installation, OPERATOR, RELEASE};
+use kubernetes_tests::machines::Machines;
+use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::wait::eventually;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use test_support::{alerts, requirements::find_on_path};
+
+const MODULE: &str = "github.com/prometheus-operator/prometheus-operator@v0.92.1";
+const ADDRESS: &str = "127.0.0.1:19090";
+/// The ledger, with results that depend on the pod.
+const DIVERGING: &str = "import socket, sys; sys.path.insert(0, '/ledger'); import ledger, store; \
+    store.Store._apply = lambda *_: str(socket.gethostname() == 'demo-2'); ledger.main()";
+
+/// The CRDs that this test has created, and deletes when this is dropped.
+struct Definitions(Vec<String>);
+
+impl Definitions {
+    fn create() -> Self {
+        let module: Value = serde_json::from_str(&run("go", &["mod", "download", "-json", MODULE])).unwrap();
+        let mut created = Self(Vec::new());
+        for kind in ["podmonitors", "prometheusrules", "servicemonitors"] {
+            let name = format!("crd/{kind}.monitoring.coreos.com");
+            if try_run("kubectl", &["get", &name]).is_err() {
+                let file = format!(
+                    "{}/example/prometheus-operator-crd/monitoring.coreos.com_{kind}.yaml",
+                    text(&module["Dir"])
+                );
+                run("kubectl", &["create", "--filename", &file]);
+                created.0.push(name.clone());
+                eventually(&name, || {
+                    try_run("kubectl", &["wait", "--for=condition=Established", &name])
+                });
+            }
+        }
+        created
+    }
+}
+
+impl Drop for Definitions {
+    fn drop(&mut self) {
+        for name in &self.0 {
+            if let Err(why) = try_run("kubectl", &["delete", name]) {
+                println!("cannot clean up: {why}");
+            }
+        }
+    }
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap()
+}
+
+fn list(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}
+
+/// The ports with this name of a running pod, with the labels of Prometheus' discovery.
+fn targets(pod: &Value, name: &Value) -> Vec<Value> {
+    let Some(address) = pod["status"]["podIP"].as_str() else {
+        return Vec::new();
+    };
+    let mut labels = json!({"namespace": pod["metadata"]["namespace"], "pod": pod["metadata"]["name"]});
+    for (key, value) in pod["metadata"]["labels"].as_object().unwrap() {
+        labels[format!(
+            "__meta_kubernetes_pod_label_{}",
+            key.replace(['.', '/', '-'], "_")
+        )] = value.clone();
+    }
+    let containers = list(&pod["spec"]["containers"]).chain(list(&pod["spec"]["initContainers"]));
+    let ports = containers
+        .flat_map(|container| list(&container["ports"]))
+        .filter(|port| port["name"] == *name);
+    ports
+        .map(|port| json!({"targets": [format!("{address}:{}", port["containerPort"])], "labels": labels}))
+        .collect()
+}
+
+/// A label selector in the syntax of kubectl.
+fn selector(given: &Value) -> String {
+    let labels = given["matchLabels"].as_object().unwrap().iter();
+    let labels = labels.map(|(key, value)| format!("{key}={}", text(value)));
+    let sets = list(&given["matchExpressions"]).map(|set| {
+        let values: Vec<&str> = list(&set["values"]).map(text).collect();
+        format!(
+            "{} {} ({})",
+            text(&set["key"]),
+            text(&set["operator"]).to_lowercase(),
+            values.join(",")
+        )
+    });
+    labels.chain(sets).collect::<Vec<_>>().join(",")
+}
+
+/// The configuration for all `PodMonitors`, and the pods that they select now.
+fn configuration(installed: &Installation) -> String {
+    let mut jobs = Vec::new();
+    for monitor in installed.objects("podmonitors", "").unwrap() {
+        let spec = &monitor["spec"];
+        assert!(
+            list(&spec["namespaceSelector"]["matchNames"]).all(|name| name == installed.namespace()),
+            "{spec}"
+        );
+        let pods = installed.objects("pods", &selector(&spec["selector"])).unwrap();
+        for endpoint in list(&spec["podMetricsEndpoints"]) {
+            let found: Vec<Value> = pods
+                .iter()
+                .flat_map(|pod| targets(pod, &endpoint["port"]))
+                .collect();
+            jobs.push(json!({
+                "job_name": endpoint["port"],
+                "honor_labels": endpoint["honorLabels"] == true,
+                "relabel_configs": endpoint["relabelings"],
+                "metric_relabel_configs": endpoint["metricRelabelings"],
+                "static_configs": found,
+            }));
+        }
+    }
+    let global = json!({"scrape_interval": "2s", "evaluation_interval": "1s"});
+    let all = json!({"global": global, "rule_files": ["alerts.yaml"], "scrape_configs": jobs});
+    all.to_string()
+        .replace("sourceLabels", "source_labels")
+        .replace("targetLabel", "target_label")
+}
+
+struct Prometheus<'a> {
+    machines: &'a Machines,
+    machine: String,
+    child: Child,
+    _folder: TempDir,
+}
+
+impl<'a> Prometheus<'a> {
+    fn start(installed: &Installation, machines: &'a Machines) -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let rules = installed.object("prometheusrule", RELEASE).unwrap();
+        fs::write(
+            folder.path().join("alerts.yaml"),
+            alerts::hurried(&rules["spec"].to_string()),
+        )
+        .unwrap();
+        fs::write(folder.path().join("prometheus.yaml"), configuration(installed)).unwrap();
+        let machine = text(&installed.object("pod", "demo-0").unwrap()["spec"]["nodeName"]).to_owned();
+        let place = folder.path().display();
+        let mut command = machines.inside(&machine, "prometheus");
+        command.args([
+            format!("--config.file={place}/prometheus.yaml"),
+            format!("--storage.tsdb.path={place}/data"),
+            format!("--web.listen-address={ADDRESS}"),
+            "--log.level=error".to_owned(),
+        ]);
+        let child = command.stdin(Stdio::null()).spawn().unwrap();
+        Self {
+            machines,
+            machine,
+            child,
+            _folder: folder,
+        }
+    }
+
+    /// Waits until the query has a result.
+    fn until(&self, query: &str) {
+        eventually(query, || {
+            let mut command = self.machines.inside(&self.machine, "promtool");
+            let output = command
+                .args(["query", "instant", &format!("http://{ADDRESS}"), query])
+                .output()
+                .unwrap();
+            let has_result = String::from_utf8_lossy(&output.stdout).contains("=>");
+            has_result.then_some(()).ok_or_else(|| format!("{output:?}"))
+        });
+    }
+
+    fn until_firing(&self, alert: &str, cluster: &str) {
+        self.until(&format!(
+            r#"ALERTS{{alertstate="firing", alertname="{alert}", raftcluster="{cluster}"}}"#
+        ));
+    }
+}
+
+impl Drop for Prometheus<'_> {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+/// Installs the chart's objects. Helm only warns of fields that a CRD does not have, so kubectl checks them again.
+fn enable(installed: &Installation, values: &[&str]) {
+    installed.set(values);
+    let namespace = format!("--namespace={}", installed.namespace());
+    let manifest = run("helm", &["get", "manifest", RELEASE, &namespace]);
+    let check = [
+        "apply",
+        "--dry-run=server",
+        "--validate=strict",
+        "--filename=-",
+        &namespace,
+    ];
+    try_run_with("kubectl", &check, &manifest).unwrap();
+}
+
+pub(crate) fn pod_monitors_find_all_programs_and_the_operators_alerts_fire(images: &Images) {
+    let test = "pod_monitors_find_all_programs_and_the_operators_alerts_fire";
+    if find_on_path("go").is_none() {
+        // Like other tests with Go modules, also where all tests are required.
+        return eprintln!("SKIPPED {test}: go is not on PATH");
+    }
+    let ledger = requirements::image(test, "ledger", images.ledger.as_deref());
+    let (Some(ledger), Some(machines)) = (ledger, Machines::given(test)) else {
+        return;
+    };
+    if !["prometheus", "promtool"]
+        .iter()
+        .all(|program| requirements::has(test, program))
+    {
+        return;
+    }
+    let _definitions = Definitions::create();
+    let installed = Installation::new("monitoring", images);
+    enable(&installed, &["serviceMonitor.enabled=true"]);
+    enable(&installed, &["monitoring.enabled=true"]);
+    let mut spec = small(1);
+    spec["storage"]["storageClassName"] = json!("missing");
+    RaftCluster::create(&installed, "stuck", &spec);
+    let mut spec = small(3);
+    spec["replicator"] =
+        json!({"executor": {"stateMachine": {"image": ledger, "command": ["python3", "-c", DIVERGING]}}});
+    RaftCluster::create(&installed, "demo", &spec).until_ready(3);
+    installed.kubectl(&[
+        "exec", "demo-0", "-c", "node", "--", "/raftctl", "submit", "differs",
+    ]);
+
+    let prometheus = Prometheus::start(&installed, &machines);
+    let labels = format!(r#"namespace="{}", raftcluster="demo""#, installed.namespace());
+    for metric in ["raftlog_node_term", "raftlog_replicator_executed_index"] {
+        prometheus.until(&format!("count({metric}{{{labels}}}) == 3"));
+    }
+    prometheus.until(&format!(
+        r#"raftlog_operator_cluster_condition{{{labels}, condition="Available", status="true"}} == 1"#
+    ));
+    prometheus.until_firing("RaftClusterUnavailable", "stuck");
+    prometheus.until_firing("RaftClusterDegraded", "stuck");
+    prometheus.until_firing("RaftStateDiverged", "demo");
+    let scale = |replicas| installed.kubectl(&["scale", "deployment", RELEASE, "--replicas", replicas]);
+    scale("0");
+    prometheus.until_firing("RaftOperatorDown", "");
+    drop(prometheus);
+
+    installed.kubectl(&["delete", "rolebinding", RELEASE]);
+    scale("1");
+    eventually("an operator without permissions", || {
+        installed.try_kubectl(&[
+            "wait",
+            "pod",
+            "--selector",
+            OPERATOR,
+            "--for=jsonpath={.status.podIP}",
+        ])
+    });
+    Prometheus::start(&installed, &machines).until_firing("RaftOperatorFailing", "");
+}
