@@ -23,6 +23,9 @@ pub(crate) struct Arguments {
     /// Clients, each with an operation of 256 bytes at a time
     #[arg(long, default_value_t = 64)]
     clients: u16,
+    /// Clients send streams of operations instead
+    #[arg(long)]
+    stream: bool,
     /// Archive to a folder, so that the S3 server takes no processor time from the cluster
     #[arg(long)]
     folder: bool,
@@ -39,13 +42,19 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<(), String> {
         URL.to_owned()
     };
     let clients = arguments.clients.to_string();
-    let _load = cluster.start_raftctl("load", &["bench", "--clients", &clients, "--duration", "1h"]);
+    let mut flags = vec!["bench", "--clients", &clients, "--duration", "1h"];
+    flags.extend(arguments.stream.then_some("--stream"));
+    let _load = cluster.start_raftctl("load", &flags);
     cluster.wait_until_executed(20_000).await;
     let mut before = rate(&cluster, None).await;
     let mut costs = Vec::new();
     println!("commits/s without      with   cost");
     for _ in 0..arguments.rounds {
-        let mut archiver = s3.start_archive("archiver", &cluster, &["--to", &url, "-o", "raw"]);
+        let mut archiver = s3.start_archive(
+            "archiver",
+            &cluster,
+            &["--to", &url, "--flush-interval=1s", "-o", "raw"],
+        );
         let backlog = committed(&cluster).await;
         let is_current = |line: &str| line.parse().is_ok_and(|index: u64| index >= backlog);
         archiver
