@@ -13,7 +13,7 @@ use raftlog_storage::{
     snapshots::{CHUNK_BYTES, Manifest, Refused, Snapshots, Whole},
 };
 
-use super::Restored;
+use super::{Restored, buffered::BUFFER_BYTES};
 use crate::{error::Error, segment::Operation};
 
 /// Describes a snapshot.
@@ -37,7 +37,11 @@ pub(super) struct Folder<'a> {
 impl<'a> Folder<'a> {
     /// Writes the first batch of the log, which every member of a cluster has.
     pub(super) fn create(disk: &'a mut dyn Disk, member: MemberId) -> Result<Self, Error> {
-        let opened = Wal::open(disk, WalOptions::new(member.get()), &mut |_| Ok(()));
+        let options = WalOptions {
+            fill_ahead_bytes: BUFFER_BYTES,
+            ..WalOptions::new(member.get())
+        };
+        let opened = Wal::open(disk, options, &mut |_| Ok(()));
         let (wal, _) = opened.map_err(|error| failed(&error))?;
         let last = LogPosition::default();
         let mut folder = Self {

@@ -8,6 +8,7 @@
 //! have no state of their own, and must not repeat what the restored operations did outside. For them the folder contains a snapshot at the target, as if
 //! the whole log was executed and compacted.
 
+mod buffered;
 mod folder;
 
 use futures::TryStreamExt as _;
@@ -31,6 +32,7 @@ use crate::{
     snapshot::{self, Manifest, Metadata, PART_BYTES},
     store::{Contents, Store},
 };
+use buffered::Buffered;
 use folder::Folder;
 
 /// The operation up to which a cluster is restored.
@@ -174,7 +176,8 @@ impl<'a> Restore<'a> {
             cluster: ClusterId::random(random),
             member: MemberId::random(random),
         };
-        let mut folder = Folder::create(disk, restored.member)?;
+        let mut disk = Buffered::new(disk);
+        let mut folder = Folder::create(&mut disk, restored.member)?;
         if let Some(base) = self.base().filter(|_| self.is_replayed()) {
             self.copy_snapshot(&mut folder, base, seen).await?;
         }

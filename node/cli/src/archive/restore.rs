@@ -84,7 +84,9 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
 }
 
 async fn write(folder: &Path, restore: &Restore<'_>, node: Member) -> Result<Restored, Failure> {
-    let mut disk = FileDisk::open(folder).map_err(|error| Failure::failed(error.to_string()))?;
+    let mut disk = FileDisk::open(folder)
+        .map_err(|error| Failure::failed(error.to_string()))?
+        .allocating();
     let bar = progress_bar(
         "restoring {bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}",
         restore.bytes(),

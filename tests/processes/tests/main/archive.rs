@@ -325,3 +325,47 @@ async fn recovered_cluster_is_archived_in_its_own_folder() {
         }
     }
 }
+
+/// Snapshot and log each have several objects and many writes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn large_state_is_restored_unless_the_disk_is_full() {
+    let test = "large_state_is_restored_unless_the_disk_is_full";
+    if !test_support::turn::is_now(test) {
+        return;
+    }
+    let mut options = Options::quick().of(1);
+    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
+    machines.start_all();
+    let mut cluster = Cluster::start(options).await;
+    for number in 1..=40 {
+        cluster
+            .submit(1, format!("put {number} {}", "x".repeat(1_000_000)))
+            .await
+            .expect("it is committed");
+        if number % 20 == 0 {
+            cluster.wait_until_executed(number).await;
+            archive(&cluster, &["--once"]).await.expect(0, &[]);
+        }
+    }
+    if let Some(volume) = processes::volume::Volume::mount(test, 16) {
+        let folder = volume.path().join("node");
+        let flags = [
+            "restore",
+            &format!("--data-dir={}", folder.display()),
+            "--id=1",
+            "--yes",
+        ];
+        archive(&cluster, &flags).await.expect(1, &["incomplete"]);
+        assert!(!folder.join("identity").exists());
+    }
+    machines.of(1).kill().await;
+    machines.of(1).delete_folder();
+    restore(&mut cluster, "39").await;
+    machines.start_all();
+    cluster.wait_until_executed(39).await;
+    let count = cluster
+        .client(ClientOptions::default())
+        .query("count", false)
+        .await;
+    assert_eq!(count.expect("an answer").result, "39");
+}

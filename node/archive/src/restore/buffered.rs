@@ -1,0 +1,106 @@
+//! Joins consecutive writes, because a sync of each would take most of the time of a restore.
+//!
+//! Operations keep their order, and none succeeds after a write has failed. So all data are durable once the identity is written, and the
+//! folder belongs to no node before that.
+
+use bytes::Bytes;
+use raftlog_storage::{Disk, DiskError, FileName, Op, Outcome};
+
+/// Writes are joined up to this length.
+pub(super) const BUFFER_BYTES: u64 = 16 << 20;
+
+/// A disk whose writes are durable only after the next operation of another kind.
+pub(super) struct Buffered<'a> {
+    disk: &'a mut dyn Disk,
+    waiting: Option<Op>,
+    /// The offset after the write that waits.
+    end: u64,
+    written: Result<(), DiskError>,
+}
+
+impl<'a> Buffered<'a> {
+    pub(super) fn new(disk: &'a mut dyn Disk) -> Self {
+        Self {
+            disk,
+            waiting: None,
+            end: 0,
+            written: Ok(()),
+        }
+    }
+
+    fn flush(&mut self) -> Result<(), DiskError> {
+        if let Some(write) = self.waiting.take() {
+            self.written = self.disk.execute(&write).map(drop);
+        }
+        self.written.clone()
+    }
+}
+
+impl Disk for Buffered<'_> {
+    fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError> {
+        let Op::Write { file, offset, data } = op else {
+            self.flush()?;
+            return self.disk.execute(op);
+        };
+        if let Some(Op::Write {
+            file: open,
+            offset: start,
+            data: joined,
+        }) = &mut self.waiting
+            && (*open, self.end) == (*file, *offset)
+            && self.end - *start < BUFFER_BYTES
+        {
+            joined.extend_from_slice(data);
+        } else {
+            self.flush()?;
+            self.waiting = Some(op.clone());
+        }
+        self.end = offset + data.iter().map(Bytes::len).sum::<usize>() as u64;
+        Ok(Outcome::Done)
+    }
+
+    fn folder(&self) -> String {
+        self.disk.folder()
+    }
+
+    fn is_overwritten_in_place(&mut self, file: FileName) -> bool {
+        self.disk.is_overwritten_in_place(file)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_storage::FileDisk;
+
+    use super::*;
+
+    #[test]
+    fn writes_keep_their_order_and_a_failure_lasts() {
+        let folder = tempfile::tempdir().unwrap();
+        let mut disk = FileDisk::open(folder.path()).unwrap();
+        let mut disk = Buffered::new(&mut disk);
+        let (file, missing) = (FileName::named("file"), FileName::named("missing"));
+        let write = |file, offset, data: &'static str| Op::Write {
+            file,
+            offset,
+            data: vec![data.into()],
+        };
+        let create = Op::Replace {
+            file,
+            data: Bytes::new(),
+        };
+        for op in [
+            create.clone(),
+            write(file, 0, "ab"),
+            write(file, 2, "cd"),
+            write(file, 1, "X"),
+            write(missing, 2, "Y"),
+        ] {
+            disk.execute(&op).unwrap();
+        }
+        for op in [Op::List, write(file, 0, "Z"), create] {
+            assert!(disk.execute(&op).is_err(), "{op:?}");
+        }
+        assert_eq!(std::fs::read(folder.path().join("file")).unwrap(), b"aXcd");
+    }
+}
