@@ -32,7 +32,7 @@ pub async fn read<E: From<Error>>(
     (cluster, contents): (u64, &Contents),
     wanted: RangeInclusive<u64>,
     mut last: Option<Place>,
-    take: &mut dyn FnMut(&Head, Vec<Operation>) -> Result<(), E>,
+    take: &mut impl FnMut(&Head, Vec<Operation>) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut next = *wanted.start();
     let mut segments = segments(store, cluster, contents.covering(&wanted));

@@ -182,7 +182,7 @@ impl LogReader {
     pub(super) fn start(replicators: Replicators, cluster: u64, from: u64, until_current: bool) -> Self {
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let task = tokio::spawn(async move {
-            let end = replicators.read(cluster, from, until_current, &sender).await;
+            let end = Box::pin(replicators.read(cluster, from, until_current, &sender)).await;
             let _ = sender.send(end).await;
         });
         Self { receiver, task }
