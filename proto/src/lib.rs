@@ -1,5 +1,6 @@
 //! The wire contract of the Raft Log Replicator, generated from the `.proto` files beside it.
 
+mod codec;
 pub mod error;
 pub mod reason;
 

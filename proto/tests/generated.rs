@@ -33,6 +33,7 @@ fn generated_code_is_up_to_date() {
     fs::write(fresh.path().join("descriptors.bin"), descriptors.encode_to_vec()).unwrap();
     tonic_prost_build::configure()
         .bytes(".")
+        .codec_path("crate::codec::Codec")
         .out_dir(fresh.path())
         .compile_fds(descriptors)
         .unwrap();

@@ -71,7 +71,7 @@ pub struct Sessions {
     short_through: LogIndex,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 struct Session {
     last_use: LogIndex,
     /// Shared with equal sessions, see [`Sessions::share_answers`].
@@ -199,24 +199,23 @@ impl Sessions {
             dropped: Vec::new(),
             evicted: None,
         };
-        if let Some((id, session)) = self.by_id.get_key_value(&undo.client_id) {
+        let session = if let Some(session) = self.by_id.get_mut(&undo.client_id) {
             undo.before = Some((session.last_use, session.remembers_from));
-            self.by_use.remove(&session.last_use);
-            self.bytes -= session.bytes(id);
             // One copy of the ID is enough for both maps.
-            undo.client_id = Arc::clone(id);
-        } else if self.by_id.len() >= self.limit {
-            undo.evicted = self.evict_oldest();
-        }
-        self.by_use.insert(at, Arc::clone(&undo.client_id));
-        let session = self
-            .by_id
-            .entry(Arc::clone(&undo.client_id))
-            .or_insert_with(|| Session {
-                last_use: at,
-                answers: Arc::default(),
-                remembers_from: 0,
-            });
+            let id = self
+                .by_use
+                .remove(&session.last_use)
+                .expect("every session was used");
+            self.bytes -= session.bytes(&id);
+            self.by_use.insert(at, id);
+            session
+        } else {
+            if self.by_id.len() >= self.limit {
+                undo.evicted = self.evict_oldest();
+            }
+            self.by_use.insert(at, Arc::clone(&undo.client_id));
+            self.by_id.entry(Arc::clone(&undo.client_id)).or_default()
+        };
         session.last_use = at;
         if let Some((sequence, index)) = answer
             && Arc::make_mut(&mut session.answers).insert(sequence, index)

@@ -114,7 +114,7 @@ pub fn append_entries_bytes(
         term,
         level,
     };
-    wire::append_entries_to_wire(envelope, append).encode_to_vec()
+    wire::append_entries_to_wire(envelope, append, &mut wire::Packer::default()).encode_to_vec()
 }
 
 /// An `AppendEntriesRequest` to the member `own`, which belongs to no cluster yet.

@@ -90,6 +90,7 @@ pub(crate) struct Core {
     chunk_taken: Option<oneshot::Sender<()>>,
     stop_reason: Option<String>,
     commits: Commits,
+    packer: wire::Packer,
 }
 
 impl Core {
@@ -112,6 +113,7 @@ impl Core {
             chunk_taken: None,
             stop_reason: None,
             commits: Commits::default(),
+            packer: wire::Packer::default(),
         }
     }
 
@@ -478,7 +480,7 @@ impl Core {
                 if append.heartbeat {
                     lines::sends_heartbeat(own, receiver);
                 }
-                let request = wire::append_entries_to_wire(envelope, append);
+                let request = wire::append_entries_to_wire(envelope, append, &mut self.packer);
                 self.send_to_peer(to, Outgoing::AppendEntries(request));
             }
             Body::TimeoutNow => {

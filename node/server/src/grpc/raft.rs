@@ -239,7 +239,9 @@ impl Raft for RaftService {
     ) -> Result<Response<Self::AppendEntriesStream>, Status> {
         let (responses, outgoing) = mpsc::channel(QUEUED_RESPONSES_MAX);
         tokio::spawn(self.clone().take_appends(request.into_inner(), responses));
-        Ok(Response::new(ReceiverStream::new(outgoing)))
+        let mut response = Response::new(ReceiverStream::new(outgoing));
+        response.metadata_mut().insert(wire::ACCEPTS_PACKED, 1.into());
+        Ok(response)
     }
 
     type InstallSnapshotStream = ReceiverStream<Result<v1::InstallSnapshotResponse, Status>>;

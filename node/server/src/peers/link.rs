@@ -170,9 +170,17 @@ impl Link {
                         }
                         request.bootstrap = self.bootstrap();
                     }
-                    let Some((requests, responses)) = &mut stream else {
+                    let Some(AppendStream {
+                        requests,
+                        responses,
+                        accepts_packed,
+                    }) = &mut stream
+                    else {
                         continue;
                     };
+                    if !*accepts_packed {
+                        wire::unpack(&mut request);
+                    }
                     if let Err(why) = self.append(requests, responses, request, backoff).await {
                         return End::Broken(why);
                     }
@@ -247,7 +255,11 @@ impl Link {
         let (requests, outgoing) = mpsc::channel(1);
         let opening = client.append_entries(Request::new(ReceiverStream::new(outgoing)));
         match tokio::time::timeout(self.timeout, opening).await {
-            Ok(Ok(response)) => Ok((requests, response.into_inner())),
+            Ok(Ok(response)) => Ok(AppendStream {
+                requests,
+                accepts_packed: response.metadata().contains_key(wire::ACCEPTS_PACKED),
+                responses: response.into_inner(),
+            }),
             Ok(Err(status)) => Err(status.to_string()),
             Err(_) => Err(format!("no stream within {:?}", self.timeout)),
         }
@@ -296,17 +308,19 @@ impl Link {
     }
 }
 
-type AppendStream = (
-    mpsc::Sender<v1::AppendEntriesRequest>,
-    Streaming<v1::AppendEntriesResponse>,
-);
+struct AppendStream {
+    requests: mpsc::Sender<v1::AppendEntriesRequest>,
+    responses: Streaming<v1::AppendEntriesResponse>,
+    /// The follower's version reads `packed_operations`.
+    accepts_packed: bool,
+}
 
 /// The next response; waits forever without a stream.
 async fn receive(
     stream: &mut Option<AppendStream>,
 ) -> Result<Option<v1::AppendEntriesResponse>, tonic::Status> {
     match stream {
-        Some((_, responses)) => responses.message().await,
+        Some(stream) => stream.responses.message().await,
         None => std::future::pending().await,
     }
 }

@@ -94,13 +94,19 @@ fn operation_to_wire(operation: Operation) -> v1::Operation {
     }
 }
 
-fn operation_from_wire(operation: v1::Operation) -> Result<Operation, Malformed> {
-    if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
+/// Checks the lengths of an operation's data and of its client ID.
+pub(super) fn check_lengths(data: usize, client_id: usize) -> Result<(), Malformed> {
+    if data == 0 || data > OPERATION_BYTES_MAX {
         return Err(Malformed("operation: length"));
     }
-    if operation.client_id.len() > CLIENT_ID_BYTES_MAX {
+    if client_id > CLIENT_ID_BYTES_MAX {
         return Err(Malformed("operation: client_id"));
     }
+    Ok(())
+}
+
+fn operation_from_wire(operation: v1::Operation) -> Result<Operation, Malformed> {
+    check_lengths(operation.data.len(), operation.client_id.len())?;
     let session = (!operation.client_id.is_empty()).then(|| SessionStamp {
         client_id: operation.client_id.into(),
         sequence: operation.sequence,

@@ -12,6 +12,7 @@ use raftlog_raft::message::{
 
 use super::Malformed;
 use super::entry::{entry_from_wire, entry_to_wire};
+use super::packed::{self, Packer};
 
 /// The fields that all messages have beside their bodies.
 #[derive(Debug, Clone, Copy)]
@@ -217,7 +218,12 @@ pub(crate) fn compared_from_wire(
 }
 
 /// The request for a [`Body::AppendEntries`].
-pub(crate) fn append_entries_to_wire(envelope: Envelope, append: AppendEntries) -> v1::AppendEntriesRequest {
+pub(crate) fn append_entries_to_wire(
+    envelope: Envelope,
+    append: AppendEntries,
+    packer: &mut Packer,
+) -> v1::AppendEntriesRequest {
+    let packed = packer.pack(&append.entries);
     let micros = append.minimum_election_timeout.as_micros();
     let read_answers = append.read_answers.iter().map(|answer| v1::ReadAnswer {
         id: answer.id,
@@ -231,7 +237,11 @@ pub(crate) fn append_entries_to_wire(envelope: Envelope, append: AppendEntries) 
         previous_log_term: append.previous.term,
         read_answers: read_answers.collect(),
         traces: raftlog_trace::operations::to_send(&append.entries, |it| (it.term, it.operation_index)),
-        entries: append.entries.into_iter().map(entry_to_wire).collect(),
+        entries: match packed {
+            Some(_) => Vec::new(),
+            None => append.entries.into_iter().map(entry_to_wire).collect(),
+        },
+        packed_operations: packed.unwrap_or_default(),
         commit_log_index: append.commit,
         round: append.round,
         heartbeat: append.heartbeat,
@@ -253,10 +263,12 @@ pub(crate) fn append_entries_from_wire(
     let term = term(request.term)?;
     let level = level_from_wire(request.header.as_ref())?;
     let previous = position(request.previous_log_index, request.previous_log_term)?;
-    let mut entries = Vec::with_capacity(request.entries.len());
+    let entries = request.entries.into_iter().map(entry_from_wire);
+    let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
+    let last = entries.last().map_or(previous.index, |entry| entry.log_index);
+    packed::decode(&request.packed_operations, last, &mut entries)?;
     let (mut index, mut entry_term) = (previous.index, previous.term);
-    for entry in request.entries {
-        let entry = entry_from_wire(entry)?;
+    for entry in &entries {
         index = index.checked_add(1).ok_or(Malformed("entries: index"))?;
         if entry.log_index != index {
             return Err(Malformed("entries: not consecutive"));
@@ -265,7 +277,6 @@ pub(crate) fn append_entries_from_wire(
             return Err(Malformed("entries: term"));
         }
         entry_term = entry.term;
-        entries.push(entry);
     }
     let read_answers = request.read_answers.iter().map(|answer| ReadAnswer {
         id: answer.id,
@@ -497,7 +508,7 @@ mod tests {
         #[test]
         fn append_entries_round_trips(append in append_entries()) {
             let (_, from, to) = ids();
-            let bytes = append_entries_to_wire(envelope(), append.clone()).encode_to_vec();
+            let bytes = append_entries_to_wire(envelope(), append.clone(), &mut Packer::default()).encode_to_vec();
             let wire = v1::AppendEntriesRequest::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(
                 append_entries_from_wire(from, to, wire),
@@ -702,7 +713,8 @@ mod tests {
             minimum_election_timeout: Duration::from_secs(1),
             read_answers: Vec::new(),
         };
-        let mut later = append_entries_to_wire(envelope(), append.clone()).encode_to_vec();
+        let mut later =
+            append_entries_to_wire(envelope(), append.clone(), &mut Packer::default()).encode_to_vec();
         // Field 500, a number, as a later version may add it.
         later.extend([0xa0, 0x1f, 0x2a]);
         let later = v1::AppendEntriesRequest::decode(later.as_slice()).unwrap();

@@ -46,8 +46,9 @@ impl LogExecutor {
     async fn print_all(&self, runs: &[Run], executed: &watch::Sender<OperationIndex>) {
         let (mut chunk, mut first, mut last) = (String::new(), None, None);
         for run in runs {
-            for operation in &run.operations {
-                if run.revoked().is_cancelled() {
+            for (number, operation) in run.operations.iter().enumerate() {
+                // The check takes a lock, and only printing takes time.
+                if (number == 0 || first.is_none()) && run.revoked().is_cancelled() {
                     return;
                 }
                 self.render(operation, run.leader_term, &mut chunk);

@@ -1,0 +1,207 @@
+//! The field `packed_operations`: entries that a leader encodes once for all followers, and that they decode without an allocation for
+//! each.
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes, TryGetError};
+use raftlog_proto::v1;
+use raftlog_raft::entry::{Entry, Operation, Payload, SessionStamp};
+use raftlog_raft::ids::{LogIndex, Term};
+
+use super::Malformed;
+use super::entry::{check_lengths, entry_to_wire};
+
+/// The response header by which a follower says that it reads the field.
+pub(crate) const ACCEPTS_PACKED: &str = "raftlog-packed-operations";
+
+const SHORT: Malformed = Malformed("packed_operations: length");
+
+/// Remembers the last encoding, which the next follower usually needs as well.
+#[derive(Debug, Default)]
+pub(crate) struct Packer {
+    /// The number of entries, with index and term of the last: they identify the entries (Raft 5.3).
+    of: (usize, LogIndex, Term),
+    packed: Bytes,
+}
+
+impl Packer {
+    /// The encoding; `None` unless there are entries and all are operations.
+    pub(super) fn pack(&mut self, entries: &[Entry]) -> Option<Bytes> {
+        let last = entries.last()?;
+        let of = (entries.len(), last.log_index, last.term);
+        if self.of != of {
+            *self = Self {
+                of,
+                packed: encode(entries)?,
+            };
+        }
+        Some(self.packed.clone())
+    }
+}
+
+fn encode(entries: &[Entry]) -> Option<Bytes> {
+    let mut out = Vec::with_capacity(entries.iter().map(Entry::weight).sum());
+    for entry in entries {
+        let Payload::Operation(Operation { data, session }) = &entry.payload else {
+            return None;
+        };
+        let (client_id, sequence, acknowledged_through) = session.as_ref().map_or(("", 0, 0), |stamp| {
+            (&stamp.client_id, stamp.sequence, stamp.acknowledged_through)
+        });
+        for number in [
+            entry.term,
+            entry.operation_index,
+            entry.running_hash,
+            sequence,
+            acknowledged_through,
+        ] {
+            out.put_u64_le(number);
+        }
+        out.put_u16_le(client_id.len().try_into().ok()?);
+        out.put_u32_le(data.len().try_into().ok()?);
+        out.put_slice(client_id.as_bytes());
+        out.put_slice(data);
+    }
+    Some(out.into())
+}
+
+/// Appends the packed entries, which follow the log index `previous`.
+pub(super) fn decode(
+    packed: &Bytes,
+    mut previous: LogIndex,
+    entries: &mut Vec<Entry>,
+) -> Result<(), Malformed> {
+    let mut from = &packed[..];
+    // Most entries share the session of the entry before them.
+    let mut last_id: Option<Arc<str>> = None;
+    while !from.is_empty() {
+        let (numbers, id_bytes, data_bytes) = header(&mut from).map_err(|_| SHORT)?;
+        let [
+            term,
+            operation_index,
+            running_hash,
+            sequence,
+            acknowledged_through,
+        ] = numbers;
+        check_lengths(data_bytes, id_bytes)?;
+        let id = from.split_off(..id_bytes).ok_or(SHORT)?;
+        let data = packed.slice_ref(from.split_off(..data_bytes).ok_or(SHORT)?);
+        if last_id.as_deref().unwrap_or_default().as_bytes() != id {
+            let id = str::from_utf8(id).map_err(|_| Malformed("operation: client_id"))?;
+            last_id = (!id.is_empty()).then(|| id.into());
+        }
+        let session = last_id.clone().map(|client_id| SessionStamp {
+            client_id,
+            sequence,
+            acknowledged_through,
+        });
+        previous = previous.checked_add(1).ok_or(Malformed("entries: index"))?;
+        let payload = Payload::Operation(Operation { data, session });
+        entries.push(Entry {
+            log_index: previous,
+            term,
+            operation_index,
+            running_hash,
+            payload,
+        });
+    }
+    Ok(())
+}
+
+fn header(from: &mut &[u8]) -> Result<([u64; 5], usize, usize), TryGetError> {
+    let mut numbers = [0; 5];
+    for number in &mut numbers {
+        *number = from.try_get_u64_le()?;
+    }
+    let id_bytes = from.try_get_u16_le()?.into();
+    Ok((
+        numbers,
+        id_bytes,
+        from.try_get_u32_le()?.try_into().unwrap_or(usize::MAX),
+    ))
+}
+
+/// Moves the packed operations of this node's own request to `entries`, for a follower of a version that would ignore them.
+pub(crate) fn unpack(request: &mut v1::AppendEntriesRequest) {
+    let (packed, mut entries) = (std::mem::take(&mut request.packed_operations), Vec::new());
+    decode(&packed, request.previous_log_index, &mut entries).expect("the entries of a log are valid");
+    request.entries.extend(entries.into_iter().map(entry_to_wire));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entries(term: Term) -> Vec<Entry> {
+        let entry = |(log_index, client_id): (u64, &str)| {
+            let session = (!client_id.is_empty()).then(|| SessionStamp {
+                client_id: client_id.into(),
+                sequence: log_index * 2,
+                acknowledged_through: 3,
+            });
+            let payload = Payload::Operation(Operation {
+                data: format!("op {log_index}").into(),
+                session,
+            });
+            Entry {
+                log_index,
+                term,
+                operation_index: log_index - 1,
+                running_hash: !log_index,
+                payload,
+            }
+        };
+        (8..).zip(["", "a", "a", "", "é", "a"]).map(entry).collect()
+    }
+
+    #[test]
+    fn followers_of_both_versions_get_the_same_entries() {
+        let mut packer = Packer::default();
+        for (term, range) in [(1, 0..6), (1, 0..6), (2, 0..6), (2, 1..6), (2, 0..5)] {
+            let sent = entries(term)[range].to_vec();
+            let mut request = v1::AppendEntriesRequest {
+                previous_log_index: sent[0].log_index - 1,
+                packed_operations: packer.pack(&sent).unwrap(),
+                ..Default::default()
+            };
+            let mut received = Vec::new();
+            decode(
+                &request.packed_operations,
+                request.previous_log_index,
+                &mut received,
+            )
+            .unwrap();
+            assert_eq!(received, sent);
+            unpack(&mut request);
+            assert!(request.packed_operations.is_empty());
+            assert!(sent.into_iter().map(entry_to_wire).eq(request.entries));
+        }
+    }
+
+    #[test]
+    fn other_kinds_are_not_packed() {
+        let mut entries = entries(1);
+        entries[2].payload = Payload::SessionOpened;
+        assert_eq!(Packer::default().pack(&entries), None);
+    }
+
+    #[test]
+    fn truncated_or_invalid_entry_is_refused() {
+        let packed = encode(&entries(1)[1..2]).unwrap();
+        for length in 1..packed.len() {
+            assert_eq!(decode(&packed.slice(..length), 1, &mut Vec::new()), Err(SHORT));
+        }
+        for (at, byte, field) in [
+            (41, 1, "client_id"),
+            (42, 0, "length"),
+            (45, 1, "length"),
+            (46, 0xff, "client_id"),
+        ] {
+            let mut damaged = packed.to_vec();
+            damaged[at] = byte;
+            let Malformed(why) = decode(&damaged.into(), 1, &mut Vec::new()).unwrap_err();
+            assert_eq!(why, format!("operation: {field}"));
+        }
+        assert!(decode(&packed, LogIndex::MAX, &mut Vec::new()).is_err());
+    }
+}
