@@ -190,6 +190,9 @@ impl Guard {
                 (file, rules)
             }
         };
+        if rules.is_none() && self.has_rules() {
+            tracing::warn!("Audit: the access file has no rules any more, so every client may do everything");
+        }
         self.shared.has_rules.set(rules.is_some().into());
         access.send_replace(Arc::new(Access {
             rules,

@@ -21,7 +21,7 @@ use crate::forwarded::FORWARDED_BY;
 use crate::guard::{Changed, Guard};
 use crate::method::is_stream;
 
-/// Time for a stream to end after its permission was removed. After that, its connection is closed.
+/// Time for a call to end after its permission was removed. After that, it is cancelled, or the connection of a stream is closed.
 const END_MAX: Duration = Duration::from_secs(3);
 
 /// Puts the guard before all services of a port. Services find the client's [`Identity`](crate::Identity) in a request's extensions.
@@ -72,7 +72,7 @@ where
         let mut inner = std::mem::replace(&mut self.inner, clone);
         let guard = self.guard.clone();
         Box::pin(async move {
-            let changed = guard.watch();
+            let (changed, changed_before_answer) = (guard.watch(), guard.watch());
             let caller = request.extensions().get::<Caller>().cloned();
             let mut call = Call::new(request.uri().path(), request.headers(), caller);
             let identity = match guard.authorize(&mut call, request.headers()).await {
@@ -84,7 +84,11 @@ where
                 request.headers_mut().remove(FORWARDED_BY);
             }
             request.extensions_mut().insert(identity);
-            let response = inner.call(request).await?;
+            let response = tokio::select! {
+                biased;
+                response = inner.call(request) => response?,
+                status = cancellation(&guard, &call, changed_before_answer) => return Ok(status.into_http()),
+            };
             Ok(if is_stream(&call.path) {
                 response.map(|body| Body::new(Revocable::new(body, guard, call, changed)))
             } else {
@@ -126,6 +130,22 @@ impl Drop for Revocable {
     fn drop(&mut self) {
         self.task.abort();
     }
+}
+
+/// Ends a call that is not answered soon after its permission was removed: a client could hold back its request for any time.
+async fn cancellation(guard: &Guard, call: &Call, changed: Changed) -> Status {
+    let revoked = revocation(guard, call, changed).await;
+    tokio::time::sleep(END_MAX).await;
+    // FORBIDDEN would promise that nothing was appended.
+    let message = format!(
+        "the call lost its permission, and its outcome is unknown: {}",
+        revoked.message()
+    );
+    raftlog_proto::error::status(
+        tonic::Code::DeadlineExceeded,
+        raftlog_proto::reason::TIMED_OUT,
+        message,
+    )
 }
 
 /// Waits until the rules do not allow the call any more.

@@ -64,13 +64,20 @@ pub(crate) struct AccessFile {
     /// Replaces the mode of `--tls-clients`.
     #[serde(default)]
     pub(crate) clients: Option<Mode>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "present")]
     anonymous: Option<Vec<Permission>>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "present")]
     rules: Option<Vec<Rule>>,
     /// Accept tokens of Kubernetes service accounts.
     #[serde(default)]
     pub(crate) tokens: Option<TokenSettings>,
+}
+
+/// A list whose last item was removed is null in YAML. It grants nothing, unlike a field that is absent.
+fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
+    field: D,
+) -> Result<Option<Vec<T>>, D::Error> {
+    Ok(Some(Option::deserialize(field)?.unwrap_or_default()))
 }
 
 /// Which tokens are accepted.
@@ -189,12 +196,10 @@ pub(crate) enum Denied {
 impl AccessFile {
     /// Parses the file. The error says what to correct.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
+        let file: Option<Self> = serde_saphyr::from_str(text)
+            .map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())?;
         // The file may just be being written.
-        if text.trim().is_empty() {
-            return Err("it is empty: write {} to allow everything to everyone".to_owned());
-        }
-        serde_saphyr::from_str(text)
-            .map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())
+        file.ok_or_else(|| "it is empty: write {} to allow everything to everyone".to_owned())
     }
 
     /// The rules; `None` if the file has none, so that every client may do everything.
@@ -333,6 +338,18 @@ rules:
     }
 
     #[test]
+    fn removal_of_the_last_rule_grants_nothing() {
+        for text in [
+            "rules:\n  # - {who: {uri: a}, may: [read]}\n",
+            "anonymous:",
+            "rules: null",
+        ] {
+            let rules = AccessFile::parse(text).unwrap().rules().unwrap().expect(text);
+            assert!(!rules.allow_anonymous(Permission::Read), "{text}");
+        }
+    }
+
+    #[test]
     fn file_without_rules_only_sets_modes() {
         for text in ["{}", "peers: allow", "{clients: require}"] {
             assert_eq!(AccessFile::parse(text).unwrap().rules().unwrap(), None, "{text}");
@@ -347,6 +364,10 @@ rules:
     fn files_that_would_permit_something_else_are_refused() {
         for (text, why) in [
             ("", "empty"),
+            ("# rules: []\n", "empty"),
+            ("---\n", "empty"),
+            ("\u{feff}", "empty"),
+            ("null", "empty"),
             ("anonymus: []", "anonymus"),
             ("anonymous: [write]", "write"),
             ("rules: [{who: {}, may: []}]", "exactly one"),

@@ -252,6 +252,34 @@ async fn session_belongs_to_its_first_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_removed_rule_ends_calls_that_hold_back_their_request() {
+    let (cluster, certificates, _folder) = start(RULES).await;
+    let shop = certificates.client("shop", SystemTime::now());
+    let mut grpc = tonic::client::Grpc::new(channel(cluster.address(1), &shop).await);
+    grpc.ready().await.expect("the channel is open");
+    let (began, has_begun) = tokio::sync::oneshot::channel();
+    let held_back = futures::stream::once(async {
+        began.send(()).expect("the test waits");
+        std::future::pending::<SubmitClientRequestRequest>().await
+    });
+    let method = "/raftlog.v1.Operations/SubmitClientRequest"
+        .parse()
+        .expect("a path");
+    let call = grpc.client_streaming::<_, _, (), _>(
+        Request::new(held_back),
+        method,
+        tonic_prost::ProstCodec::default(),
+    );
+    let revoke = async {
+        has_begun.await.expect("the call begins");
+        certificates.write("access.yaml", "peers: require\nclients: allow\nrules:\n");
+    };
+    let (answer, ()) = tokio::join!(tokio::time::timeout(processes::wait::PATIENCE, call), revoke);
+    let status = answer.expect("the call ends").expect_err("it has no request");
+    assert!(status.message().contains("lost its permission"), "{status:?}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_removed_rule_ends_open_streams() {
     let rules = "{clients: allow, anonymous: [submit], rules: [{who: {commonName: shop}, may: [read]}]}";
     let folder = tempfile::tempdir().expect("a temporary folder");
