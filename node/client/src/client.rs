@@ -221,8 +221,12 @@ impl Client {
         submission.check()?;
         let deadline = Instant::now() + self.options().timeout;
         if traced::has_context() {
-            return Box::pin(traced::submit(self.submit_alone(submission, deadline, false))).await;
+            return Box::pin(traced::submit(self.submit_until(submission, deadline))).await;
         }
+        self.submit_until(submission, deadline).await
+    }
+
+    async fn submit_until(&self, submission: Submission, deadline: Instant) -> Result<Committed, Error> {
         if !batches::can_share(&submission) {
             return self.submit_alone(submission, deadline, false).await;
         }

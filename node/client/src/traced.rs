@@ -4,9 +4,14 @@ use raftlog_trace::{Kind, Span, TraceContext};
 
 use crate::{client::Committed, error::Error};
 
-/// Whether a submission of this task has a trace context. It cannot share a message then, as a message has a single context.
+/// Whether a submission of this task has a trace context.
 pub(crate) fn has_context() -> bool {
     raftlog_trace::is_on() || TraceContext::current().is_some()
+}
+
+/// Whether the trace of this task is recorded. Its submission cannot share a message then, as a message has a single context.
+pub(crate) fn is_sampled() -> bool {
+    TraceContext::current().is_some_and(|context| context.is_sampled())
 }
 
 /// Runs a submission with all its attempts in a span. Without a tracer, it runs in the context of the caller.

@@ -24,6 +24,11 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
+    /// Whether the spans of this trace are recorded.
+    pub fn is_sampled(&self) -> bool {
+        self.is_sampled
+    }
+
     /// Reads the values of `traceparent` and of `tracestate`, which may be empty. `None` if `traceparent` is invalid.
     pub fn parse(traceparent: &str, tracestate: &str) -> Option<Self> {
         let mut fields = traceparent.trim().split('-');

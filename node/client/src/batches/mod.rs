@@ -159,7 +159,7 @@ impl Batches {
     pub(crate) fn begin(&self, client: &Client, operation: &Bytes) -> (InProgress<'_>, Option<Shared<'_>>) {
         let is_first = self.in_progress.fetch_add(1, Ordering::Relaxed) == 0;
         let in_progress = InProgress(&self.in_progress);
-        if is_first {
+        if is_first || crate::traced::is_sampled() {
             return (in_progress, None);
         }
         let (caller, answer) = oneshot::channel();

@@ -566,8 +566,12 @@ impl Core {
 /// Adds the queued commands to a batch. Submissions share a write and the messages to followers, so other tasks and the sockets get
 /// turns for as long as they add any.
 async fn gather(commands: &mut mpsc::Receiver<Command>, batch: &mut Vec<Command>) {
-    let is_submission =
-        |command: &Command| matches!(command, Command::Submit { .. } | Command::SubmitStream { .. });
+    let is_submission = |command: &Command| {
+        matches!(
+            command,
+            Command::Traced(_) | Command::Submit { .. } | Command::SubmitStream { .. }
+        )
+    };
     let mut seen = 0;
     for turns_left in (0..=GATHERING_TURNS_MAX).rev() {
         let room = BATCH_INPUTS_MAX - batch.len();
