@@ -263,7 +263,9 @@ fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
         ];
         for (request, (name, owner, sequence, expected)) in (1..).zip(steps) {
             cluster.submit_as(leader, request, "op", Some(stamp_by(name, owner, sequence)));
-            let answer = cluster.answers[&request].map(|committed| committed.operation_index);
+            let answer = cluster.answers[&request]
+                .clone()
+                .map(|committed| committed.operation_index);
             assert_eq!(answer, expected, "request {request}");
             cluster.cut_off.insert(leader);
             leader = cluster.elect();

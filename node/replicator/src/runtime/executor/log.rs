@@ -76,7 +76,7 @@ impl LogExecutor {
         }
         match self.format {
             // The line has no line break to escape, and writing to a string does not fail.
-            LogFormat::Plain => drop(write!(chunk, "{line}")),
+            LogFormat::Plain => _ = write!(chunk, "{line}"),
             LogFormat::Json => {
                 let fields = fields(self.node, operation, leader_term);
                 chunk.push_str(&self.format.render(

@@ -13,9 +13,8 @@ pub(in crate::runtime) fn shown(data: &[u8]) -> Cow<'_, str> {
     let cut = cut(data);
     let (kept, rest) = data.split_at_checked(cut).unwrap_or((data, &[]));
     // Without an early exit, the compiler checks many bytes at a time.
-    let is_plain = kept.iter().fold(true, |all, &byte| {
-        all & (b' '..=b'~').contains(&byte) & (byte != b'\\')
-    });
+    let is_special = |&byte: &u8| u8::from(!(b' '..=b'~').contains(&byte) || byte == b'\\');
+    let is_plain = kept.iter().map(is_special).fold(0, |any, special| any | special) == 0;
     let mut text = match str::from_utf8(kept) {
         Ok(plain) if is_plain => Cow::Borrowed(plain),
         _ => Cow::Owned(with_escapes(kept)),
@@ -121,7 +120,7 @@ mod tests {
     #[test]
     fn invalid_bytes_are_split_anywhere() {
         for byte in [0x80, 0xff, 0xf0] {
-            let text = shown(&[byte; 300]);
+            let text = shown(&[byte; 300]).into_owned();
             assert_eq!(
                 text,
                 format!("{}…(+44 bytes)", format!("\\x{byte:02x}").repeat(256))

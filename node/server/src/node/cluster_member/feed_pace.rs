@@ -37,6 +37,10 @@ impl FeedPace {
         (self.awaited_until..self.next).contains(&now)
     }
 
+    pub(super) fn is_delaying(&self) -> bool {
+        self.is_delaying
+    }
+
     /// When a delayed report is due.
     pub(super) fn deadline(&self) -> Time {
         if self.is_delaying { self.next } else { Time::NEVER }

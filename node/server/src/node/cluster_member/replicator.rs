@@ -27,7 +27,7 @@ const FIRST_READ_ID: RequestId = 1 << 63;
 #[derive(Debug)]
 pub(super) struct ReplicatorLink {
     pub(super) feed: Feed,
-    pace: FeedPace,
+    pub(super) pace: FeedPace,
     reads: ReplicatorReads,
     pub(super) health: ExecutionHealth,
     /// When the next execution mark may be appended.

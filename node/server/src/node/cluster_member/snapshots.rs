@@ -9,6 +9,7 @@ use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
 
 use super::ClusterMember;
 use super::log_io::{ReadPurpose, ReadRange};
+use super::replicator::view;
 use super::snapshot_reads::Reader;
 use crate::node::api::{Output, SnapshotId};
 use crate::node::feed::Feed;
@@ -20,8 +21,13 @@ use crate::node::store::Store;
 impl ClusterMember {
     /// Takes a request for a snapshot of everything that is executed now.
     pub(in crate::node) fn take_snapshot(&mut self, now: Time, id: RequestId, within: Duration) {
-        self.snapshot_builder
-            .request(now, id, within, self.replicator.feed.executed_by_now());
+        let feed = &self.replicator.feed;
+        let mut executed = feed.executed_by_now();
+        // A replicator that keeps up would have executed the commits whose report is delayed.
+        if executed == feed.commit_sent() && self.replicator.pace.is_delaying() {
+            executed = executed.map(|_| view(&self.raft).committed());
+        }
+        self.snapshot_builder.request(now, id, within, executed);
     }
 
     /// Takes a client's request for data of a snapshot.

@@ -310,6 +310,7 @@ impl Pod {
             stream: None,
             proposed,
         };
+        self.node.handle(Input::ExecutionAwaited);
         self.node.handle(Input::Submit(vec![proposal]));
         self.node.run(Duration::from_millis(1));
         self.settle();

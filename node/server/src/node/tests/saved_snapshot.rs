@@ -112,6 +112,22 @@ fn snapshot_contains_operations_that_were_executed_but_not_durable_at_the_reques
 }
 
 #[test]
+fn snapshot_contains_operations_whose_report_to_the_replicator_was_delayed() {
+    let mut pod = Pod::new(0, 10);
+    for id in 1..=2 {
+        pod.node
+            .handle(Input::Submit(vec![super::node::proposal(id, "op")]));
+        pod.node.run(Duration::from_millis(1));
+        pod.settle();
+    }
+    assert_eq!(pod.replicator.executed.index, 1);
+    assert_eq!(pod.request(Duration::from_secs(10)), None);
+    pod.node.run(Duration::from_millis(10));
+    pod.settle();
+    assert_eq!(pod.response().unwrap().unwrap().place.index, 2);
+}
+
+#[test]
 fn request_is_refused_with_the_reason() {
     let mut pod = Pod::new(0, 10);
     pod.submit_many(1);
