@@ -124,6 +124,11 @@ fn settings(timeout: Duration) -> impl FnOnce(Endpoint) -> Endpoint {
     }
 }
 
+/// Why a call failed. The text of a status itself has a dump of its source.
+pub(super) fn describe(status: &tonic::Status) -> String {
+    std::error::Error::source(status).map_or_else(|| status.message().to_owned(), root_cause)
+}
+
 /// The innermost error: outer errors only say "transport error".
 pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
     let mut innermost = error;
@@ -131,4 +136,16 @@ pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
         innermost = source;
     }
     innermost.to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failed_call_is_described_in_words() {
+        let broken = tonic::Status::from_error(std::io::Error::other("broken pipe").into());
+        assert_eq!(describe(&broken), "broken pipe");
+        assert_eq!(describe(&tonic::Status::aborted("replaced")), "replaced");
+    }
 }

@@ -260,7 +260,7 @@ impl Link {
                 accepts_packed: response.metadata().contains_key(wire::ACCEPTS_PACKED),
                 responses: response.into_inner(),
             }),
-            Ok(Err(status)) => Err(status.to_string()),
+            Ok(Err(status)) => Err(super::connect::describe(&status)),
             Err(_) => Err(format!("no stream within {:?}", self.timeout)),
         }
     }
@@ -292,7 +292,7 @@ impl Link {
         let response = match response {
             Ok(Some(response)) => response,
             Ok(None) => return Err("the stream ended".into()),
-            Err(status) => return Err(status.to_string()),
+            Err(status) => return Err(super::connect::describe(&status)),
         };
         let own = self.core.published();
         let from = header::check(response.header.as_ref(), own.cluster_id, own.member_id)

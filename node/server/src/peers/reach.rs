@@ -173,8 +173,13 @@ async fn status_within(channel: Channel, timeout: Duration) -> Result<v1::NodeSt
 pub(crate) async fn status(channel: Channel) -> Result<v1::NodeStatus, String> {
     let request = v1::WatchStatusRequest::default();
     let watch = ClusterClient::new(channel).watch_status(request).await;
-    let mut statuses = watch.map_err(|status| status.to_string())?.into_inner();
-    let first = statuses.message().await.map_err(|status| status.to_string())?;
+    let mut statuses = watch
+        .map_err(|status| super::connect::describe(&status))?
+        .into_inner();
+    let first = statuses
+        .message()
+        .await
+        .map_err(|status| super::connect::describe(&status))?;
     let status = first.and_then(|response| response.status);
     status.ok_or_else(|| "no status".to_owned())
 }

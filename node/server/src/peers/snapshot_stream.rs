@@ -105,11 +105,14 @@ impl Receiver {
         let opening = client.install_snapshot(Request::new(ReceiverStream::new(outgoing)));
         let mut responses = match tokio::time::timeout(timeout, opening).await {
             Ok(Ok(response)) => response.into_inner(),
-            Ok(Err(status)) => return Err(status.to_string()),
+            Ok(Err(status)) => return Err(super::connect::describe(&status)),
             Err(_) => return Err(format!("no stream within {timeout:?}")),
         };
         loop {
-            let response = responses.message().await.map_err(|status| status.to_string())?;
+            let response = responses
+                .message()
+                .await
+                .map_err(|status| super::connect::describe(&status))?;
             let response = response.ok_or("the stream ended")?;
             let own = self.core.published();
             let from = header::check(response.header.as_ref(), own.cluster_id, own.member_id)
