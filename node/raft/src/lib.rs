@@ -71,6 +71,7 @@ pub mod message;
 pub mod planted;
 mod raft;
 pub mod replicated_state;
+pub mod restored;
 pub mod session;
 pub mod time;
 

@@ -145,6 +145,11 @@ impl Sessions {
         self.by_id.is_empty()
     }
 
+    /// The lowest sequence that a session remembers.
+    pub(crate) fn lowest_sequence(&self, client_id: &str) -> Option<u64> {
+        self.by_id.get(client_id)?.answers.first()
+    }
+
     /// Whether to append an operation with that stamp.
     pub fn verdict(&self, stamp: &SessionStamp) -> Verdict {
         let Some(session) = self.by_id.get(&*stamp.client_id) else {

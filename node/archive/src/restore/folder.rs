@@ -2,19 +2,20 @@
 
 use bytes::Bytes;
 use raftlog_raft::{
-    entry::{self, Entry, HardState, Payload},
+    entry::{self, Entry, HardState, Payload, SessionStamp},
     ids::{ClusterId, MemberId},
     membership::Member,
     message::LogPosition,
+    restored,
 };
 use raftlog_storage::{
-    Append, Disk, OpenError, Wal, WalOptions,
+    Append, Disk, Op, OpenError, Outcome, Wal, WalOptions,
     identity::{Identity, Program, RecoveredFrom},
     snapshots::{CHUNK_BYTES, Manifest, Refused, Snapshots, Whole},
 };
 
 use super::{Restored, buffered::BUFFER_BYTES};
-use crate::{error::Error, segment::Operation};
+use crate::{error::Error, object::Place, segment::Operation};
 
 /// Describes a snapshot.
 pub(super) fn manifest(last: LogPosition, metadata: Bytes, (bytes, crc): (u64, u32)) -> Manifest {
@@ -32,6 +33,8 @@ pub(super) struct Folder<'a> {
     wal: Wal<Entry>,
     member: MemberId,
     last: LogPosition,
+    /// For the next operation.
+    stamp: Option<SessionStamp>,
 }
 
 impl<'a> Folder<'a> {
@@ -49,6 +52,7 @@ impl<'a> Folder<'a> {
             wal,
             member,
             last,
+            stamp: None,
         };
         folder.write(Vec::new())?;
         Ok(folder)
@@ -74,6 +78,34 @@ impl<'a> Folder<'a> {
         })
     }
 
+    /// The size of the folder's volume.
+    pub(super) fn volume_bytes(&mut self) -> Result<u64, Error> {
+        match self.disk.execute(&Op::Volume) {
+            Ok(Outcome::Volume(bytes)) => Ok(bytes),
+            Ok(other) => unreachable!("a disk answers with the size of its volume, not with {other:?}"),
+            Err(error) => Err(Error::lasting(error.to_string())),
+        }
+    }
+
+    /// The next operations, up to `last`, count as executed.
+    pub(super) fn begin_executed(&mut self, last: u64) {
+        self.stamp = Some(restored::stamp(last));
+    }
+
+    /// Appends the progress mark after these operations.
+    pub(super) fn end_executed(&mut self, last: Place) -> Result<(), Error> {
+        self.last.index += 1;
+        self.write(vec![Entry {
+            log_index: self.last.index,
+            term: self.last.term,
+            operation_index: last.index,
+            running_hash: last.running_hash,
+            payload: Payload::ExecutionProgress {
+                executed_through: last.index,
+            },
+        }])
+    }
+
     /// Appends operations, which follow all that was written before.
     pub(super) fn append(&mut self, operations: Vec<Operation>) -> Result<(), Error> {
         let mut entries = Vec::with_capacity(operations.len());
@@ -91,7 +123,7 @@ impl<'a> Folder<'a> {
                     place.index, self.last.term
                 )));
             }
-            let session = None;
+            let session = self.stamp.take();
             entries.push(Entry {
                 log_index: self.last.index,
                 term,

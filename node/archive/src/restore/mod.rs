@@ -5,11 +5,12 @@
 //! a log in it refuses it.
 //!
 //! State machines get the newest snapshot up to the target, and the operations after it to apply. The executors `log`, `http` and `exec`
-//! have no state of their own, and must not repeat what the restored operations did outside. For them the folder contains a snapshot at the target, as if
-//! the whole log was executed and compacted.
+//! have no state of their own, and must not repeat what the restored operations did outside. For them the folder contains the latest
+//! operations, marked as executed, after a snapshot that stands for all earlier operations.
 
 mod buffered;
 mod folder;
+mod history;
 
 use futures::TryStreamExt as _;
 use raftlog_raft::{
@@ -61,6 +62,8 @@ pub struct Restore<'a> {
     pub received: Option<i64>,
     /// The last operation in the archive.
     pub last: u64,
+    /// The first operation of the chain with the target.
+    first: u64,
     /// The newest snapshot up to the target, or else the first after it.
     nearest: Archived,
     /// The replicated state of that snapshot.
@@ -144,6 +147,7 @@ impl<'a> Restore<'a> {
             term,
             received,
             last,
+            first: chain.first,
             nearest,
             replicated_state,
         })
@@ -178,12 +182,17 @@ impl<'a> Restore<'a> {
         };
         let mut disk = Buffered::new(disk);
         let mut folder = Folder::create(&mut disk, restored.member)?;
-        if let Some(base) = self.base().filter(|_| self.is_replayed()) {
-            self.copy_snapshot(&mut folder, base, seen).await?;
-        }
-        self.copy_operations(&mut folder, seen).await?;
-        if !self.is_replayed() {
-            self.write_executed(&mut folder).await?;
+        let after = self.log_begins_after(folder.volume_bytes()?);
+        if self.is_replayed() {
+            if let Some(base) = self.base() {
+                self.copy_snapshot(&mut folder, base, seen).await?;
+            }
+            self.copy_operations(&mut folder, after, seen).await?;
+        } else {
+            self.write_executed(&mut folder, after).await?;
+            folder.begin_executed(self.target.index);
+            self.copy_operations(&mut folder, after, seen).await?;
+            folder.end_executed(self.target)?;
         }
         let parent = ClusterId::new(self.cluster)
             .ok_or_else(|| Error::lasting("the archive belongs to no cluster: its folder is named 0"))?;
@@ -191,25 +200,31 @@ impl<'a> Restore<'a> {
         Ok(restored)
     }
 
-    /// The last entry of the restored log. Entries without operations are not archived, so its index may be lower than in the old log.
-    fn last_entry(&self) -> LogPosition {
-        let base = self.base();
-        let behind = base.map_or(0, |base| base.manifest.last_log_index - base.metadata.place.index);
-        let term = base.map_or(0, |base| base.manifest.last_log_term).max(self.term);
-        LogPosition {
-            index: self.target.index + behind,
-            term,
+    /// The operation after which the restored log begins.
+    fn log_begins_after(&self, volume_bytes: u64) -> u64 {
+        if self.is_replayed() {
+            return self.start().index;
         }
+        let log = self.contents.covering(&(self.first..=self.target.index));
+        history::begins_after(log, self.target.index, volume_bytes)
     }
 
-    /// Writes a snapshot at the target, so that all restored operations count as executed.
-    async fn write_executed(&self, folder: &mut Folder<'_>) -> Result<(), Error> {
-        let last = self.last_entry();
+    /// Writes a snapshot of an executor without state after the operation `index`, if there is such an operation.
+    async fn write_executed(&self, folder: &mut Folder<'_>, index: u64) -> Result<(), Error> {
+        let (at, term) = match index {
+            0 => return Ok(()),
+            _ if index == self.target.index => (self.target, self.term),
+            _ => read_operation(self.store, self.cluster, &self.contents, index)
+                .await?
+                .map(|operation| (operation.place, operation.term))
+                .ok_or_else(|| self.store.missing(self.cluster, index))?,
+        };
+        let last = LogPosition { index, term };
         let members = self.replicated_state.configuration.members().to_vec();
         let replicated_state = ReplicatedState {
-            operation_index: self.target.index,
-            running_hash: self.target.running_hash,
-            executed_through: self.target.index,
+            operation_index: index,
+            running_hash: at.running_hash,
+            executed_through: index,
             configuration: Configuration::new(0, members),
             sessions: Sessions::default(),
             parent: None,
@@ -225,8 +240,8 @@ impl<'a> Restore<'a> {
         let mut data = state.unwrap_or_default().to_vec();
         replicated_state.encode(&mut data);
         let metadata = Metadata {
-            place: self.target,
-            term: self.term,
+            place: at,
+            term,
             state_bytes,
             cluster: self.cluster,
             member: folder.member().get(),
@@ -270,11 +285,10 @@ impl<'a> Restore<'a> {
         self.base().map_or(Place::default(), |base| base.metadata.place)
     }
 
-    /// Length of the objects that [`Restore::write`] reads.
+    /// Length of the objects that [`Restore::write`] reads at most.
     pub fn bytes(&self) -> u64 {
-        let log = self
-            .contents
-            .covering(&(self.start().index + 1..=self.target.index));
+        let after = self.start().index.min(self.log_begins_after(u64::MAX));
+        let log = self.contents.covering(&(after + 1..=self.target.index));
         let base = self.base().filter(|_| self.is_replayed());
         let base = base.map_or(0, |base| base.manifest.bytes);
         log.iter()
@@ -282,10 +296,16 @@ impl<'a> Restore<'a> {
             .fold(base, u64::saturating_add)
     }
 
-    /// Checks that the operations lead from the base to the target, and appends them if they are applied again.
-    async fn copy_operations(&self, folder: &mut Folder<'_>, seen: &mut dyn FnMut(u64)) -> Result<(), Error> {
-        let mut take = |head: &Head, operations| {
-            if self.is_replayed() {
+    /// Checks that the operations lead from the base to the target, and appends those that follow `after`.
+    async fn copy_operations(
+        &self,
+        folder: &mut Folder<'_>,
+        after: u64,
+        seen: &mut dyn FnMut(u64),
+    ) -> Result<(), Error> {
+        let mut take = |head: &Head, mut operations: Vec<Operation>| {
+            operations.retain(|operation| operation.place.index > after);
+            if !operations.is_empty() {
                 folder.append(operations)?;
             }
             seen(head.object_bytes());
@@ -295,8 +315,8 @@ impl<'a> Restore<'a> {
         operations::read(
             self.store,
             log,
-            start.index + 1..=self.target.index,
-            Some(start),
+            start.index.min(after) + 1..=self.target.index,
+            Some(start).filter(|start| start.index <= after),
             &mut take,
         )
         .await

@@ -174,7 +174,7 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     let execution = if restore.is_replayed() {
         "The state machine gets the newest snapshot and applies the operations after it."
     } else {
-        "All restored operations count as executed, and the new cluster's log begins after them."
+        "All restored operations count as executed, and clients can read the latest of them."
     };
     format!(
         "{}: operations 1 to {index} of cluster {cluster}{received}.\n\

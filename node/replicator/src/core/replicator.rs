@@ -291,7 +291,8 @@ impl Replicator {
             .tail
             .place(index)
             .expect("the log holds the operations that both logs share");
-        // This needs places that are forgotten below.
+        // These need places that are forgotten below.
+        self.skip_restored();
         self.adopt_when_known();
         self.tail.forget_places_below(index);
         self.report_commit();

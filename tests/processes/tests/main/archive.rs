@@ -97,6 +97,9 @@ async fn archive_is_complete_after_kills_and_restores_a_cluster() {
     let lines = cluster.replicator(1).process().stdout();
     let executed = lines.iter().filter(|line| line.contains(" executes ")).count();
     assert_eq!(executed, 1, "restored operations count as executed: {lines:?}");
+    let mut readable = cluster.settled_logs(&[1]).await.remove(&1).expect("node 1");
+    readable.pop();
+    assert_eq!(readable, original[..original.len() / 2]);
 
     // The new cluster has a folder of its own, which names its parent.
     archive(&cluster, &["--once"]).await.expect(0, &[]);

@@ -33,13 +33,15 @@ pub enum ExecuteOn {
     Leader,
 }
 
-/// The execution mark and the node's role. Unused if every replicator executes.
+/// The execution mark and the node's role.
 #[derive(Debug)]
 pub(in crate::core) struct Leadership {
     /// The place of the current mark.
     mark: Place,
     /// The last mark that the node sent. Its place may still have to be read.
     announced: OperationIndex,
+    /// If every replicator executes: the last operation that was executed before the cluster was restored.
+    executed_by_parent: OperationIndex,
     reading: bool,
     role: Role,
     /// The last term in which this process executed.
@@ -63,6 +65,7 @@ impl Leadership {
         Self {
             mark,
             announced: mark.index,
+            executed_by_parent: 0,
             reading: false,
             role: Role::Follows,
             led: None,
@@ -142,6 +145,10 @@ impl Replicator {
             return;
         };
         let (node, has_started) = (stream.node, stream.agreed.is_some());
+        if !self.executes_on_leader() && leads.is_none() {
+            self.leadership.executed_by_parent = mark;
+            return;
+        }
         if let Err(what) = self.check_leading(has_started, mark) {
             return self.refuse_stream(Refusal::Protocol { node, what });
         }
@@ -156,6 +163,18 @@ impl Replicator {
             None => self.stop_leading(),
         }
         self.follow_marks();
+    }
+
+    /// Restored operations count as executed as soon as they are committed, so that both reach the disk together. A
+    /// state machine needs them for its state.
+    pub(in crate::core) fn skip_restored(&mut self) {
+        let index = self.leadership.executed_by_parent.min(self.commit.index);
+        if index > self.execution.given().index
+            && !self.config.executor.has_state()
+            && let Some(place) = self.tail.place(index)
+        {
+            self.execution.continue_after(place);
+        }
     }
 
     /// Checks such a report. The error is the violation.

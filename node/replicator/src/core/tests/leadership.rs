@@ -336,3 +336,22 @@ fn invalid_leadership_messages_end_the_stream() {
         Some("replaced by a newer stream from node 1".to_owned())
     );
 }
+
+#[test]
+fn restored_operations_are_not_executed_even_after_a_crash() {
+    let (mut rig, ours) = (Rig::new(), log(&[1; 6]));
+    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    leading(&mut rig, stream, None, 4);
+    rig.feed(stream, &ours, 2);
+    assert!(executed(&mut rig).is_empty());
+    rig.restart(true);
+    assert!(executed(&mut rig).is_empty());
+    let stream = rig.opened();
+    leading(&mut rig, stream, None, 4);
+    let message = ToReplicator::Start {
+        action: StartAction::ResumeFrom(7),
+        commit: 6,
+    };
+    rig.handle(Event::Received { stream, message });
+    assert_eq!(executed(&mut rig), [5, 6]);
+}

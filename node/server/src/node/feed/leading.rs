@@ -53,6 +53,21 @@ impl Feed {
         Some(executed.min(view.committed()))
     }
 
+    /// Tells a replicator that follows no marks which operations it must not execute again, before it learns of their commit.
+    pub(super) fn send_executed_by_parent(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+        if self.is_on_leader() || matches!(self.state, State::Closed | State::Opened) {
+            return;
+        }
+        let execute_after = view.log.replicated_state().executed_by_parent();
+        if execute_after > self.progress.executed_index.max(self.executed_by_parent) {
+            self.executed_by_parent = execute_after;
+            steps.push(Step::Send(ToReplicator::Leading(Leading {
+                leads: None,
+                execute_after,
+            })));
+        }
+    }
+
     /// Reports a change of leadership at once, but a new mark only after the replicator has executed up to the previous mark. So messages do
     /// not pile up for a replicator that does not read them.
     pub(super) fn send_leading(&mut self, view: View<'_>, steps: &mut Vec<Step>) {

@@ -43,6 +43,8 @@ pub(super) struct Feed {
     client_port: u16,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
     leading: Option<Leading>,
+    /// The replicator on this stream knows that the parent cluster has executed the operations up to this index.
+    executed_by_parent: OperationIndex,
     read_back: ReadBack,
 }
 
@@ -112,12 +114,14 @@ impl Feed {
             executor: None,
             client_port: 0,
             leading: None,
+            executed_by_parent: 0,
             read_back: ReadBack::default(),
         }
     }
 
     pub(super) fn opened(&mut self) {
         self.read_back.clear();
+        self.executed_by_parent = 0;
         self.state = State::Opened;
     }
 
@@ -237,6 +241,7 @@ impl Feed {
     /// Returns everything that can be sent or has to be read now.
     pub(super) fn poll(&mut self, view: View<'_>) -> Vec<Step> {
         let mut steps = Vec::new();
+        self.send_executed_by_parent(view, &mut steps);
         if let State::Comparing { .. } = self.state {
             self.compare(view, &mut steps);
         }
