@@ -1,13 +1,38 @@
 # Runs and reports steps. Sourced by .ci/run.
 
 logs=target/ci
+environment=$logs/environment${CI_BACKGROUND:+-background}
 rows=()
 
-# Processor seconds that the whole machine has spent: containers are no children of this script.
+# Processor seconds that the whole machine has spent: containers are no children of this script. Steps in the background are nice, and
+# count their own children.
 processor_seconds() {
-  local user nice system _
-  read -r _ user nice system _ </proc/stat
-  echo $(((user + nice + system) / $(getconf CLK_TCK)))
+  local user system _
+  if [[ ${CI_BACKGROUND-} ]]; then
+    read -r user system < <(cut -d ' ' -f 16,17 "/proc/$$/stat")
+  else
+    read -r _ user _ system _ </proc/stat
+  fi
+  echo $(((user + system) / $(getconf CLK_TCK)))
+}
+
+# Runs steps only while a processor is idle. Linux may divide the time between sessions first, so theirs gets the lowest weight too.
+start_in_background() { # STEP...
+  echo "in the background: $*"
+  CI_BACKGROUND=1 setsid bash -c 'echo 19 >/proc/self/autogroup; exec nice -n 19 chrt --idle 0 bash .ci/run "$@"' background "$@" \
+    >"$logs/background.log" 2>&1 &
+  background_group=$!
+  trap 'kill -- "-$background_group" 2>/dev/null || true' EXIT
+}
+
+wait_for_background() {
+  local status=0
+  printf '\n=== waiting for the steps in the background, %d s since the start\n' "$SECONDS"
+  wait "$background_group" || status=$?
+  trap - EXIT
+  sed '/^=== passed in /,$d' "$logs/background.log"
+  if ((status != 0)); then exit "$status"; fi
+  mapfile -t -O "${#rows[@]}" rows < <(sed -n 's/^=== \(.* CPU-s\), .*/\1, in the background/p' "$logs/background.log")
 }
 
 run_step() { # NAME
@@ -21,7 +46,7 @@ run_step() { # NAME
   (
     set -e
     "step_$name"
-    export -p | sed 's/^declare -x/declare -gx/' >"$logs/environment"
+    export -p | sed 's/^declare -x/declare -gx/' >"$environment"
   ) 2>&1 | tee "$log"
   status=${PIPESTATUS[0]}
   set -e
@@ -31,8 +56,8 @@ run_step() { # NAME
     explain "$name" "$log" "$status" >&2
     exit 1
   fi
-  # shellcheck disable=SC1091
-  . "$logs/environment"
+  # shellcheck disable=SC1090
+  . "$environment"
 }
 
 # At the end of the output: which test failed, why, and how to repeat it.

@@ -1,4 +1,4 @@
-# The steps of .ci/run, one function each. All use the same compiled programs, in target/release.
+# The steps of .ci/run, one function each. All that run programs use the same compiled programs, in target/release.
 
 shared=../shared
 
@@ -69,8 +69,9 @@ step_lint() {
   (cd node/state-machine/examples/ledger && "$OLDPWD/target/ci/python/bin/mypy" --ignore-missing-imports -- *.py)
 }
 
+# With a folder of its own, because cargo locks the folder and tests call cargo meanwhile.
 step_clippy() {
-  cargo clippy --release --workspace --all-targets -- -D warnings
+  cargo clippy --target-dir target/ci/check --release --workspace --all-targets -- -D warnings
 }
 
 # Tests alone would leave out programs whose packages have no tests of programs.
@@ -208,7 +209,7 @@ step_planted() {
   for crate in raft-node raftlog-raft raftlog-replicator raftlog-storage simulation; do
     optimized+=(--config "profile.release.package.$crate.opt-level=3")
   done
-  cargo clippy --release -p simulation --all-targets --features planted-bugs -- -D warnings
+  cargo clippy --target-dir target/ci/check --release -p simulation --all-targets --features planted-bugs -- -D warnings
   cargo test --release "${optimized[@]}" -p simulation --features planted-bugs --test planted -- --nocapture
 }
 
@@ -235,5 +236,5 @@ step_packages() {
 }
 
 step_docs() {
-  RUSTDOCFLAGS=-Dwarnings cargo doc --release --workspace --no-deps
+  RUSTDOCFLAGS=-Dwarnings cargo doc --target-dir target/ci/check --release --workspace --no-deps
 }

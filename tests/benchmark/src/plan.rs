@@ -353,6 +353,7 @@ mod tests {
             [
                 "echo",
                 "raftlog",
+                "raftlog-unary",
                 "etcd",
                 "nats",
                 "nats-default-sync",

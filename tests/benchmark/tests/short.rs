@@ -103,6 +103,7 @@ async fn run_trial(trial: &[&str], results: &str) -> serde_json::Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_measures_all_kinds() {
+    test_support::take_turns!();
     let trial = ["failover", "--runs", "1", "--members", "3", "--clients", "4"];
     let found = run_trial(&trial, "failover.json").await;
     let rows = found.pointer("/rows").and_then(|rows| rows.as_array()).unwrap();
@@ -149,9 +150,7 @@ async fn watch_and_memory_report_operations_and_snapshots() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn variants_and_threads_are_measured() {
-    if !test_support::turn::is_now("variants_and_threads_are_measured") {
-        return;
-    }
+    test_support::take_turns!();
     let short = [
         "--duration=500ms",
         "--warm-up=100ms",

@@ -6,6 +6,18 @@ use std::io::Write as _;
 /// Names the turn: `K/N` with K from 0 to N - 1.
 pub const TURN: &str = "RAFT_TEST_TURN";
 
+/// Returns from a long test unless it has its turn, see [`is_now`](crate::turn::is_now).
+#[macro_export]
+macro_rules! take_turns {
+    () => {
+        // The type of a closure is named after the function around it.
+        let test = std::any::type_name_of_val(&|| ()).trim_end_matches("::{{closure}}");
+        if !$crate::turn::is_now(test) {
+            return;
+        }
+    };
+}
+
 /// Whether a long test runs now. Otherwise, prints on stderr that it is left to another turn.
 ///
 /// # Panics

@@ -78,6 +78,7 @@ async fn nodes_keep_their_data_when_their_addresses_change() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_leader_is_elected_while_names_cannot_be_resolved() {
     const TEST: &str = "a_leader_is_elected_while_names_cannot_be_resolved";
+    test_support::take_turns!();
     if !requirements::is_root() {
         return requirements::skip(TEST, "mount namespaces need root");
     }

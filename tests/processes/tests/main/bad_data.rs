@@ -21,6 +21,7 @@ async fn restart(cluster: &mut Cluster, program: &str, node: u32) -> Finished {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_folder_in_use_is_refused_with_the_process_that_uses_it() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     for program in ["raft-node", "raft-replicator"] {
         let running = if program == "raft-node" {

@@ -111,6 +111,7 @@ async fn a_node_that_lost_its_folder_does_not_vote() {
 /// Three empty nodes are a majority of the nodes in the flags, but not of the cluster.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     cluster.submit(1, "before").await.expect("the cluster works");
     cluster.settled_logs(&cluster.numbers()).await;

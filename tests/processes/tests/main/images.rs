@@ -11,6 +11,7 @@ const USER: &str = "65532";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn images_run_a_single_node_cluster() {
+    test_support::take_turns!();
     let Some(mut containerd) = Containerd::start("images::images_run_a_single_node_cluster").await else {
         return;
     };

@@ -50,6 +50,7 @@ impl Machine {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn programs_work_with_their_defaults_where_one_version_of_ip_is_missing() {
+    test_support::take_turns!();
     for (missing, own) in [("127.0.0.1/8", "[::1]"), ("::1/128", "127.0.0.1")] {
         let test = "programs_work_with_their_defaults_where_one_version_of_ip_is_missing";
         let Some(machine) = Machine::without(missing, test) else {

@@ -237,6 +237,7 @@ fn length() -> Duration {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn each_transfer_is_applied_once_while_processes_are_killed() {
     const TEST: &str = "ledger::each_transfer_is_applied_once_while_processes_are_killed";
+    test_support::take_turns!();
     let Some(python) = Python::find(TEST) else {
         return;
     };

@@ -15,6 +15,7 @@ use tonic::Code;
 /// A leader that resumes does not know its successor for a while, and neither does its replicator.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
+    test_support::take_turns!();
     let test = "queries::queries_are_linearizable_while_leaders_are_killed_and_paused";
     let (seed, _) = seed::announce(test);
     let mut cluster = Cluster::start(Options::quick()).await;

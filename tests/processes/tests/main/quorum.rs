@@ -10,6 +10,7 @@ use tonic::Code;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn five_nodes_tolerate_two_failures_and_not_three() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::with_default_timings()).await;
     let leader = cluster.leader().await;
     let down = &cluster.others(&[leader])[..3];

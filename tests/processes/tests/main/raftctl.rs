@@ -137,6 +137,7 @@ async fn check_resumed_watches(cluster: &Cluster, json: &str) {
 /// The nodes name the other members and the replicators, so that a single address is enough.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_saved_address_leads_to_all_members_and_replicators() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let other = Cluster::start(Options::quick().of(1)).await;
     let leader = cluster.leader().await;
@@ -487,6 +488,7 @@ async fn the_test_client_submits_to_all_nodes_in_turn() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn bench_prints_throughput_latency_and_the_limits_of_the_machine() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     for more in [&[][..], &["--stream"]] {
         let bench = [

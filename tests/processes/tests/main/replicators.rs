@@ -91,6 +91,7 @@ async fn a_watch_prints_new_operations() {
 /// A watch continues at another replicator when the node beside its replicator dies.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_watch_leaves_a_replicator_whose_node_died() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let addresses: BTreeMap<u32, Endpoint> = cluster
         .numbers()

@@ -337,6 +337,7 @@ async fn connects(cluster: &Cluster, node: u32) -> u64 {
 /// Members exchange their modes, certificates and authorities while clients submit operations.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
+    test_support::take_turns!();
     let (mut cluster, mut certificates, _folder) = start("peers: off").await;
     let load = cluster.load("moving", 4, 1);
     load.wait_for_acknowledgements(100).await;

@@ -164,6 +164,7 @@ async fn raftctl_shows_results_and_failures_of_executors() {
 /// Clients wait for the results of the leader's state machine.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_moves_to_a_node_whose_state_machine_works() {
+    test_support::take_turns!();
     let mut stores = Stores::start(&[]).await;
     let session = stores.client().session("writer", 1).expect("a session");
     let put = session.submit_and_wait("put a 1", WaitFor::Executed).await;

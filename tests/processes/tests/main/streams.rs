@@ -106,6 +106,7 @@ async fn a_stream_is_appended_in_order() {
 /// Leaders are killed repeatedly. The client starts each new stream after the last answer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let ports = cluster.ports(&cluster.numbers());
     let client = tokio::spawn(async move {

@@ -10,6 +10,7 @@ const LATER: &str = "raft-node-later";
 /// last upgrade, and no acknowledged operation is lost. From then on, the earlier version is refused.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_is_upgraded_node_by_node_under_load() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("upgrades", 8, 5);
     load.wait_for_acknowledgements(100).await;

@@ -32,6 +32,7 @@ fn the_cluster_is_linearizable_under_faults() {
 /// Each replicator has a key-value store. Clients wait for results, and query any node.
 #[test]
 fn a_key_value_store_is_linearizable_under_faults() {
+    test_support::take_turns!();
     run(
         "a_key_value_store_is_linearizable_under_faults",
         Executor::KeyValue,
