@@ -3533,6 +3533,9 @@ pub struct ResultsWanted {
 }
 /// Whether the node leads, and how far the replicators of leaders have executed. Sent only to a replicator that executes on the leader
 /// (Position.on_leader), after Start and again after each change. Until then the replicator assumes that its node does not lead.
+///
+/// Other replicators get it only in a restored cluster, without leads, before any commit of a restored operation, also before Start: the
+/// operations up to execute_after count as executed, unless the executor has a state.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Leading {
     /// The node leads in this term, and the progress marks of all earlier leaders are committed, so that its replicator may execute. Set only
