@@ -38,7 +38,7 @@ impl Certificates {
                 &format!("go-template={{{{index .data {value}}}}}"),
             ]))
         };
-        if !arguments.has_flag("--cacert") {
+        if !is_given("--cacert", "RAFTCTL_CACERT") {
             let authority = read(&format!("configmap/{name}-ca"), r#""ca.crt""#).map_err(|error| {
                 Failure::failed(format!(
                     "cannot read the authority of RaftCluster {name}: {error}; give --cacert"
