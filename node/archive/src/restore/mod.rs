@@ -62,7 +62,7 @@ pub struct Restore<'a> {
     pub received: Option<i64>,
     /// The last operation in the archive.
     pub last: u64,
-    /// The first operation of the chain with the target.
+    /// The first operation that may be restored for clients to read.
     first: u64,
     /// The newest snapshot up to the target, or else the first after it.
     nearest: Archived,
@@ -151,6 +151,11 @@ impl<'a> Restore<'a> {
             nearest,
             replicated_state,
         })
+    }
+
+    /// Restores no operations that only clients would read.
+    pub fn omit_history(&mut self) {
+        self.first = self.target.index + 1;
     }
 
     /// The members of the archived cluster.

@@ -161,3 +161,26 @@ async fn damage_between_snapshot_and_target_is_refused_for_every_executor() {
         assert!(Identity::load(&mut disk).unwrap().is_none());
     }
 }
+
+#[tokio::test]
+async fn damage_before_the_snapshot_prevents_only_a_restore_with_history() {
+    let (objects, store) = store();
+    for operations in [10, 20] {
+        archive(&Cluster::new(operations, 1, "log"), &store).await;
+    }
+    for omits_history in [false, true] {
+        let mut restore = Restore::prepare(&store, CLUSTER, Target::Last).await.unwrap();
+        if omits_history {
+            restore.omit_history();
+        }
+        let name = names::log(CLUSTER, 1);
+        let whole = objects.objects().remove(&name).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let mut disk = FileDisk::open(folder.path()).unwrap();
+        let written = restore
+            .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
+            .await;
+        assert_eq!(written.is_ok(), omits_history, "{written:?}");
+        objects.objects().insert(name, whole);
+    }
+}

@@ -79,6 +79,7 @@ pub(super) struct ReadArgs {
 }
 
 #[derive(Clone, Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct RestoreArgs {
     /// URL of the archive, instead of --from
     #[arg(value_name = "URL", value_parser = Location::parse)]
@@ -102,6 +103,9 @@ pub(super) struct RestoreArgs {
     /// Address of the node for clients [default: as in the archived cluster]
     #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::parse)]
     pub(super) client_address: Option<Endpoint>,
+    /// Restore no operations for clients to read: objects before the newest snapshot may then be damaged
+    #[arg(long)]
+    pub(super) without_history: bool,
     /// Change nothing, and only describe the result
     #[arg(long, conflicts_with = "yes")]
     pub(super) dry_run: bool,

@@ -50,7 +50,10 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     let folder = &arguments.data_dir;
     let cluster = cluster(store, arguments.cluster).await?;
     let target = arguments.at.unwrap_or(Target::Last);
-    let restore = Restore::prepare(store, cluster, target).await?;
+    let mut restore = Restore::prepare(store, cluster, target).await?;
+    if arguments.without_history {
+        restore.omit_history();
+    }
     let node = node_of(arguments, &restore)?;
     check_empty(folder)?;
     let plan = plan(arguments, store, &restore, &node);
@@ -173,8 +176,10 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     };
     let execution = if restore.is_replayed() {
         "The state machine gets the newest snapshot and applies the operations after it."
+    } else if arguments.without_history {
+        "All restored operations count as executed, and the new cluster's log begins after them."
     } else {
-        "All restored operations count as executed, and clients can read the latest of them."
+        "All restored operations count as executed, and clients can read the latest of them (see --without-history)."
     };
     format!(
         "{}: operations 1 to {index} of cluster {cluster}{received}.\n\

@@ -231,11 +231,6 @@ async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
 
     let restored = restore(&mut cluster, "7").await;
     cluster.wait_until_ready().await;
-    archiver
-        .wait_for_line_after(0, "the new archive", |line| {
-            line.starts_with("the archive begins")
-        })
-        .await;
     let id = restored["cluster_id"].as_str().expect("an ID");
     let folder = format!("--data-dir={}/again", cluster.folder().display());
     let flags = [
@@ -249,7 +244,12 @@ async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
         "-o",
         "json",
     ];
-    assert_eq!(json(&archive(&cluster, &flags).await)["index"], 7);
+    eventually("the archive of the new cluster", async || {
+        let planned = archive(&cluster, &flags).await;
+        let is_complete = planned.code == 0 && json(&planned)["index"] == 7;
+        is_complete.then_some(()).ok_or(planned.stderr.join(" "))
+    })
+    .await;
     archive(&cluster, &["verify"]).await.expect(0, &[]);
 }
 
