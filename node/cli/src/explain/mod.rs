@@ -46,10 +46,6 @@ struct Explanation {
 
 /// Prints what is wrong, and where the operation is if an index is given. Fails if anything is wrong.
 pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), Failure> {
-    let letters = match (&arguments.dead_letters, arguments.index) {
-        (Some(folder), Some(index)) => dead_letters::find(folder, index)?,
-        _ => None,
-    };
     let client = common.client(Options::default())?;
     let nodes = cluster_status::fetch_distinct(&client, arguments.timeout, common.origin).await;
     let situation = Situation::new(&nodes);
@@ -57,6 +53,11 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
         None => None,
         Some(index) => {
             let logs = logs(common, &nodes, arguments.timeout).await?;
+            // After the statuses: an operation that they show as skipped has its letter by now.
+            let letters = match &arguments.dead_letters {
+                Some(folder) => dead_letters::find(folder, index)?,
+                None => None,
+            };
             Some(locate(index, &situation, &logs, letters))
         }
     };
