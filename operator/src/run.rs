@@ -23,7 +23,7 @@ use crate::lease::Election;
 /// Runs until a signal arrives. Any other end is an error.
 pub(crate) async fn run(flags: Flags, logging: &Logging) -> Result<(), String> {
     let mut signals = Signals::listen().map_err(|error| format!("cannot listen to signals: {error}"))?;
-    // Several providers are linked, so one has to be selected.
+    // Several providers are linked, so the default provider has to be selected.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let metrics = Metrics::default();
     let client = api::client(&metrics.calls).await?;

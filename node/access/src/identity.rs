@@ -88,7 +88,7 @@ impl Identity {
     }
 }
 
-/// For log lines and messages. Names from certificates are escaped, because anything may stand in them.
+/// For log lines and messages. Names from certificates are escaped, because they may contain any characters.
 impl fmt::Display for Identity {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

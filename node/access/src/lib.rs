@@ -1,6 +1,6 @@
 //! Access rules: which clients may call which methods.
 //!
-//! A [`Guard`] stands before all services of a port. It finds out the identity of a call, from a certificate, a token of a Kubernetes
+//! A [`Guard`] protects all services of a port. It determines the identity of a call, from a certificate, a token of a Kubernetes
 //! ServiceAccount, or the word of another member, and refuses calls without the necessary [`Permission`]. Without an access file every
 //! client may do everything.
 

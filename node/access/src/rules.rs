@@ -84,7 +84,7 @@ fn present<'de, D: serde::Deserializer<'de>, T: Deserialize<'de>>(
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub(crate) struct TokenSettings {
-    /// `raftlog.io/NAMESPACE/NAME`: the audience that a token has to name, so that a token for another cluster is worth nothing.
+    /// `raftlog.io/NAMESPACE/NAME`: the audience that a token has to name, so that a token for another cluster is rejected.
     pub(crate) audience: String,
 }
 

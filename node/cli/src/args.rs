@@ -128,7 +128,7 @@ impl Common {
 pub(crate) struct Endpoints(pub(crate) Vec<Endpoint>);
 
 impl Endpoints {
-    /// Parses a comma-separated list; `PORT` is the port of hosts without one.
+    /// Parses a comma-separated list; `PORT` is the default port.
     fn parse<const PORT: u16>(text: &str) -> Result<Self, String> {
         let items: Vec<String> = text.split(',').map(|item| with_port(item, PORT)).collect();
         Endpoint::parse_list(&items.join(",")).map(Self)
@@ -146,7 +146,7 @@ fn node_address(text: &str) -> Result<Endpoint, String> {
     Endpoint::parse(&with_port(text, 5001))
 }
 
-/// Appends the port to a host without one. A lone number is a port without a host, and stays invalid.
+/// Appends the port to a host that has no port. A lone number is a port without a host, and stays invalid.
 fn with_port(address: &str, port: u16) -> String {
     let bare = address.trim().trim_end_matches('/');
     let host = bare.split_once("://").map_or(bare, |(_, host)| host);

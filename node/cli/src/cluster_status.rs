@@ -62,7 +62,7 @@ pub(crate) struct View {
     pub(crate) members: Vec<Member>,
     pub(crate) ready: bool,
     pub(crate) reason: String,
-    /// Members that the node tries to reach in vain.
+    /// Members that the node fails to reach.
     pub(crate) unreachable_members: Vec<UnreachableMember>,
     pub(crate) disk_full: bool,
     /// First operation index in the log; a snapshot covers the operations before it.
@@ -111,7 +111,7 @@ pub(crate) struct SnapshotFailureView {
     pub(crate) attempts: u64,
 }
 
-/// A member that a node tries to reach in vain.
+/// A member that a node fails to reach.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub(crate) struct UnreachableMember {
     pub(crate) node: u32,
@@ -122,7 +122,7 @@ pub(crate) struct UnreachableMember {
 
 type Answer = (Endpoint, Result<NodeStatus, Error>);
 
-/// Requests the status of all endpoints, and then of the members that they name. If nobody has chosen the endpoints, those without a
+/// Requests the status of all endpoints, and then of the members that they name. Unless the user chose the endpoints, those without a
 /// node are left out as soon as a cluster is found.
 pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: Origin) -> Vec<NodeView> {
     let mut answers = request(client, client.endpoints(), timeout).await;

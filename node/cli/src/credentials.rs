@@ -90,7 +90,7 @@ impl CredentialFlags {
         }
     }
 
-    /// Takes from `other` what is not given here.
+    /// Takes missing settings from `other`.
     pub(crate) fn or(self, other: Self) -> Self {
         Self {
             cacert: self.cacert.or(other.cacert),

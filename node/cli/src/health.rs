@@ -42,7 +42,7 @@ struct Health {
     problems: Vec<String>,
     /// Remarks on other members, which do not make the result unhealthy; one line each.
     remarks: Vec<String>,
-    /// Members that ready nodes try to reach in vain, one line each. Nodes that are not ready name them in their reason. A member may be
+    /// Members that ready nodes fail to reach, one line each. Nodes that are not ready name them in their reason. A member may be
     /// none of the endpoints, so this does not affect the health.
     unreachable_members: Vec<String>,
 }

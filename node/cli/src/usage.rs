@@ -9,7 +9,7 @@ use clap::{
 
 use crate::failure::{Failure, USAGE};
 
-/// Words for which users look in vain, and the command that does it. Names of subcommands are found without being listed.
+/// Words that users mistake for commands, and the command to suggest. Names of subcommands are found without being listed.
 const SYNONYMS: [(&str, &[&str]); 10] = [
     (
         "submit",
@@ -40,7 +40,7 @@ pub(crate) fn report(error: &clap::Error) -> ExitCode {
 fn missing_help(error: &clap::Error) -> Option<StyledStr> {
     match error.kind() {
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Some(error.render()),
-        // With a flag, or a variable that stands for one.
+        // With a flag, or its environment variable.
         ErrorKind::MissingSubcommand => {
             let mut all = crate::command();
             all.build();

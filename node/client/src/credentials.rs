@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-/// How a client proves who it is, and recognises the servers. Without any of it, a client connects without TLS, unless an endpoint is
+/// How a client proves its identity, and recognises the servers. Without any of it, a client connects without TLS, unless an endpoint is
 /// `https://HOST:PORT`.
 ///
 /// The files are read again when they change, as a Kubernetes token does every hour. If a new version cannot be read, the previous version

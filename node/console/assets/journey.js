@@ -1,6 +1,6 @@
 // Moves messages through the drawing: new operations from the client to the leader, the followers and the executors, and the votes of an
 // election. The steps are lengthened, so that they can be seen. Operations that arrive during a journey share the next, so there is never
-// more than one.
+// more than one journey.
 
 import { change, draw, find, write } from './dom.js';
 import { number } from './words.js';
@@ -86,7 +86,7 @@ function begin() {
 }
 
 export function follow(cluster) {
-  // The members answer at slightly different times. What was committed in the earlier state has had time to reach all of them.
+  // The members answer at slightly different times. Operations committed in the earlier state have had time to reach all of them.
   due = committedOf(state ?? cluster);
   state = cluster;
   // Operations from before the page was opened are not shown.

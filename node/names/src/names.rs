@@ -31,7 +31,7 @@ pub struct Names {
 /// The addresses of a host.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Resolved {
-    /// At least one.
+    /// Never empty.
     pub addresses: Vec<SocketAddr>,
     /// Why the name could not be resolved, if these are its last addresses.
     pub failure: Option<String>,
@@ -105,7 +105,7 @@ impl Names {
         entry
     }
 
-    /// Starts a lookup unless one is running: while DNS does not answer, each takes a thread for many seconds. Returns the number of
+    /// Starts a lookup unless a lookup is running: while DNS does not answer, each takes a thread for many seconds. Returns the number of
     /// lookups that had finished before.
     fn start_look_up(&self, host: &str, known: &Arc<watch::Sender<Known>>) -> u64 {
         let (mut finished, mut is_first) = (0, false);

@@ -49,7 +49,7 @@ pub enum Payload {
         /// Operation index.
         executed_through: OperationIndex,
     },
-    /// After a quorum was lost for good, one member has started a new cluster from the entries that it held. The new
+    /// After a quorum was lost permanently, one member has started a new cluster from the entries that it held. The new
     /// cluster begins here, with this configuration and without sessions.
     Recovered {
         /// The cluster whose log ends with the previous entry.

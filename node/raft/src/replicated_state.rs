@@ -91,7 +91,7 @@ impl Undo {
         self.feature_level
     }
 
-    /// The change of a session, if the entry made one.
+    /// The change of a session, if the entry changed a session.
     pub(crate) fn session(&self) -> Option<&session::Undo> {
         self.session.as_ref()
     }
@@ -294,7 +294,7 @@ impl ReplicatedState {
         undo
     }
 
-    /// Applies an entry like [`ReplicatedState::apply`], for good. `later` is the state of the same log after this or later
+    /// Applies an entry like [`ReplicatedState::apply`], permanently. `later` is the state of the same log after this or later
     /// entries. Both then share most of the memory that sessions take.
     pub fn follow(&mut self, entry: &Entry, later: &Self) {
         self.apply(entry);

@@ -4,7 +4,7 @@
 //! change can be undone, for truncated entries. Only the answers of idle sessions may differ: a member forgets them when
 //! the sessions take too much memory, see `session/memory.rs`.
 //!
-//! A session remembers few sequences. Beside the replicated state, each member records what became of the sequences
+//! A session remembers few sequences. Beside the replicated state, each member records the outcome of the sequences
 //! below them, as far as its log reaches: see [`Log::verdict`](crate::log::Log::verdict).
 
 mod answers;

@@ -296,7 +296,7 @@ fn check_replicator(url: &str) -> Result<(), String> {
 }
 
 /// The addresses at which peers and clients reach this node. With two ports, `--peer` gives the peer address and `--advertise` the
-/// client address; if one is missing, it has the host of the other and the port of its own listener.
+/// client address; if either is missing, it has the host of the other and the port of its own listener.
 fn addresses(
     own: Option<&String>,
     advertise: Option<&str>,

@@ -1,4 +1,4 @@
-//! Addresses on machines that have both versions of IP, or only one.
+//! Addresses on machines that have IPv4, IPv6 or both.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

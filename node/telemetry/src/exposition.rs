@@ -83,7 +83,7 @@ pub fn encode(registry: &Registry, format: Format) -> Result<String, fmt::Error>
 struct Family<'a> {
     name: &'a str,
     help: &'a str,
-    /// The type, and the unit if there is one.
+    /// The type, and the unit if any.
     kind: &'a str,
     unit: Option<&'a str>,
     /// The rest of each line after the name.

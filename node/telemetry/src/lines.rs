@@ -258,7 +258,7 @@ impl<W: Write> Out<W> {
         self.writer.flush()
     }
 
-    /// Whether the reader is gone for good: a closed pipe, socket or terminal does not come back, whereas a disk may recover.
+    /// Whether the reader is gone permanently: a closed pipe, socket or terminal does not come back, whereas a disk may recover.
     fn is_gone(&self, error: &io::Error) -> bool {
         use ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, NotConnected};
         let gone = [BrokenPipe, ConnectionReset, ConnectionAborted, NotConnected];

@@ -50,7 +50,7 @@ impl Names {
         Ok(names)
     }
 
-    /// The most telling name, for messages: shortened and escaped, because anybody may have written it.
+    /// The most descriptive name, for messages: shortened and escaped, because it is untrusted input.
     pub fn label(&self) -> String {
         let names = self.common_name.iter().chain(&self.uris).chain(&self.dns);
         let mut names = names.filter(|name| !name.is_empty());
@@ -74,7 +74,7 @@ pub(crate) fn issuer(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, String
     Ok(parse(certificate)?.issuer().as_raw().to_vec())
 }
 
-/// Whether both certificates have the same public key, or the first has signed the second. Then whoever trusts the first also trusts the
+/// Whether both certificates have the same public key, or the first has signed the second. Then trust in the first implies trust in the
 /// certificates of the second.
 pub(crate) fn vouches_for(first: &CertificateDer<'_>, second: &CertificateDer<'_>) -> Result<bool, String> {
     let (first, second) = (parse(first)?, parse(second)?);

@@ -2,7 +2,7 @@
 //!
 //! Two certificate authorities are kept apart. The peer CA signs only the certificates of the members of one cluster; the client CA signs
 //! those of its clients. A server accepts the handshake of every client that holds the key of its certificate, and decides afterwards
-//! what the certificate is worth ([`Presented`]): so a call is refused with a message that says why, and a connection can be judged again
+//! whether to trust the certificate ([`Presented`]): so a call is refused with a message that says why, and a connection can be judged again
 //! when trust changes.
 //!
 //! ```

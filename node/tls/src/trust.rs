@@ -1,4 +1,4 @@
-//! The worth of a client's certificate.
+//! Verification of a client's certificate.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ pub enum Presented {
     Member,
     /// A client: the client CA has signed its certificate.
     Client(Arc<Names>),
-    /// The certificate is worth nothing. The text says why, for the client.
+    /// The certificate is not accepted. The text says why, for the client.
     Rejected(String),
 }
 

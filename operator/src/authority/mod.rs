@@ -1,4 +1,4 @@
-//! The certificates of a cluster, as pure functions of what exists, the time and the nodes' reports.
+//! The certificates of a cluster, as pure functions of the existing certificates, the time and the nodes' reports.
 //!
 //! A cluster has two authorities. The peer CA signs the certificate by which nodes recognize each other. The serving CA signs the
 //! certificate for clients, whose key other containers of the pod have, too: it must not be a way to pass for a node.

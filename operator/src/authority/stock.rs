@@ -41,7 +41,7 @@ pub struct Facts<'a> {
     pub authority_for: Seconds,
     /// Whether an authority is trusted widely enough to sign.
     pub may_sign: &'a dyn Fn(&Certified) -> bool,
-    /// Whether a certificate is used widely enough to distrust the signers of earlier ones.
+    /// Whether a certificate is used widely enough to distrust the signers of earlier certificates.
     pub is_used: &'a dyn Fn(&Certified) -> bool,
 }
 

@@ -50,7 +50,7 @@ impl<W: Work> Supervisor<W> {
         }
     }
 
-    /// Starts the tasks of all known RaftClusters, and from then on one for each new RaftCluster.
+    /// Starts the tasks of all known RaftClusters, and from then on a task for each new RaftCluster.
     pub fn begin(&self, work: W) {
         let mut state = lock(&self.state);
         let work = Arc::clone(state.work.insert(Arc::new(work)));

@@ -79,7 +79,7 @@ const TEST_CLIENT: [Permission; 2] = [Permission::Submit, Permission::Read];
 /// Permissions of the archiver.
 pub const ARCHIVER: [Permission; 2] = [Permission::Read, Permission::Backup];
 
-/// Whether a client needs a token for these permissions. Nobody can authenticate without TLS.
+/// Whether a client needs a token for these permissions. No client can authenticate without TLS.
 pub fn needs_token(cluster: &RaftCluster, permissions: &[Permission]) -> bool {
     let anonymous = anonymous(cluster);
     let may = |permission| anonymous.contains(&Permission::Admin) || anonymous.contains(permission);

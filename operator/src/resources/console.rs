@@ -12,7 +12,7 @@ use crate::crd::RaftCluster;
 use crate::crd::access::Permission;
 use crate::crd::status::Images;
 
-/// The page has a ServiceAccount of its own without permissions, because all who can connect read it with the permissions of that account.
+/// The page has a ServiceAccount of its own without permissions, because all visitors read it with the permissions of that account.
 pub fn all(cluster: &RaftCluster, images: &Images) -> [Resource; 3] {
     let name = names::console(&cluster.name_any());
     let kinds = [Kind::ServiceAccount, Kind::Service, Kind::Deployment];

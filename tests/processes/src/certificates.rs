@@ -125,7 +125,7 @@ impl Certificates {
         self.client_of(&self.peers, Purpose::Member, "member", SystemTime::now())
     }
 
-    /// A client with a certificate of an authority that nobody trusts.
+    /// A client with a certificate of an untrusted authority.
     ///
     /// # Panics
     /// When it cannot be created.

@@ -65,7 +65,7 @@ impl KeySource {
         let verified = match first {
             Err(Failure::UnknownKey) => {
                 self.wanted.notify_one();
-                // Calls with invented keys must not wait in vain, because they take room.
+                // Calls with invented keys must not wait needlessly, because they hold resources.
                 if !self.is_resting.load(Ordering::Relaxed) {
                     // Without an answer, the former keys decide again.
                     let _ = timeout(WAIT_MAX, issuer.changed()).await;

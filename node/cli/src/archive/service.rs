@@ -1,4 +1,4 @@
-//! `archive --to --http-listen`: an archiver as a service. It reports its state over HTTP, and goes on after every failure.
+//! `archive --to --http-listen`: an archiver as a service. It reports its state over HTTP, and continues after every failure.
 
 use std::{sync::Arc, time::Duration};
 

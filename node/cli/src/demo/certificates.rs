@@ -15,7 +15,7 @@ const CLIENT: &str = "client";
 pub(super) struct Certificates(pub(super) PathBuf);
 
 impl Certificates {
-    /// Creates what is missing in the folder.
+    /// Creates the files that are missing in the folder.
     pub(super) fn prepare(path: PathBuf, nodes: u16) -> Result<Self, String> {
         let certificates = Self(path);
         let folder = certificates.folder();

@@ -102,7 +102,7 @@ impl<'a> Situation<'a> {
         })
     }
 
-    /// Whether writes go on although some voters fail, as a sentence.
+    /// Whether writes continue although some voters fail, as a sentence.
     pub(crate) fn reserve(&self) -> String {
         let (working, majority) = (self.working_voters(), self.majority());
         if self.leader.is_none() {

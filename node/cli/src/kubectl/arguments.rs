@@ -30,7 +30,7 @@ const COMMANDS: [&str; 13] = [
 /// Commands that need the port of nodes for each other, which only pods reach by the addresses that nodes report.
 const IN_A_POD: [&str; 3] = ["member", "leader", "snapshot"];
 
-/// Their subcommands, which may stand before or after the name.
+/// Their subcommands, which may come before or after the name.
 const SUBCOMMANDS: [&str; 7] = ["list", "add", "promote", "remove", "replace", "transfer", "save"];
 
 /// Flags of kubectl, which have a value.

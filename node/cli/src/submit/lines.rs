@@ -74,7 +74,7 @@ impl<R: BufRead> Lines<R> {
         }
     }
 
-    /// Removes what does not belong to the text of a line.
+    /// Removes the bytes that do not belong to the text of a line.
     fn clean(&mut self, line: &mut Vec<u8>, is_terminated: bool) -> Result<(), String> {
         if self.line == 1 {
             plain_text::remove_mark(line, "standard input")?;

@@ -1,4 +1,4 @@
-//! Undoes what editors and other systems add to text files, and recognizes data that are not UTF-8 text.
+//! Removes the bytes that editors and other systems add to text files, and recognizes data that are not UTF-8 text.
 
 /// Starts files that were saved as "UTF-8 with BOM".
 const UTF_8_MARK: &[u8] = b"\xef\xbb\xbf";

@@ -182,7 +182,7 @@ impl Answers {
         runs
     }
 
-    /// Replaces the block at that place, if there is one, by blocks of these runs.
+    /// Replaces the block at that place, if any, by blocks of these runs.
     fn replace(&mut self, at: usize, runs: &[Run]) {
         // Sequences mostly ascend, which leaves full blocks behind.
         let is_last = at + 1 >= self.blocks.len();

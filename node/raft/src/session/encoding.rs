@@ -42,7 +42,7 @@ impl Sessions {
         None
     }
 
-    /// Decodes what [`Sessions::encode_beginning`] has written: no sessions yet, and the number that follows. No memory
+    /// Decodes the output of [`Sessions::encode_beginning`]: no sessions yet, and the number that follows. No memory
     /// is reserved for encoded lengths, as the bytes may come from another member.
     pub(crate) fn decode_beginning(from: &mut Bytes) -> Result<(Self, usize), DecodeError> {
         let limit = usize::try_from(get_u32(from)?).unwrap_or(usize::MAX);

@@ -175,7 +175,7 @@ mod tests {
     }
 
     /// The first member forgets, the second has a version that does not, and the third restores snapshots of the first.
-    /// They lead by turns. No operation is appended twice, and all keep the same sessions.
+    /// The members lead in turn. No operation is appended twice, and all keep the same sessions.
     #[test]
     fn members_that_remember_different_answers_agree() {
         let (mut forgotten, mut duplicates, mut appended_late) = (0, 0, 0);

@@ -1,6 +1,6 @@
 //! The fate of sequences that sessions have forgotten.
 //!
-//! Many requests of a session may be under way at the same time, through several nodes. So a sequence may arrive after
+//! Many requests of a session may be in progress at the same time, through several nodes. So a sequence may arrive after
 //! more than [`ANSWERS_PER_SESSION_MAX`](super::ANSWERS_PER_SESSION_MAX) higher sequences were appended. These records
 //! tell whether it was appended too. If it was not, the leader appends it: every member then forgets it at once, by the
 //! same rule as any other, so that members without records still agree.

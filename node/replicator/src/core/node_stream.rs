@@ -101,7 +101,7 @@ impl Replicator {
 
     /// The reason to quarantine the data folder: the replicator's own node now belongs to a cluster that was
     /// recovered from this cluster with fewer operations than are committed here. The executed operations
-    /// beyond that cannot be undone, so the replicator starts anew. While a node of the old cluster is
+    /// beyond that cannot be undone, so the replicator starts empty. While a node of the old cluster is
     /// connected, that cluster still exists, and the other node is refused.
     fn quarantine_reason(
         &self,

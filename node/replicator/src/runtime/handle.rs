@@ -204,7 +204,7 @@ impl Handle {
         self.dropped.clone()
     }
 
-    /// Time since the replicator lost its node, or since it started without one; 0 while they are connected.
+    /// Time since the replicator lost its node, or since it started without a node; 0 while they are connected.
     pub(super) fn disconnected(&self) -> Duration {
         self.disconnected
             .borrow()

@@ -18,7 +18,7 @@ pub(crate) struct Limits {
     in_flight: Level,
 }
 
-/// Room that is reserved until this is dropped.
+/// Capacity that is reserved until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
     _permit: OwnedSemaphorePermit,

@@ -115,7 +115,7 @@ impl OperationsService {
     }
 }
 
-/// Checks what concerns the message as a whole.
+/// Checks the message as a whole.
 fn check(request: &v1::SubmitManyRequest) -> Result<(), Status> {
     let v1::SubmitManyRequest {
         client_id,

@@ -1,4 +1,4 @@
-//! Disaster recovery: a member of a cluster that has lost its majority for good becomes the only voter of a new cluster, which
+//! Disaster recovery: a member of a cluster that has lost its majority permanently becomes the only voter of a new cluster, which
 //! keeps the operations that this member holds.
 //!
 //! Only the identity file changes, and in one step: it records the old cluster, the owner of the log and its last entry. The next

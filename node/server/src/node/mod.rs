@@ -93,7 +93,7 @@ impl Node {
         }
     }
 
-    /// The version of the configuration that removed this member for good, as its log or its identity file records it. The member ID
+    /// The version of the configuration that removed this member permanently, as its log or its identity file records it. The member ID
     /// cannot be used again.
     pub fn removed_by(&self) -> Option<LogIndex> {
         match &self.state {

@@ -1,4 +1,4 @@
-//! The addresses of the other members besides those in the configuration, and the members that this node tries to reach in vain.
+//! The addresses of the other members besides those in the configuration, and the members that this node fails to reach.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -111,7 +111,7 @@ impl Addresses {
         state.publish();
     }
 
-    /// The members that this node tries to reach in vain, or whose names cannot be resolved.
+    /// The members that this node fails to reach, or whose names cannot be resolved.
     pub(crate) fn unreachable(&self) -> Arc<[Unreachable]> {
         Arc::clone(&self.state().unreachable)
     }

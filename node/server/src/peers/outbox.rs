@@ -138,7 +138,7 @@ impl Outbox {
         }
     }
 
-    /// The members that this node tries to reach in vain.
+    /// The members that this node fails to reach.
     pub(crate) fn unreachable(&self) -> Arc<[Unreachable]> {
         self.addresses.unreachable()
     }

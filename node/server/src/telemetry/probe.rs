@@ -6,7 +6,7 @@
 //! `{node, member_id, peer_address, client_address, voter}`), `old_voters` (while a joint configuration is in force, a list of
 //! `{member_id, leaves}`; else empty), `configuration_version`, `progress` (on the leader, a list of `{node, member_id,
 //! match_log_index, last_contact_milliseconds, in_flight_bytes, caught_up, feature_level_min, feature_level_max, execution_fails,
-//! log_kept_entries}`, of which the two levels are `null` until the member has reported them), `unreachable` (members that this node tries to reach in vain, a list of
+//! log_kept_entries}`, of which the two levels are `null` until the member has reported them), `unreachable` (members that this node fails to reach, a list of
 //! `{node, member_id, peer_address, message}`), `replicator` (`{name, connected, last_index,
 //! commit_index, executed_index}`), `first_index` (in the log; earlier operations are in a snapshot), `snapshot_index`,
 //! `snapshot_bytes`, `snapshot_failure` (`{message, attempts}`, or `null` while snapshots succeed), `log_bytes` (on disk, approximate), `sessions`, `session_bytes` (in memory, approximate), `ready`, `reason`,

@@ -43,7 +43,7 @@ pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) 
     }
 }
 
-/// The members that this node tries to reach in vain, which do not affect readiness.
+/// The members that this node fails to reach, which do not affect readiness.
 fn unreachable(status: &Status) -> String {
     let mut text = String::new();
     for member in status.unreachable.iter().take(UNREACHABLE_SHOWN_MAX) {

@@ -165,7 +165,7 @@ impl Connection {
         }
     }
 
-    /// Waits for the end of the TLS handshake, if there is one.
+    /// Waits for the end of the TLS handshake, if any.
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check(context)?;
         let Some(secured) = &self.caller.place.secured else {

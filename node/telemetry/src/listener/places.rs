@@ -31,7 +31,7 @@ pub(super) struct Places<S> {
 
 #[derive(Debug)]
 struct Trial<S> {
-    /// From then on, the connection makes room for a new one.
+    /// From then on, the connection gives up its place to a new connection.
     replaceable_at: Time,
     _signal: S,
 }

@@ -1,4 +1,4 @@
-//! The TLS side of an accepted connection: the worth of its client's certificate, which changes with the settings.
+//! The TLS side of an accepted connection: the verification result of its client's certificate, which changes with the settings.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -34,7 +34,7 @@ pub(super) type Replaced = Pin<Box<dyn Future<Output = ()> + Send + Sync>>;
 pub(super) struct Secured {
     port: PortSecurity,
     pub(super) shown: Shown,
-    /// The worth of the client's certificate, and the settings by which it was judged.
+    /// The verification result of the client's certificate, and the settings by which it was judged.
     judged: Mutex<Option<(Arc<Settings>, Arc<Presented>)>>,
     /// Cancelled to close the connection.
     closing: CancellationToken,

@@ -28,7 +28,7 @@ use crate::resources::{names, tls};
 const READ_EVERY: Duration = Duration::from_mins(5);
 /// Between two checks under the same circumstances: signatures take time.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
-/// Clients get a new authority this long before it signs: nobody can know when they trust it.
+/// Clients get a new authority this long before it signs: the operator cannot know when they trust it.
 const NOTICE: Seconds = 30 * DAY;
 /// The age at which the authority for clients is replaced, which costs them an update.
 const SERVING_AUTHORITY_FOR: Seconds = 9 * YEAR;
@@ -258,7 +258,7 @@ impl CertificateKeeper {
         }
     }
 
-    /// Writes what has changed; returns whether anything has. An authority is stored before anything that it has signed.
+    /// Writes the changed objects; returns whether there were any. An authority is stored before anything that it has signed.
     async fn store(
         &mut self,
         cluster: &RaftCluster,

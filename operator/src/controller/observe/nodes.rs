@@ -28,7 +28,7 @@ const FAILURES_MIN: u64 = 3;
 /// The latest report of a node.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub enum NodeReport {
-    /// The first attempts to connect are under way.
+    /// The first attempts to connect are in progress.
     #[default]
     Pending,
     /// The node does not respond.

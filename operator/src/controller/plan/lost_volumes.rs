@@ -14,10 +14,10 @@ use crate::controller::view::raft::Raft;
 
 /// The shortest time, also for objects that were stored under another schema: a machine may restart.
 const REPLACE_AFTER_MIN: Duration = Duration::from_mins(5);
-/// After a longer pause between two observations, nobody knows how long a volume has been lost.
+/// After a longer pause between two observations, the operator does not know how long a volume has been lost.
 const OBSERVED_EVERY: Duration = Duration::from_mins(1);
 
-/// A volume that a pod waits for in vain.
+/// An unavailable volume that a pod waits for.
 #[derive(Debug, Clone, Copy)]
 pub struct LostVolume<'a> {
     /// Its claim.

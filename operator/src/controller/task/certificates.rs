@@ -140,7 +140,7 @@ fn dial(client: Option<TlsClient>, cluster: &RaftCluster, record: &Record) -> Di
     }
 }
 
-/// The time before which certificates have to be renewed, if the RaftCluster names one.
+/// The time before which certificates have to be renewed, if the RaftCluster sets it.
 fn renew_before(cluster: &RaftCluster) -> Result<Option<Seconds>, StepError> {
     let Some(text) = cluster.annotations().get(RENEW) else {
         return Ok(None);

@@ -65,7 +65,7 @@ pub struct Shared {
     pub metrics: Metrics,
     /// Images of RaftClusters that name none.
     pub default_images: Images,
-    /// Whether clusters whose spec does not mention TLS have certificates: new ones from the beginning, others from the next restart of
+    /// Whether clusters whose spec does not mention TLS have certificates: new clusters from the start, others from the next restart of
     /// their pods on.
     pub certificates_by_default: bool,
     /// Limits rollouts for a new version of the operator to one cluster at a time.

@@ -46,7 +46,7 @@ pub struct ClaimView {
     pub movable: bool,
     /// Whether no volume is bound to it yet.
     pub pending: bool,
-    /// Whether its volume is lost for good.
+    /// Whether its volume is lost permanently.
     pub lost: bool,
     /// Whether it is being deleted.
     pub deleting: bool,

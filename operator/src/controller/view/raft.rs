@@ -64,7 +64,7 @@ impl<'a> Raft<'a> {
         self.members().iter().find(|member| member.member_id == member_id)
     }
 
-    /// Whether a change of the configuration is under way: it is in force from its append on, and complete once it is committed.
+    /// Whether a change of the configuration is in progress: it is in force from its append on, and complete once it is committed.
     pub fn is_changing(&self) -> bool {
         let committed = self.leader.map_or(0, |(_, status)| status.commit_log_index);
         self.configuration().is_some_and(|configuration| {

@@ -55,7 +55,7 @@ pub fn target(cluster: &RaftCluster) -> Mode {
         .into()
 }
 
-/// Whether the cluster needs a certificate of the operator: nodes refuse to start without one, unless all modes are off.
+/// Whether the cluster needs a certificate of the operator: nodes refuse to start without it, unless all modes are off.
 pub fn needs_certificates(cluster: &RaftCluster) -> bool {
     let tls = cluster.spec.tls.clone().unwrap_or_default();
     tls.peers != PeerTls::Off || (tls.clients != ClientTls::Off && tls.secret_name.is_empty())

@@ -43,7 +43,7 @@ fn commands_of_the_quickstart_pass() {
     run("docs/quickstart.md", &blocks[2..].concat());
 }
 
-/// A network for this thread and all that it starts, so that the default ports are free.
+/// A network for this thread and its child processes, so that the default ports are free.
 fn network(test: &str) -> Option<Namespace> {
     if !requirements::is_root() {
         requirements::skip(test, "a separate network needs root");

@@ -14,10 +14,10 @@ use raftlog_authority::{Authority, Purpose};
 use serde_json::json;
 
 const REPLICAS: u32 = 3;
-/// Token for this cluster, and for another one.
+/// Token for this cluster, and for another cluster.
 const TOKENS: [&str; 2] = ["/access/token", "/access/other"];
 
-/// Clients that need no permission go on while certificates and authorities are replaced.
+/// Clients that need no permission continue while certificates and authorities are replaced.
 pub(crate) fn tokens_grant_permissions_and_certificates_are_replaced_under_load(images: &Images) {
     let installed = Installation::new("security", images);
     let namespace = installed.namespace();

@@ -220,7 +220,7 @@ async fn a_port_in_use_stops_the_demo() {
     }
 }
 
-/// The demo reports the end of a process, goes on without it, and starts it again with its data.
+/// The demo reports the end of a process, continues without it, and starts it again with its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_process_is_started_again() {
     let demo = Demo::prepare();

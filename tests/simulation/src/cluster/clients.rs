@@ -28,7 +28,7 @@ impl Cluster {
             let at = self.soon(Duration::from_secs(1));
             self.agenda.add(at, Target::World, Happening::ClientTurn(number));
         }
-        // The session of the callers has a name, and would begin anew after an eviction.
+        // The session of the callers has a name, and would start again after an eviction.
         if self.options.seed.is_multiple_of(4) && self.options.clients > 0 && !self.options.expires_sessions()
         {
             self.agenda.add(self.now, Target::World, Happening::CallersTurn);

@@ -35,7 +35,7 @@ impl<T> FromFile<T> {
     }
 
     /// The value of the current contents. If they cannot be used, for example because they are just being written,
-    /// the last valid ones stay in use. The error is one line.
+    /// the last valid contents stay in use. The error is one line.
     pub(super) async fn value(&mut self) -> Result<&T, String> {
         let error = self.read().await.err().map(|error| {
             let (flag, path) = (self.flag, self.path.display());

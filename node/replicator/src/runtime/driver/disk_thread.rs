@@ -43,7 +43,7 @@ impl DiskThread {
         Ok((Self { operations }, completions))
     }
 
-    /// Queues an operation without waiting: there is room for all that the core allows.
+    /// Queues an operation without waiting: the queue holds as many operations as the core allows.
     pub(in crate::runtime) fn submit(&self, id: OpId, op: Op) -> Result<(), String> {
         self.operations
             .try_send((id, op))

@@ -76,7 +76,7 @@ pub(super) fn link(
     runs_max: usize,
     executed: OperationIndex,
 ) -> (Executor, Link) {
-    // Every run has at least one operation, so this is room for all that the core hands out.
+    // Every run has at least one operation, so the queue holds all runs that the core hands out.
     let (runs, queue) = mpsc::channel(runs_max + 1);
     let (executed_sender, executed) = watch::channel(executed);
     let (queries, query_queue) = mpsc::channel(QUERIES_MAX);

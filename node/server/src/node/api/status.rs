@@ -92,7 +92,7 @@ pub struct Status {
     pub is_member: bool,
     /// The progress of the other members, if this node leads.
     pub progress: Vec<MemberProgress>,
-    /// Members that this node tries to reach in vain. The runtime adds them.
+    /// Members that this node fails to reach. The runtime adds them.
     pub unreachable: Arc<[Unreachable]>,
     /// This node's replicator.
     pub replicator: ReplicatorView,
@@ -206,7 +206,7 @@ pub struct MemberProgress {
     pub log_kept_entries: u64,
 }
 
-/// A member that a node tries to reach in vain.
+/// A member that a node fails to reach.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Unreachable {
     /// The member's ID.

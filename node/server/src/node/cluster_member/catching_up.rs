@@ -51,7 +51,7 @@ struct Reached {
 /// The observed state of a member.
 enum Seen {
     At(Reached),
-    /// It may go on from where it was.
+    /// The member may resume from its last position.
     Unknown,
     /// It needs nothing that the log would lose.
     Nothing,
@@ -141,7 +141,7 @@ fn seen(now: Time, raft: &Raft, (id, progress): (MemberId, &Progress), sending: 
             received,
         }),
         None if raft.is_caught_up(now, id) || raft.has_full_log(id) => Seen::Nothing,
-        // It has just installed a snapshot, or is about to be offered one.
+        // The member has just installed a snapshot, or is about to be offered a snapshot.
         None if progress.needs_snapshot() => Seen::Unknown,
         None if progress.match_index > 0 => Seen::At(Reached {
             after: progress.match_index,

@@ -14,7 +14,7 @@ impl Feed {
         self.leading.is_some()
     }
 
-    /// The last operation that is executed for good, while the replicator is fed: after a crash the replicator still knows it, and so does
+    /// The last operation that is durably executed, while the replicator is fed: after a crash the replicator still knows it, and so does
     /// the replicator of the next leader.
     pub(in crate::node) fn executed(&self) -> Option<OperationIndex> {
         let durable = self.progress.durable_executed_index;

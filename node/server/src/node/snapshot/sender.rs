@@ -17,7 +17,7 @@ const WINDOW_BYTES: u64 = 1 << 20;
 /// The core requests a snapshot with every heartbeat. After this many requests without a response, the follower is offered the snapshot
 /// again. A broken connection interrupts the transfer at once; this covers other losses.
 const UNANSWERED_REQUESTS_MAX: u32 = 10;
-/// Each offer in vain doubles that number, up to this multiple: over a slow link, a chunk takes longer than a few heartbeats, and another
+/// Each unanswered offer doubles that number, up to this multiple: over a slow link, a chunk takes longer than a few heartbeats, and another
 /// offer would begin it again.
 const PATIENCE_MAX: u32 = 16;
 /// Marks the IDs of the sender's reads.
@@ -195,7 +195,7 @@ impl SnapshotSender {
         of.map(|(&member, _)| member)
     }
 
-    /// Messages to a member may be lost. The core's next request offers it the same snapshot again, of which it keeps what it has.
+    /// Messages to a member may be lost. The core's next request offers it the same snapshot again, and it keeps the received chunks.
     pub(in crate::node) fn interrupted(&mut self, member: MemberId) {
         if let Some(transfer) = self.transfers.get_mut(&member) {
             transfer.next = None;

@@ -13,7 +13,7 @@ fn report(world: &mut World, node: u32, peers: Mode) {
     });
 }
 
-/// The mode in the access file, if there is one.
+/// The mode in the access file, if any.
 fn access(world: &World) -> Option<String> {
     let plan = world.plan();
     let file = plan.objects.iter().find(|object| object.name == "demo-access")?;

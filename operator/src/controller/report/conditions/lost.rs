@@ -31,7 +31,7 @@ impl Context<'_> {
         })
     }
 
-    /// The next step if the machine of a pod is lost for good.
+    /// The next step if the machine of a pod is lost permanently.
     pub(super) fn if_lost(&self, node: u32, pod: &PodView, machine: &str) -> String {
         let claim = self.observed.claims.get(&node);
         if claim.is_some_and(|claim| claim.machine.is_some()) {

@@ -625,7 +625,7 @@ fn diverged_states_are_reported_until_all_members_agree_on_later_results() {
             results(&[&[1, 3], &[2]], true, false),
             Some("for operation 42: demo-1"),
         ),
-        // A member is away.
+        // A member is unreachable.
         (Some(&earlier), results(&[], false, false), Some(&earlier)),
         (Some(&earlier), results(&[], true, false), None),
         (Some(&earlier), results(&[&[1, 2], &[3]], true, true), None),

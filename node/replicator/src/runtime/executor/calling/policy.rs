@@ -30,7 +30,7 @@ pub struct Failed {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// The attempt was not made, because local configuration is missing or invalid: the operation is tried again
-    /// until that is put right.
+    /// until that is fixed.
     Unsent,
     /// No endpoint or command has answered; another attempt may succeed.
     Unreached,

@@ -9,7 +9,7 @@ use tokio::io::AsyncBufRead;
 
 use super::output;
 
-/// The longest answer that is kept as it is, and the most that is kept of a longer one.
+/// The longest answer that is kept as it is, and the most that is kept of a longer answer.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Characters of the longest result in base64.
 const STRING_CHARS_MAX: usize = RESULT_BYTES_MAX.div_ceil(3) * 4;

@@ -40,7 +40,7 @@ pub(super) async fn each_line(from: impl AsyncRead + Unpin, mut keep: impl FnMut
 }
 
 /// Calls `take` with each part of the next line, or of the last line without a newline. Returns whether there was
-/// one.
+/// a line.
 pub(super) async fn next_line(from: &mut (impl AsyncBufRead + Unpin), mut take: impl FnMut(&[u8])) -> bool {
     let mut has_some = false;
     loop {
