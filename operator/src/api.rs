@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_replaced_object_is_stale_and_an_invalid_one_is_not() {
+    fn a_replaced_object_is_stale_and_an_invalid_object_is_not() {
         for (code, field, expected) in [
             (404, "", true),
             (409, "", true),

@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn certificates_are_worth_what_their_authority_says() {
+    fn certificates_are_classified_by_their_authority() {
         let now = SystemTime::now();
         let day = Duration::from_hours(24);
         let [peers, clients, other] =

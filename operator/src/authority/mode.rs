@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_takes_a_step_after_all_running_members_confirm_the_previous_one() {
+    fn a_cluster_takes_a_step_after_all_running_members_confirm_the_previous_step() {
         let on = Node::Reports;
         for (current, target, modes, expected) in [
             (Off, Require, [on(Off), on(Off), on(Off)], Allow),

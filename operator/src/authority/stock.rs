@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn a_certificate_that_nobody_can_verify_is_replaced_at_once() {
+    fn an_unverifiable_certificate_is_replaced_at_once() {
         let mut world = World::new();
         (world.trusts, world.uses) = (false, false);
         world.stock.current = None;

@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subcommand_may_stand_before_the_name() {
+    fn a_subcommand_may_precede_the_name() {
         assert_eq!(parse("member remove demo 3"), parse("member demo remove 3"));
         assert_eq!(parse("member add list").unwrap().unwrap().cluster, "add");
     }

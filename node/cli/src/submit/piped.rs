@@ -384,7 +384,7 @@ mod tests {
     }
 
     #[test]
-    fn interruption_says_what_is_committed_and_how_to_continue() {
+    fn interruption_reports_committed_lines_and_how_to_continue() {
         let mut tally = Tally {
             operations: 2,
             last_line: 3,

@@ -160,7 +160,7 @@ async fn state_machine_is_restored_to_any_operation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn archive_commands_refuse_what_they_cannot_use() {
+async fn archive_commands_refuse_unusable_input() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     archive(&cluster, &["list"]).await.expect(1, &["no such folder"]);
     submit(&cluster, 1..=5).await;
