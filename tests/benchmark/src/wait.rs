@@ -1,6 +1,6 @@
 //! Waits for conditions with a timeout.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::{failure::Failure, server::Servers};
 
@@ -16,18 +16,16 @@ pub(crate) async fn until<T>(
     servers: &mut Servers,
     mut condition: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T, Failure> {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        servers.check()?;
-        match condition().await {
-            Ok(value) => return Ok(value),
-            Err(why) if Instant::now() >= deadline => {
-                let (seconds, lines) = (TIMEOUT.as_secs(), servers.last_log_lines());
-                return Err(Failure::new(format!(
-                    "waited {seconds} s for {what}: {why}; run with --keep and see the logs, which end with: {lines}"
-                )));
-            }
-            Err(_) => tokio::time::sleep(POLL_INTERVAL).await,
-        }
-    }
+    let outcome = processes::wait::poll(TIMEOUT, POLL_INTERVAL, async || match servers.check() {
+        Ok(()) => condition().await.map(Ok),
+        // The outer `Ok` ends the polling.
+        Err(failure) => Ok(Err(failure)),
+    })
+    .await;
+    outcome.map_err(|why| {
+        let (seconds, lines) = (TIMEOUT.as_secs(), servers.last_log_lines());
+        Failure::new(format!(
+            "waited {seconds} s for {what}: {why}; run with --keep and see the logs, which end with: {lines}"
+        ))
+    })?
 }

@@ -20,15 +20,30 @@ pub async fn eventually<T>(what: &str, condition: impl AsyncFnMut() -> Result<T,
 pub async fn eventually_within<T>(
     limit: Duration,
     what: &str,
-    mut condition: impl AsyncFnMut() -> Result<T, String>,
+    condition: impl AsyncFnMut() -> Result<T, String>,
 ) -> T {
+    poll(limit, POLL_INTERVAL, condition)
+        .await
+        .unwrap_or_else(|why| panic!("waited {limit:?} for {what}: {why}"))
+}
+
+/// Polls `condition` every `interval` until it returns `Ok`, and returns the value.
+///
+/// # Errors
+/// After `limit`, with the last error of `condition`.
+pub async fn poll<T>(
+    limit: Duration,
+    interval: Duration,
+    mut condition: impl AsyncFnMut() -> Result<T, String>,
+) -> Result<T, String> {
     let deadline = Instant::now() + limit;
     loop {
         match condition().await {
-            Ok(value) => return value,
-            Err(why) => assert!(Instant::now() < deadline, "waited {limit:?} for {what}: {why}"),
+            Ok(value) => return Ok(value),
+            Err(why) if Instant::now() >= deadline => return Err(why),
+            Err(_) => {}
         }
-        sleep(POLL_INTERVAL).await;
+        sleep(interval).await;
     }
 }
 
