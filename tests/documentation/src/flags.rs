@@ -6,7 +6,10 @@ use crate::cell;
 
 /// The flags of a program, and its subcommands where it has any.
 pub fn table(command: &Command) -> String {
-    let mut text = "| flag | variable | default | meaning |\n| --- | --- | --- | --- |\n".to_owned();
+    let mut text = String::new();
+    if command.get_arguments().any(is_documented) {
+        text += "| flag | variable | default | meaning |\n| --- | --- | --- | --- |\n";
+    }
     for argument in command.get_arguments().filter(|argument| is_documented(argument)) {
         text += &row(argument);
     }
@@ -24,13 +27,33 @@ pub fn table(command: &Command) -> String {
     text
 }
 
+/// A section for each visible subcommand with arguments or subcommands, at any depth. `path` is the full name of `command`.
+///
+/// Global flags are listed only for the command that defines them.
+pub fn subcommands(path: &str, command: &Command) -> String {
+    let mut sections = Vec::new();
+    for subcommand in command.get_subcommands().filter(|command| !command.is_hide_set()) {
+        let path = format!("{path} {}", subcommand.get_name());
+        if subcommand.get_arguments().any(is_documented) || subcommand.has_subcommands() {
+            sections.push(format!("### {path}\n\n{}", table(subcommand).trim_start()));
+        }
+        sections.push(subcommands(&path, subcommand));
+    }
+    sections.retain(|section| !section.is_empty());
+    sections.join("\n")
+}
+
 fn is_documented(argument: &Arg) -> bool {
     !argument.is_hide_set() && !matches!(argument.get_id().as_str(), "help" | "version")
 }
 
 fn row(argument: &Arg) -> String {
     let flag = argument.get_long().map_or_else(
-        || format!("`{}`", argument.get_id()),
+        || match (argument.get_short(), argument.get_value_names()) {
+            (Some(short), _) => format!("`-{short}`"),
+            (None, Some([name, ..])) => format!("`{name}`"),
+            (None, _) => format!("`{}`", argument.get_id()),
+        },
         |long| {
             let value = argument
                 .get_value_names()
@@ -47,7 +70,16 @@ fn row(argument: &Arg) -> String {
         .map(|value| format!("`{}`", value.to_string_lossy()))
         .collect::<Vec<_>>()
         .join(", ");
-    let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+    let mut help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+    let values: Vec<String> = argument
+        .get_possible_values()
+        .iter()
+        .filter(|value| !value.is_hide_set())
+        .map(|value| format!("`{}`", value.get_name()))
+        .collect();
+    if argument.get_action().takes_values() && !values.is_empty() {
+        help += &format!(" [possible values: {}]", values.join(", "));
+    }
     format!(
         "| {} | {} | {} | {} |\n",
         cell(&flag),
@@ -60,6 +92,23 @@ fn row(argument: &Arg) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn nested_subcommands_show_their_visible_flags_and_allowed_values() {
+        let add = Command::new("add")
+            .arg(Arg::new("role").long("role").value_parser(["voter", "learner"]))
+            .arg(Arg::new("secret").long("secret").hide(true));
+        let program = Command::new("program")
+            .subcommand(Command::new("member").subcommand(add))
+            .subcommand(Command::new("secret").hide(true).arg(Arg::new("file")));
+        let text = subcommands("program", &program);
+        assert!(text.contains("### program member add\n"), "{text}");
+        assert!(
+            text.contains("| `--role` |  |  | [possible values: `voter`, `learner`] |"),
+            "{text}"
+        );
+        assert!(!text.contains("secret"), "{text}");
+    }
 
     #[test]
     fn a_row_shows_the_flag_its_variable_its_default_and_its_help() {

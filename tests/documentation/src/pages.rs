@@ -66,6 +66,16 @@ fn table(root: &Path, name: &str) -> Result<String, String> {
         "flags-raft-replicator" => flags::table(&raftlog_replicator::command()),
         "flags-raftctl" => flags::table(&raftctl::command()),
         "flags-raft-operator" => flags::table(&raft_operator::command()),
+        "commands-raftctl" => flags::subcommands("raftctl", &raftctl::command()),
+        "commands-servers" => [
+            flags::subcommands("raft-node", &raftlog_server::command()),
+            flags::subcommands("raft-replicator", &raftlog_replicator::command()),
+            flags::subcommands("raft-operator", &raft_operator::command()),
+        ]
+        .into_iter()
+        .filter(|sections| !sections.is_empty())
+        .collect::<Vec<_>>()
+        .join("\n"),
         "metrics-raft-node" => metrics::table(
             root,
             &[
