@@ -31,7 +31,7 @@ spec:
           - |
             import os, sys
             operation = sys.stdin.buffer.read()
-            # Exit code 65 rejects the operation for good; any other except 0 requests a retry.
+            # Exit code 65 rejects the operation permanently; any other except 0 requests a retry.
             if not operation.strip():
                 sys.exit(65)
             print(len(operation), "bytes", file=sys.stderr)

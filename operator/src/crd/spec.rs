@@ -45,19 +45,20 @@ use super::tls::TlsSpec;
     printcolumn(name = "Disk", type_ = "string", json_path = ".status.disk", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 40").message(
-        "metadata.name has more than 40 characters, and names of pods and Services are derived from it: choose a shorter one"
+        "metadata.name has more than 40 characters, and names of pods and Services are derived from it: choose a shorter name"
     ),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')").message(
         "metadata.name must start with a letter and consist of lower case letters, digits and '-' only, as Services have the same name"
     ),
     validation = Rule::new("!self.metadata.name.matches('-(leader|peers|client)$')").message(
-        "metadata.name may not end in -leader, -peers or -client, as objects of other clusters have such names: choose another one"
+        "metadata.name may not end in -leader, -peers or -client, as objects of other clusters have such names: choose another name"
     ),
     validation = Rule::new("has(self.spec.bootstrap) == has(oldSelf.spec.bootstrap)").message(
         "bootstrap can be neither added nor removed, as it is for the first start: restore it, or create a new RaftCluster"
     ),
     validation = Rule::new(SIZE_SUFFICES).message(
-        "storage.size may not shrink below the size of the volumes (status.volumeSize), as volumes cannot: restore it, or choose a larger one"
+        "storage.size may not shrink below the size of the volumes (status.volumeSize), as volumes cannot: restore it, or \
+         choose a larger size"
     )
 )]
 #[serde(rename_all = "camelCase")]
@@ -542,7 +543,7 @@ impl Default for TestClientSpec {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceSpec {
-    /// Its type.
+    /// The type of the Service.
     #[serde(default, rename = "type")]
     pub kind: ServiceType,
     /// Additional annotations, such as settings of a load balancer.

@@ -82,7 +82,7 @@ pub struct TlsStatus {
     /// When the certificate between nodes expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_certificate_expires: Option<String>,
-    /// When the operator's certificate for clients expires; absent if the spec names another one.
+    /// When the operator's certificate for clients expires; absent if the spec names another certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving_certificate_expires: Option<String>,
 }

@@ -54,7 +54,7 @@ fn validate_replicator(spec: &ReplicatorSpec) -> Result<(), String> {
     ];
     if named.into_iter().filter(|named| *named).count() != 1 {
         return Err(
-            "spec.replicator.executor must name exactly one of log, http, exec and stateMachine: keep one"
+            "spec.replicator.executor must name exactly one of log, http, exec and stateMachine: remove the others"
                 .into(),
         );
     }

@@ -226,7 +226,7 @@ impl Watch {
         let code = error.code();
         let why = one_line(&error.to_string());
         if code == Some(EXPIRED) {
-            tracing::debug!("The watch of {} begins anew: {why}", self.subject.kind);
+            tracing::debug!("The watch of {} begins again: {why}", self.subject.kind);
         }
         let pause = self.note_failure(verb, code, why, Instant::now());
         tokio::time::sleep(pause).await;

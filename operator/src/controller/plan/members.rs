@@ -274,7 +274,7 @@ impl Membership<'_> {
                 uid: pod.uid.clone(),
                 stray: true,
                 why: format!(
-                    "its member {:016x} was removed from the cluster, and the node restarts as a new one",
+                    "its member {:016x} was removed from the cluster, and the node restarts as a new member",
                     status.member_id
                 ),
             })

@@ -41,7 +41,7 @@ pub(super) fn lost(observed: &Observed, raft: &Raft<'_>) -> Option<Trouble> {
     Some(Trouble {
         reason: "QuorumLost",
         message: format!(
-            "no leader without a majority of {} voters: {}. Restore them; if their data is lost for good, follow 'Lost majority' in \
+            "no leader without a majority of {} voters: {}. Restore them; if their data is permanently lost, follow 'Lost majority' in \
              docs/kubernetes.md",
             voters.len(),
             missing.join("; ")

@@ -148,7 +148,7 @@ fn renew_before(cluster: &RaftCluster) -> Result<Option<Seconds>, StepError> {
     let time: Result<Timestamp, _> = text.parse();
     let time = time.map_err(|_| StepError::Certificate {
         cluster: cluster.name_any(),
-        message: format!("annotation {RENEW} is no time: write for example 2027-01-31T12:00:00Z"),
+        message: format!("annotation {RENEW} is not a time: write for example 2027-01-31T12:00:00Z"),
     })?;
     Ok(Some(time.as_second()))
 }

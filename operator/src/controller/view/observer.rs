@@ -117,7 +117,7 @@ impl Observer {
         };
         if pod.as_ref().is_some_and(is_of_other_set) {
             observed.leftover = Some(format!(
-                "pod {name} of a deleted StatefulSet is gone: if its machine is lost for good, run kubectl delete pod {name} --force"
+                "pod {name} of a deleted StatefulSet is gone: if its machine is permanently lost, run kubectl delete pod {name} --force"
             ));
             pod = None;
         }

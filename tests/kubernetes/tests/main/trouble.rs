@@ -67,7 +67,7 @@ pub(crate) fn invalid_specs_are_rejected_with_the_required_change(images: &Image
         (
             "a-name-of-more-than-forty-characters-is-too-long",
             json!({}),
-            "choose a shorter one",
+            "choose a shorter name",
         ),
     ] {
         let refused = RaftCluster::try_create(&installed, name, &spec);

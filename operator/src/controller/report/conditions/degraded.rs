@@ -63,7 +63,7 @@ impl Context<'_> {
         let name = &pod.name;
         let way_out = match &pod.machine {
             Some(machine) => format!(
-                "if machine {machine} is lost for good, {}",
+                "if machine {machine} is permanently lost, {}",
                 self.if_lost(*node, pod, machine)
             ),
             None => format!("run kubectl delete pod {name} --force"),
@@ -102,7 +102,7 @@ impl Context<'_> {
                 one_line(&status.reason)
             ),
             (None, Some(machine)) => format!(
-                "pod {name} does not respond: check machine {machine}; if it is lost for good, {}",
+                "pod {name} does not respond: check machine {machine}; if it is permanently lost, {}",
                 self.if_lost(node, pod, machine)
             ),
             (None, None) => format!("pod {name} does not respond: run kubectl describe pod {name}"),

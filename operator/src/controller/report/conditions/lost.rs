@@ -64,7 +64,7 @@ impl Context<'_> {
             ));
         }
         Some(format!(
-            "if the machine of its volume is lost for good, {}",
+            "if the machine of its volume is permanently lost, {}",
             self.replace(node, pod, false)
         ))
     }

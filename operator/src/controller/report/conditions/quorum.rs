@@ -29,7 +29,8 @@ impl Context<'_> {
             return state(true, "SingleVoter", message);
         }
         if voters == 1 {
-            let message = "a single replica tolerates no failure: set spec.replicas to 3 to tolerate one";
+            let message =
+                "a single replica tolerates no failure: set spec.replicas to 3 to tolerate one failure";
             return state(false, "SingleReplica", message);
         }
         let majority = voters / 2 + 1;

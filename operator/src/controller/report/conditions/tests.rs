@@ -303,7 +303,7 @@ fn a_lost_machine_is_reported_with_the_commands_that_replace_its_member() {
     (world.pod(3).deleting, world.pod(3).overdue_seconds) = (true, 60);
     check(&world, "PodTerminating", [COMMANDS, "demo-2 --force"]);
     let mut world = unschedulable();
-    check(&world, "Unschedulable", ["is lost for good", COMMANDS]);
+    check(&world, "Unschedulable", ["is permanently lost", COMMANDS]);
     world.set_spec("replicas: 3\nstorage: {replaceLostAfter: 1h}");
     let degraded = find(&world, &Failures::default(), "Degraded");
     assert!(!degraded.message.contains("The operator"), "{}", degraded.message);

@@ -53,8 +53,8 @@ impl Context<'_> {
                 return ConditionState::new(CERTIFICATE_EXPIRING, false, "NoneExpires", message);
             };
             format!(
-                "the certificate in use by pod {0} expires within 30 days: run kubectl logs {0} --container node for why it does not read \
-                 the present one",
+                "the certificate in use by pod {0} expires within 30 days: run kubectl logs {0} --container node to see why \
+                 the node does not read the current certificate",
                 pod.name
             )
         };
