@@ -137,7 +137,7 @@ impl ToReplicator {
     pub fn decode(request: ReplicateLogRequest) -> Result<Self, Malformed> {
         let message = request
             .message
-            .ok_or(Malformed("an empty message, or one of a newer version"))?;
+            .ok_or(Malformed("an empty message, or a message of a newer version"))?;
         Ok(match message {
             Message::Hello(_) => return Err(Malformed("hello is the first message of ReplicateLog only")),
             Message::Start(start) => Self::Start {
@@ -193,7 +193,7 @@ impl StartAction {
             Some(start::Action::WaitUntil(index)) => Self::WaitUntil(index),
             Some(start::Action::Restore(v1::Snapshot { place, size })) => {
                 let place = place
-                    .ok_or(Malformed("a snapshot to restore has no place"))?
+                    .ok_or(Malformed("a snapshot to restore has no log position"))?
                     .into();
                 Self::Restore(StateSnapshot { place, size })
             }

@@ -173,7 +173,7 @@ impl Identity {
             ),
             Some(_) if is(Program::Replicator) && belongs && recovery.batches == 0 => (
                 "the identity of a replicator that has executed but no log",
-                "restore the log, or empty the folder so that the replicator receives and executes everything anew",
+                "restore the log, or empty the folder so that the replicator receives and executes all operations again",
             ),
             _ => return Ok(()),
         };

@@ -141,8 +141,9 @@ pub enum Refusal {
     /// The node's cluster was recovered from the cluster of this data folder, but its log differs from the
     /// operations that are committed here.
     #[error(
-        "cluster {theirs} of node {node} was recovered from cluster {ours}, and this replicator holds another past than it had, \
-         committed up to index {commit}; move its data folder away, and it receives and executes what the cluster has"
+        "cluster {theirs} of node {node} was recovered from cluster {ours}, and this replicator holds a different history, \
+         committed up to index {commit}; move its data folder away, so that the replicator receives and executes the cluster's \
+         operations"
     )]
     OtherPast {
         /// The node's number.
@@ -189,7 +190,7 @@ pub enum Refusal {
         first: OperationIndex,
     },
     /// The executor failed to restore a snapshot.
-    #[error("the executor did not take the snapshot: {why}")]
+    #[error("the executor did not restore the snapshot: {why}")]
     NotRestored {
         /// The reason.
         why: String,
@@ -367,8 +368,8 @@ impl fmt::Display for Notice {
                 index,
             } => write!(
                 f,
-                "Node {node} is of cluster {cluster}, which was recovered from cluster {before}: its replicator goes on after \
-                 index {index}"
+                "Node {node} is of cluster {cluster}, which was recovered from cluster {before}: its replicator continues \
+                 after index {index}"
             ),
             Self::Cut { node, from } => {
                 write!(f, "Node {node}: uncommitted entries from {from} on are replaced")
@@ -385,11 +386,11 @@ impl fmt::Display for Notice {
             }
             Self::Compacted { node, first } => write!(
                 f,
-                "Node {node}: its replicator holds operations from index {first} on, earlier ones are in snapshots"
+                "Node {node}: its replicator holds operations from index {first} on, earlier operations are in snapshots"
             ),
             Self::ExecutorGoesOn { node, after, before } => write!(
                 f,
-                "Node {node}: its executor goes on after index {after}, which was at {before} as far as its replicator knew"
+                "Node {node}: its executor continues after index {after}; the last position known to its replicator was {before}"
             ),
             Self::ExecutesForAll { node, term, after } => write!(
                 f,

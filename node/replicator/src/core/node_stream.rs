@@ -132,7 +132,7 @@ impl Replicator {
         };
         let (node, member, cluster) = (stream.node, stream.member, stream.cluster);
         if self.is_restoring() {
-            let what = "it said how to start while a snapshot is being restored".to_owned();
+            let what = "it sent a start message while a snapshot is being restored".to_owned();
             return self.refuse_stream(Refusal::Protocol { node, what });
         }
         let (agreed, incoming) = match self.agree(node, action) {
@@ -204,14 +204,15 @@ impl Replicator {
             ))),
             StartAction::CutTo(to) if to < commit && !self.config.planted.has(Bug::CutBelowCommit) => {
                 Err(Rejected::Fatal(format!(
-                    "node {node} wants index {} dropped, which is committed here (commit index {commit}): one of the two data folders \
-                 has the log of another cluster, or of another past; nothing was dropped. Compare them with GetStatus of the other \
-                 nodes, then start the owner of the wrong folder with an empty one",
+                    "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data folder of \
+                     the node or of the replicator has the log of another cluster, or a different history; nothing was \
+                     dropped. Compare both with GetStatus of the other nodes, then restart the program that has the wrong data \
+                     with an empty data folder",
                     to + 1
                 )))
             }
             StartAction::CutTo(to) if to > last => Err(Rejected::Protocol(format!(
-                "it cuts to index {to}, but this replicator holds {last} only"
+                "it truncates the log to index {to}, but this replicator's log ends at {last}"
             ))),
             StartAction::CutTo(to) => {
                 self.cut(to + 1);
@@ -226,7 +227,7 @@ impl Replicator {
         };
         let node = stream.node;
         let Some(mut agreed) = stream.agreed else {
-            let what = "it fed operations before it said where to start".to_owned();
+            let what = "it sent operations before the start message".to_owned();
             return self.refuse_stream(Refusal::Protocol { node, what });
         };
         if !operations.is_empty() {
@@ -279,8 +280,9 @@ impl Replicator {
         }
         if index <= self.commit.index {
             return Err(Rejected::Fatal(format!(
-                "node {node} sent an operation for index {index}, which is committed here (commit index {}): it is never \
-                 replaced; start the one of the two that has the wrong data folder with an empty one",
+                "node {node} sent an operation for index {index}, which is committed here (commit index {}): a committed \
+                 operation is never replaced; find out whether the node or the replicator has the wrong data, and restart that \
+                 program with an empty data folder",
                 self.commit.index
             )));
         }
@@ -297,7 +299,7 @@ impl Replicator {
         let expected = operation.expected_hash(previous);
         if operation.running_hash != expected {
             return Err(Rejected::Fatal(format!(
-                "operation {index} of node {node} has running hash {:016x}, after what is held here it must be {expected:016x}: \
+                "operation {index} of node {node} has running hash {:016x}, but this replicator computes {expected:016x}: \
                  the logs of node and replicator differ at or before index {index}; if the node's log is correct, start \
                  this replicator with an empty data folder",
                 operation.running_hash

@@ -80,10 +80,7 @@ impl Replicator {
             return;
         };
         if open.agreed.is_none() {
-            let (node, what) = (
-                open.node,
-                "it sent a query before it said how to start".to_owned(),
-            );
+            let (node, what) = (open.node, "it sent a query before the start message".to_owned());
             return self.refuse_stream(Refusal::Protocol { node, what });
         }
         self.effects.push(Effect::Query {

@@ -85,7 +85,7 @@ pub(super) async fn run(config: Config, logging: &Logging, http: Option<HttpExec
     let (handle, inbox, ready) = handle::channels(core.status(), stopping.clone());
     listeners
         .announce(&config, &core.status())
-        .map_err(|error| format!("cannot tell own addresses: {error}"))?;
+        .map_err(|error| format!("cannot determine the listening addresses: {error}"))?;
     let executed = core.status().executed.index;
     let executor = start_executor(&config, logging, http, &handle, &mut registry, runs_max, executed)?;
     let (executor_status, hashes) = (executor.status.clone(), executor.hashes.clone());
@@ -196,7 +196,7 @@ fn resume_quarantine(config: &Config) -> Result<(), String> {
     })?;
     if let Some(place) = moved {
         info!(
-            "Node {}: its replicator begins anew, what it held of another cluster is in {} now",
+            "Node {}: its replicator begins with an empty log; the data of the previous cluster is now in {}",
             config.node,
             place.display()
         );
@@ -321,8 +321,8 @@ fn means(config: &Config, calling: &CallingConfig, handle: &Handle, registry: &m
             letters
                 .inspect_err(|error| {
                     error!(
-                        "Node {}: cannot open the dead letters in {}: {error}; make them writable, or move them away, before one is to be \
-                         recorded",
+                        "Node {}: cannot open the dead letters in {}: {error}; make them writable, or move them away, before a \
+                         dead letter has to be recorded",
                         config.node,
                         folder.display()
                     );

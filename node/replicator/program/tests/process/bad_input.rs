@@ -161,7 +161,7 @@ async fn a_folder_without_its_log_is_refused() {
     let kept = fs::read(&log).unwrap();
     fs::remove_file(&log).unwrap();
     for _ in 0..2 {
-        let expected = "empty the folder so that the replicator receives and executes everything anew";
+        let expected = "empty the folder so that the replicator receives and executes all operations again";
         refused("no log", &output(command(&used)), 1, expected);
     }
     fs::write(&log, kept).unwrap();

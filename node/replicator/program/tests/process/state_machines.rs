@@ -399,7 +399,7 @@ async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
     pod.program().lines.wait("less of the log", |lines| {
         lines
             .iter()
-            .any(|line| line.contains("earlier ones are in snapshots"))
+            .any(|line| line.contains("earlier operations are in snapshots"))
     });
     pod.serving.take();
     pod.machine = Machine::default();
@@ -432,6 +432,9 @@ async fn the_state_of_another_cluster_is_refused_and_no_operation_is_applied() {
     feed(&node, &log, 1, 3).await;
     let status = node.executor(|status| status.failure.is_some()).await;
     let why = status.failure.unwrap().message;
-    assert!(why.contains("its state is of cluster 0000000000000bad"), "{why}");
+    assert!(
+        why.contains("its state belongs to cluster 0000000000000bad"),
+        "{why}"
+    );
     assert!(pod.machine.indexes().is_empty());
 }

@@ -73,7 +73,7 @@ impl Replicator {
             .as_ref()
             .is_some_and(|stream| stream.incoming.is_some());
         if needed_state && !restores {
-            self.end_restore("it went away before that began".to_owned());
+            self.end_restore("the executor disconnected before the restore began".to_owned());
         }
     }
 
@@ -100,8 +100,8 @@ impl Replicator {
             };
             if !self.parent.as_ref().is_some_and(is_parent) {
                 let why = format!(
-                    "its state is of cluster {theirs}, up to index {}, and this replicator is of cluster {ours}: give it the data \
-                     of this cluster, or none",
+                    "its state belongs to cluster {theirs}, up to index {}, and this replicator to cluster {ours}: start it \
+                     with the data of this cluster, or without data",
                     reported.applied
                 );
                 self.attachment = Attachment::Away;

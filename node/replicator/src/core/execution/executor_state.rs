@@ -76,7 +76,7 @@ impl ExecutorKind {
         if *executor != self.byte() && !is_alike {
             let theirs = theirs.map_or_else(|| executor.to_string(), |kind| kind.to_string());
             return Err(format!(
-                "it is of executor {theirs}, and this one is {self}: give all replicators the same --executor"
+                "it was written by executor {theirs}, but this replicator uses executor {self}: give all replicators the same --executor"
             ));
         }
         Ok(())
@@ -137,7 +137,7 @@ mod tests {
         let why = ExecutorKind::Log.check_header(&ExecutorKind::StateMachine.header());
         assert!(
             why.unwrap_err()
-                .contains("of executor state-machine, and this one is log")
+                .contains("by executor state-machine, but this replicator uses executor log")
         );
     }
 }

@@ -182,15 +182,15 @@ impl Replicator {
         let commit = self.commit.index;
         if !self.executes_on_leader() {
             return Err(
-                "it said whether it leads to a replicator that executes beside every node".to_owned(),
+                "it sent its leadership status to a replicator with --execute-on every-node".to_owned(),
             );
         }
         if !has_started {
-            return Err("it said whether it leads before it said how to start".to_owned());
+            return Err("it sent its leadership status before the start message".to_owned());
         }
         if mark > commit {
             return Err(format!(
-                "it said that index {mark} is executed, and {commit} is committed here"
+                "it reported index {mark} as executed, but this replicator's commit index is {commit}"
             ));
         }
         Ok(())

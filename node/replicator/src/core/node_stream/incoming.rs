@@ -35,7 +35,7 @@ impl IncomingSnapshot {
         let header = STATE_HEADER_BYTES as u64;
         if size < header || (!executor.has_state() && size > header) {
             return Err(format!(
-                "it announces a snapshot of {size} bytes, which is none of executor {executor}"
+                "it announces a snapshot of {size} bytes, which is not a valid size for executor {executor}"
             ));
         }
         Ok(Self {
@@ -65,7 +65,7 @@ impl IncomingSnapshot {
         let (have, bytes) = (self.received, bytes as u64);
         if bytes == 0 || offset != have || bytes > self.size - have {
             return Err(format!(
-                "it sent {bytes} bytes at offset {offset} of a snapshot of {}, of which {have} are here",
+                "it sent {bytes} bytes at offset {offset} of a snapshot of {}, after {have} bytes were received",
                 self.size
             ));
         }
@@ -76,7 +76,7 @@ impl IncomingSnapshot {
     /// A message about a problem with the state.
     pub(in crate::core) fn problem(&self, why: &str) -> String {
         format!(
-            "the snapshot's state at index {} is of no use: {why}",
+            "the snapshot's state at index {} cannot be used: {why}",
             self.place.index
         )
     }

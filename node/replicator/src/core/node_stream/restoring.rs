@@ -75,7 +75,7 @@ impl Replicator {
         let node = stream.node;
         let taken = match &mut stream.incoming {
             Some(incoming) => incoming.count(offset, data.len()),
-            None => Err("it sent a piece of a snapshot that it did not announce".to_owned()),
+            None => Err("it sent a chunk of a snapshot that it did not announce".to_owned()),
         };
         if let Err(what) = taken.and_then(|()| self.pass_on(data)) {
             self.refuse_stream(Refusal::Protocol { node, what });
@@ -166,7 +166,9 @@ impl Replicator {
         }
         match result {
             Ok(()) if incoming.is_whole() => incoming.complete = true,
-            Ok(()) => self.end_restore("it says that it has taken what was not sent yet".to_owned()),
+            Ok(()) => {
+                self.end_restore("it reported success before it had received the whole snapshot".to_owned());
+            }
             Err(why) => self.end_restore(why),
         }
     }

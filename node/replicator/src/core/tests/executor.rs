@@ -350,7 +350,7 @@ fn executor_that_disconnects_during_a_restore_ends_the_stream() {
     detach(&mut rig);
     let others = rig.take_others();
     assert!(
-        closed(&others).is_some_and(|why| why.contains("went away")),
+        closed(&others).is_some_and(|why| why.contains("disconnected before")),
         "{others:?}"
     );
     // With a restore announced, the stream stays open.

@@ -320,13 +320,13 @@ fn invalid_leadership_messages_end_the_stream() {
     let ours = log(&[1; 3]);
     let (mut rig, stream) = fed(&ours);
     leading(&mut rig, stream, Some(1), 4);
-    assert!(closed(&mut rig).unwrap().contains("index 4 is executed"));
+    assert!(closed(&mut rig).unwrap().contains("index 4 as executed"));
     let stream = rig.opened();
     leading(&mut rig, stream, Some(1), 0);
-    assert!(closed(&mut rig).unwrap().contains("before it said how to start"));
+    assert!(closed(&mut rig).unwrap().contains("before the start message"));
     let (mut rig, stream) = Rig::holding(&ours, 3);
     leading(&mut rig, stream, Some(1), 0);
-    assert!(closed(&mut rig).unwrap().contains("executes beside every node"));
+    assert!(closed(&mut rig).unwrap().contains("--execute-on every-node"));
     // Messages on a closed stream are ignored.
     let (mut rig, stream) = fed(&ours);
     rig.opened();

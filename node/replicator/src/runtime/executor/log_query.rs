@@ -75,7 +75,7 @@ fn operation(index: OperationIndex, fetched: Fetched) -> Result<Bytes, Refused> 
     match found.data.len() {
         0..=RESULT_BYTES_MAX => Ok(found.data),
         bytes => Err(Refused::TooLong(format!(
-            "operation {index} has {bytes} bytes, but a result at most {RESULT_BYTES_MAX}: read it from a replicator's log"
+            "operation {index} has {bytes} bytes, but a result may have at most {RESULT_BYTES_MAX}: read it from a replicator's log"
         ))),
     }
 }

@@ -111,7 +111,7 @@ impl Token {
             Some(parent) if self.index <= parent.operation_index => Ok(()),
             Some(_) => Err(self.other_past()),
             None if !here.is_known => {
-                let message = "this replicator does not know yet which cluster its own was recovered from: try again, or ask another replicator";
+                let message = "this replicator does not know yet from which cluster its cluster was recovered: try again, or ask another replicator";
                 Err(status(Code::Unavailable, reason::NO_LEADER, message))
             }
             None => {

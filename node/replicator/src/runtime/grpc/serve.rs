@@ -152,7 +152,7 @@ fn of_client(request: Request<()>) -> Result<Request<()>, Status> {
     if Caller::of(request.extensions()).is_none_or(Caller::admit) {
         return Ok(request);
     }
-    let message = "this replicator has too many connections: call another one, or close connections that are not needed";
+    let message = "this replicator has too many connections: call another replicator, or close connections that are not needed";
     Err(status(Code::ResourceExhausted, reason::BACKPRESSURE, message))
 }
 

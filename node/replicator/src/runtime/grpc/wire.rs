@@ -51,7 +51,7 @@ pub(in crate::runtime) fn stopping() -> tonic::Status {
     status(
         Code::Unavailable,
         reason::STOPPING,
-        "this replicator is stopping: call again later, or call another one",
+        "this replicator is stopping: call again later, or call another replicator",
     )
 }
 

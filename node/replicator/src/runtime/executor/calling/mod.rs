@@ -281,7 +281,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             status.failure.take().is_some() || !was_connected
         };
         if self.link.status.send_if_modified(resumed) {
-            info!("Node {}: {} goes on", self.link.node, self.endpoint);
+            info!("Node {}: {} works again", self.link.node, self.endpoint);
         }
     }
 
@@ -292,7 +292,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             "start this replicator again"
         };
         error!(
-            "Node {}: nothing more is executed: {} fails at operation {}, attempt {attempts}: {why}; put it right, and {until}",
+            "Node {}: nothing more is executed: {} fails at operation {}, attempt {attempts}: {why}; correct the cause, and {until}",
             self.link.node, self.endpoint, call.operation.index
         );
         self.means.metrics.stopped();
@@ -314,7 +314,8 @@ impl<E: Endpoint> CallingExecutor<E> {
                 if deletes_oldest {
                     self.means.metrics.dead_letters_dropped();
                     warn!(
-                        "Node {}: the older half of the dead letters had to go for newer ones: see to them sooner, or raise --dead-letters-max",
+                        "Node {}: the older half of the dead letters was deleted to make room: process dead letters sooner, or \
+                         raise --dead-letters-max",
                         self.link.node
                     );
                 }

@@ -170,7 +170,7 @@ fn kill_all() {
         }
     }
     print_error(&format!(
-        "{WORD}: something that was started cannot be killed within {KILL_MAX:?}, and goes on"
+        "{WORD}: a child process cannot be killed within {KILL_MAX:?}, and is still running"
     ));
 }
 

@@ -76,7 +76,7 @@ impl Endpoint for PerOperation {
             )));
         };
         self.running = None;
-        let end = end.map_err(|error| Failed::later(format!("how it ended cannot be told: {error}")))?;
+        let end = end.map_err(|error| Failed::later(format!("its exit status cannot be read: {error}")))?;
         answer::of_command(end, stdout, &error_line, call.leader_term.is_some())
     }
 

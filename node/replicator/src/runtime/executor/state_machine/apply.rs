@@ -205,7 +205,7 @@ impl StateMachine {
                 Err(Next::Wait(Failure { index, message }))
             }
             Some(apply_response::Message::Position(_)) | None => Err(Next::Wait(Failure::new(
-                "it said its position again, or something that is not known here",
+                "it sent its position again, or an unknown message",
             ))),
         }
     }
@@ -214,7 +214,7 @@ impl StateMachine {
     fn warn_of_change(&self, stream: &mut ApplyStream, index: OperationIndex) {
         if std::mem::take(&mut stream.warns_of_change) {
             warn!(
-                "Node {}: the state machine at {} applied operation {index} again, with another result than before: unless it was \
+                "Node {}: the state machine at {} applied operation {index} again, with a different result than before: unless it was \
                  upgraded, it is not deterministic; run raftctl verify",
                 self.node, self.url
             );
@@ -420,7 +420,7 @@ async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
         Ok(Ok(response)) => match response.into_inner().result {
             result if result.len() <= RESULT_BYTES_MAX => Ok(result),
             result => Err(Refused::TooLong(format!(
-                "the result has {} bytes, but a result at most {RESULT_BYTES_MAX}",
+                "the result has {} bytes, but a result may have at most {RESULT_BYTES_MAX}",
                 result.len()
             ))),
         },

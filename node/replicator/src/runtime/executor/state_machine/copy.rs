@@ -146,7 +146,7 @@ async fn spool(
         if let Some(begun) = begun.take() {
             if piece.applied_index != applied {
                 return Err(format!(
-                    "it is of operation {}, where {applied} was the last that was applied",
+                    "the snapshot ends with operation {}, but the last applied operation was {applied}",
                     piece.applied_index
                 ));
             }
@@ -162,7 +162,7 @@ async fn spool(
         file.write_all(&piece.data).await.map_err(failed)?;
         bytes = bytes.saturating_add(piece.data.len() as u64);
     }
-    let mut file = file.ok_or("it ended before it said what it is of")?;
+    let mut file = file.ok_or("the snapshot stream ended before it named its last operation")?;
     file.flush().await.map_err(failed)?;
     // The copy need not survive a crash, but only a sync reports data that could not be written.
     file.sync_data().await.map_err(failed)?;
