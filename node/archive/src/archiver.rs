@@ -46,7 +46,7 @@ pub enum Event {
     Begun(u64, Place),
     /// Length of all objects of the cluster in the archive.
     Size(u64),
-    /// The archive has all operations up to this one.
+    /// The archive has all operations up to this position.
     Archived(Place),
     /// The operations from the first to the second are in no archive, because the cluster dropped them too early.
     Missed(u64, u64),
@@ -64,7 +64,7 @@ pub enum Event {
 
 /// How a session ended.
 enum Ended {
-    /// It was stopped, or has read all that it should.
+    /// The session was stopped, or has read all requested operations.
     Complete,
     /// The replicators may belong to another cluster by now, or the archive may end elsewhere.
     Outdated,

@@ -140,13 +140,13 @@ impl Chain {
         }
     }
 
-    /// Continues after the object that follows the end of the archive at the time `wall`, whoever wrote it.
+    /// Continues after the object that follows the end of the archive at the time `wall`, whichever archiver wrote it.
     pub fn advance(&mut self, head: &Head, wall: i64) -> Result<(), String> {
         if head.cluster != self.cluster {
             return Err(format!("it belongs to cluster {:016x}", head.cluster));
         }
         if head.kind == Kind::Snapshot || head.before.index != self.end.index {
-            return Err("it is another object than its name says".to_owned());
+            return Err("its content does not match its name".to_owned());
         }
         self.compare(head.before, self.end)?;
         let archived = self

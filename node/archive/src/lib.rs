@@ -20,8 +20,8 @@
 //! # The log is a list
 //!
 //! The successor of operation `n` is the object with the name `n + 1`, and objects are created and never replaced. So there is one
-//! successor, whoever writes it. If the cluster has dropped operations that were not archived, the successor is a **gap**: it names the
-//! missing operations, and a snapshot that exists at the last of them. There, a new chain of operations begins.
+//! successor, whichever archiver writes it. If the cluster has dropped operations that were not archived, the successor is a **gap**: it
+//! names the missing operations, and a snapshot that exists at the last of them. There, a new chain of operations begins.
 //!
 //! [`chain::Chain`] decides, without any I/O, which object comes next. The archiver has no state besides the archive:
 //!

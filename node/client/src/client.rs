@@ -814,7 +814,7 @@ fn remedy(reason: &str) -> &'static str {
         reason::SESSION_EXPIRED => {
             "open a new session and submit again, but first look for it in the log if an earlier attempt had an unknown outcome"
         }
-        reason::SEQUENCE_REUSED => "if it is no retry, submit it with a new sequence",
+        reason::SEQUENCE_REUSED => "if it is not a retry, submit it with a new sequence",
         reason::BACKPRESSURE => "submit again at a lower rate",
         reason::CONFIGURATION_CHANGED | reason::NOT_CAUGHT_UP | reason::WOULD_LOSE_QUORUM => {
             "see `raftctl member list`"

@@ -102,14 +102,14 @@ fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &Fail
             text::count(failure.attempts, "attempt"),
             failure.message
         ),
-        consequence: format!("{consequence}; clients that wait for results wait on"),
+        consequence: format!("{consequence}; clients that wait for results keep waiting"),
         next: if is_stopped {
             format!(
-                "correct what fails{look}, and restart `raft-replicator` of {}",
+                "correct the failure{look}, and restart `raft-replicator` of {}",
                 words::nodes(&nodes)
             )
         } else {
-            format!("correct what fails{look}; the executor tries again by itself")
+            format!("correct the failure{look}; the executor tries again by itself")
         },
         nodes,
     }

@@ -96,7 +96,9 @@ fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
             "The addresses belong to different clusters: {}",
             situation.clusters.join(", ")
         ),
-        consequence: format!("Requests may reach either; all that follows is about cluster {own}"),
+        consequence: format!(
+            "Requests may reach any of these clusters; the rest of this report is about cluster {own}"
+        ),
         next:
             "give the addresses of a single cluster with --endpoints, or choose it with `raftctl context use`"
                 .to_owned(),
@@ -155,7 +157,7 @@ fn no_majority(situation: &Situation<'_>) -> Finding {
         ),
         consequence: "All writes wait or are refused; committed operations are safe on the disks".to_owned(),
         next: format!(
-            "start {missing} or more of the missing nodes; only if their disks are lost for good, \
+            "start {missing} or more of the missing nodes; only if their disks are permanently lost, \
              `raft-node recover --data-dir FOLDER --as-single-voter --dry-run` shows what a remaining node holds"
         ),
     }

@@ -176,7 +176,7 @@ fn not_ready(view: &View) -> Option<Finding> {
     let was_removed = is_removed(view);
     let next = if was_removed {
         format!(
-            "stop node {} for good, or start it again and run `raftctl member add {}`",
+            "stop node {} permanently, or start it again and run `raftctl member add {}`",
             view.node, view.client_address
         )
     } else {

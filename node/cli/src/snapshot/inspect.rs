@@ -120,7 +120,7 @@ impl SnapshotView {
         let content = if self.has_executor_state {
             "the executor's state after these operations, not the operations"
         } else {
-            "no operations, and no state, as the executor has none; to copy operations, use `raftctl watch`"
+            "no operations, and no state, as the executor has none; to copy operations, use `raftctl archive`"
         };
         lines.push(("content", content.to_owned()));
         for (number, member) in self.members.iter().enumerate() {

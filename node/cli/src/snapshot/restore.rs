@@ -155,10 +155,11 @@ fn plan(arguments: &RestoreArgs, saved: &SavedSnapshot, node: &Member) -> String
         "{}: operations 1 to {} of cluster {cluster}; the last entry is {} of term {}.\n\
          Lost: every operation after index {}, acknowledged or not. Their number is unknown.\n\
          Forgotten: {sessions} sessions; an operation that a client submits again may be appended twice.\n\
-         Left behind: {}. Never start any of them with its old data again: a majority of them would continue as the old cluster, \
-         beside the new one. If the data of any node is left, 'raft-node recover' preserves more than this command.\n\
-         To be done: {} becomes the data folder of node {number}, at {peer_address} and for clients at {client_address}, the only \
-         voter of a new cluster, which continues with operation {}.",
+         Left behind: {}. Never start any of them with its old data again: a majority of them would continue as the old \
+         cluster, beside the new cluster. If the data of any node is left, 'raft-node recover' preserves more than this \
+         command.\n\
+         To be done: {} becomes the data folder of node {number}, at {peer_address} and for clients at {client_address}, the \
+         only voter of a new cluster, which continues with operation {}.",
         file.display(),
         place.index,
         last.index,

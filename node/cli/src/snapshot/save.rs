@@ -99,7 +99,7 @@ pub(super) async fn save(common: &Common, file: &Path, timeout: Duration) -> Res
 fn check_target(file: &Path) -> Result<(), String> {
     if is_standard_output(file) {
         return if io::stdout().is_terminal() {
-            Err("a snapshot is not text: redirect standard output to a file, or name one".to_owned())
+            Err("a snapshot is not text: redirect standard output to a file, or give a file name".to_owned())
         } else {
             Ok(())
         };

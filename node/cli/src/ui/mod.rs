@@ -55,7 +55,7 @@ impl Page {
         let listener = http::bind(flag, address).await.map_err(Failure::failed)?;
         let address = listener.local_addr().map_err(|error| {
             Failure::failed(format!(
-                "cannot tell the address of the page: {error}; give {flag}"
+                "cannot determine the address of the page: {error}; give {flag}"
             ))
         })?;
         Ok(Self {

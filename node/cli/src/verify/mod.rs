@@ -353,7 +353,7 @@ async fn compare_node(
     }
     let hash = status
         .commit_hash
-        .ok_or("it does not tell the running hash of what it committed")?;
+        .ok_or("it does not report the running hash of its committed operations")?;
     let mut agree = outcome
         .agree
         .iter()

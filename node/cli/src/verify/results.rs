@@ -82,7 +82,7 @@ impl Results {
             )];
         }
         let allowed = if comparison.may_differ {
-            "; this is no failure, as the state machine declares that results may differ"
+            "; this is not a failure, as the state machine declares that results may differ"
         } else {
             ""
         };
@@ -172,7 +172,7 @@ mod tests {
                 lines[0].contains("different results for the operation at index 7"),
                 "{lines:?}"
             );
-            assert_eq!(lines[0].contains("no failure"), may_differ, "{lines:?}");
+            assert_eq!(lines[0].contains("not a failure"), may_differ, "{lines:?}");
         }
     }
 
