@@ -97,13 +97,13 @@ impl Supports {
         let Self { min, max } = self;
         if level > max {
             return Err(format!(
-                "the cluster is at feature level {level}, which never goes back, and this version supports {self}: run one that \
+                "the cluster is at feature level {level}, which cannot be lowered, and this version supports {self}: run a version that \
                  supports level {level}"
             ));
         }
         if level < min {
             return Err(format!(
-                "the cluster is at feature level {level}, and this version supports {self}: first run one that supports both \
+                "the cluster is at feature level {level}, and this version supports {self}: first run a version that supports both \
                  {level} and {min} on all nodes"
             ));
         }
@@ -143,7 +143,7 @@ mod tests {
         let error = Supports::default().check(FeatureLevel::REHEARSED).unwrap_err();
         assert_eq!(
             error,
-            "the cluster is at feature level 2, which never goes back, and this version supports level 1: run one that supports \
+            "the cluster is at feature level 2, which cannot be lowered, and this version supports level 1: run a version that supports \
              level 2"
         );
     }
@@ -155,7 +155,7 @@ mod tests {
         assert!(supports.check(level(2)).is_ok() && supports.check(level(3)).is_ok());
         let error = supports.check(level(1)).unwrap_err();
         assert!(
-            error.contains("supports levels 2 to 3: first run one that supports both 1 and 2"),
+            error.contains("supports levels 2 to 3: first run a version that supports both 1 and 2"),
             "{error}"
         );
         assert!(supports.check(level(4)).is_err());

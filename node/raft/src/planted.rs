@@ -74,13 +74,13 @@ bugs! {
     OldMajorityIgnored "old-majority-ignored"
         "in a joint configuration, a majority of the new voters decides alone",
     ChangeDuringChange "change-during-change"
-        "a membership change begins before the previous one is complete",
+        "a membership change begins before the previous change is complete",
     ConfigurationNotRewound "configuration-not-rewound"
         "a configuration stays in force when its entry is truncated",
     HashNotCompared "hash-not-compared"
         "a follower appends entries that continue a different log",
     LevelRaisedEarly "level-raised-early"
-        "a leader raises the feature level before all members support the new one",
+        "a leader raises the feature level before all members support the new level",
     LevelAtOnce "level-at-once"
         "a member follows its leader's feature level before it has the entry that raises the level",
     LevelNotRewound "level-not-rewound"
@@ -120,7 +120,7 @@ bugs! {
     CopyPlacedLate "copy-placed-late"
         "a snapshot gets the executed index of its end instead of its beginning",
     ExecutedWithoutLeading "executed-without-leading"
-        "with `executeOn: leader`, a replicator goes on after its node has lost leadership",
+        "with `executeOn: leader`, a replicator continues after its node has lost leadership",
     MarkIgnored "mark-ignored"
         "with `executeOn: leader`, a new leader's replicator ignores the progress mark and continues after its own executed index",
     MarkedBeforeExecuted "marked-before-executed"

@@ -120,9 +120,11 @@ fn report(folder: &Path, member: &OfflineMember) -> String {
         .collect();
     let mut text = format!(
         "{}: node {node}, member {id} of cluster {cluster}.\n\
-         Held: operations 1 to {operations}; the last entry is {} of term {}. Known to be committed: operations 1 to {committed}.\n\
-         May be lost: every operation that was acknowledged without having reached this disk. How many there are can't be told from \
-         here. Recover the folder whose last entry has the highest term, and of these the highest index, among all that are left.\n",
+         Held: operations 1 to {operations}; the last entry is {} of term {}. Known to be committed: operations 1 to \
+         {committed}.\n\
+         May be lost: every operation that was acknowledged without having reached this disk. This folder does not show how \
+         many there are. Of all remaining folders, recover the folder whose last entry has the highest term and, if terms are \
+         equal, the highest index.\n",
         folder.display(),
         last.index,
         last.term,
@@ -130,13 +132,12 @@ fn report(folder: &Path, member: &OfflineMember) -> String {
     if let Some(version) = member.removed_by() {
         let _ = writeln!(
             text,
-            "May be lost, too: all that came behind configuration {version}, which removed this member. Who stayed has it: recover one of \
-             them, if there is any left."
+            "May be lost, too: all operations after configuration {version}, which removed this member. The members that \
+             stayed have them: recover such a member instead, if any is left."
         );
     }
     if *suspect {
-        text +=
-            "May be lost, too: what this node itself acknowledged last, as the end of its log was damaged.\n";
+        text += "May be lost, too: the last operations that this node acknowledged, as the end of its log was damaged.\n";
     }
     if operations > committed {
         let first = committed + 1;
@@ -148,9 +149,10 @@ fn report(folder: &Path, member: &OfflineMember) -> String {
     let _ = write!(
         text,
         "Forgotten: {sessions} sessions; an operation that a client submits again may be appended twice.\n\
-         Left behind: {}. None of them may ever run with its old data again: a majority of them would go on as the old \
-         cluster beside the new one.\n\
-         To be done: node {node} becomes the only voter of a new cluster, under new identities, and goes on with operation {}.",
+         Left behind: {}. Never start any of them with its old data again: a majority of them would continue as the old \
+         cluster, beside the new cluster.\n\
+         To be done: node {node} becomes the only voter of a new cluster, under new identities, and continues with operation \
+         {}.",
         if others.is_empty() {
             "nobody".to_owned()
         } else {

@@ -296,7 +296,7 @@ impl BoundedListener {
         self.port.refused.inc_by(is_refused.into());
         let max = self.clients_max;
         self.warn(format_args!(
-            "is full with {max} connections and closes new ones; close some or raise the limit of open files"
+            "is full with {max} connections and closes new connections; close some or raise the limit of open files"
         ));
     }
 

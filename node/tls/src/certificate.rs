@@ -105,6 +105,6 @@ pub fn fingerprint(certificate: &CertificateDer<'_>) -> String {
 
 fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {
     let (_, parsed) = X509Certificate::from_der(certificate)
-        .map_err(|error| format!("it is no X.509 certificate: {error}"))?;
+        .map_err(|error| format!("it is not an X.509 certificate: {error}"))?;
     Ok(parsed)
 }

@@ -70,7 +70,7 @@ impl Security {
         );
         registry.register(
             "raftlog_certificate_reload_failures",
-            "Attempts to read changed certificates, keys or access rules that failed; the previous ones stay in force",
+            "Attempts to read changed certificates, keys or access rules that failed; the previous versions stay in force",
             self.shared.failures.clone(),
         );
     }

@@ -136,7 +136,7 @@ fn is_unknown(error: &Error) -> bool {
 fn refusal(label: &str, why: Option<&Error>) -> String {
     let why = match why {
         Some(Error::InvalidCertificate(why)) => match why {
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired: use a new one".to_owned(),
+            CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired: use a new certificate".to_owned(),
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
                 "is not valid yet: check the clocks of both machines".to_owned()
             }

@@ -171,7 +171,7 @@ fn check(members: &[Member]) -> Result<(), String> {
         if !seen.insert((member.node, member.voter)) {
             let role = if member.voter { "voters" } else { "learners" };
             return Err(format!(
-                "two {role} would be Node {}: remove one in the same call",
+                "two {role} would be Node {}: remove either member in the same call",
                 member.node
             ));
         }

@@ -11,7 +11,7 @@ use crate::entry::Entry;
 use crate::ids::{OperationIndex, Term};
 use crate::time::Time;
 
-/// Maximum number of operations that wait for their first copy. Clients retry further ones.
+/// Maximum number of operations that wait for their first copy. Clients retry further operations.
 const REPEATS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl Repeats {
         self.by_request.len() >= REPEATS_MAX
     }
 
-    /// Returns the proposal, unless it has to wait for an earlier one of its stream.
+    /// Returns the proposal, unless it has to wait for an earlier proposal of its stream.
     pub(super) fn hold_back(&mut self, proposal: Proposal) -> Option<Proposal> {
         let stream = proposal.stream.and_then(|stream| self.held_back.get_mut(&stream));
         match stream {

@@ -118,7 +118,7 @@ impl Raft {
         let LogPosition { index, term } = position;
         if held != term {
             return Err(format!(
-                "it ends with entry {index} of term {term}, which is of term {held} here"
+                "it ends with entry {index} of term {term}, which has term {held} in this member's log"
             ));
         }
         let operation = self.log.operation_index_at(index);
@@ -127,7 +127,7 @@ impl Raft {
             || hash.is_some_and(|hash| hash != replicated_state.running_hash)
         {
             return Err(format!(
-                "it has {} operations up to entry {index}, and other ones than the {operation} here",
+                "it has {} operations up to entry {index}, which differ from the {operation} operations in this member's log",
                 replicated_state.operation_index
             ));
         }

@@ -46,7 +46,7 @@ impl Formation {
             let report = match tokio::time::timeout(CALL_TIMEOUT, status_of(&dialer, &address)).await {
                 Ok(Ok(report)) => report,
                 Ok(Err(why)) => {
-                    tracing::debug!("asked Node {node} at {address} what it is: {why}");
+                    tracing::debug!("asked Node {node} at {address} for its status: {why}");
                     PeerReport::Unreachable
                 }
                 Err(_) => PeerReport::Unreachable,

@@ -27,9 +27,9 @@ impl<T> Responses<T> {
     pub(crate) fn open(&mut self, member: MemberId, stream: ResponseSender<T>) {
         self.streams.retain(|_, stream| stream.strong_count() > 0);
         let previous = self.streams.insert(member, stream);
-        // The previous stream would wait for its responses in vain.
+        // The previous stream would otherwise wait forever for its responses.
         if let Some(previous) = previous.and_then(|stream| stream.upgrade()) {
-            let status = refusal::replaced("a later stream of the same member replaced this one");
+            let status = refusal::replaced("a later stream of the same member replaced this stream");
             let _ = previous.try_send(Err(status));
         }
     }

@@ -30,7 +30,7 @@ pub(crate) const VERIFICATIONS_MAX: usize = 16;
 /// The error for a stream with messages of several members.
 const MIXED_SENDERS: &str = "all messages of a stream must come from the same member";
 /// The error for a call that the core dropped for a later call.
-const LATER_REQUEST: &str = "a later request of the same member replaced this one";
+const LATER_REQUEST: &str = "a later request of the same member replaced this request";
 
 /// The implementation of the service Raft.
 #[derive(Clone)]

@@ -60,7 +60,7 @@ impl OfflineMember {
         let replicated_state = recovered.log.replicated_state();
         if recovery::single_voter(&identity, replicated_state, recovered.log.last().index + 1).is_none() {
             return Err(refused(
-                "is of a node that the last configuration in its log does not list: recover another member",
+                "belongs to a node that the last configuration in its log does not list: recover another member",
             ));
         }
         Ok(Self {

@@ -115,7 +115,7 @@ mod tests {
                 true,
             ),
             (Status::from(Mismatch::Unformed), false),
-            (Status::aborted("a later request replaced this one"), false),
+            (Status::aborted("a later request replaced this request"), false),
         ] {
             assert_eq!(failed(&status).is_err(), is_broken, "{status:?}");
         }

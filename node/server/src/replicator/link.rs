@@ -194,7 +194,7 @@ impl ReplicatorLink {
                     Some(Err(StreamEnd::StartOver { why })) => return End::Broken(why),
                     Some(Err(StreamEnd::Close { why })) => return End::Refused(why),
                     // The core drops its end if the queue is full.
-                    None => return End::Broken("the replicator took too little, starting over".into()),
+                    None => return End::Broken("the replicator reads too slowly; reconnecting".into()),
                 },
                 () = taken(&mut chunk), if chunk.is_some() => chunk = None,
                 response = responses.message(), if chunk.is_none() => match response {

@@ -211,7 +211,7 @@ impl Metrics {
             ),
             (
                 "unreachable_members",
-                "Members that this node tries to reach in vain, or whose names cannot be resolved",
+                "Members that this node fails to reach, or whose names cannot be resolved",
                 &self.unreachable_members,
             ),
             (

@@ -34,7 +34,7 @@ pub enum Refused {
         newest: u64,
     },
     /// The metadata or data exceed their maximum length.
-    #[error("the snapshot is longer than it may be")]
+    #[error("the snapshot exceeds the maximum size")]
     Long,
     /// No snapshot was begun.
     #[error("no snapshot was begun")]
@@ -49,7 +49,7 @@ pub enum Refused {
     #[error("the data do not match the length and CRC that were announced")]
     Mismatch,
     /// Too much data is waiting for the disk.
-    #[error("too much waits for the disk")]
+    #[error("too much data is waiting to be written to disk")]
     Busy,
     /// The snapshot does not exist, or is shorter than the offset.
     #[error("there is no such snapshot, or it is shorter")]

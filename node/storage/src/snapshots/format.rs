@@ -88,7 +88,7 @@ pub(super) fn is_snapshot(start: &[u8]) -> bool {
 
 /// Magic bytes and version are checked before the CRC, because another version may store its CRC elsewhere.
 pub(super) fn decode_start(from: &Bytes) -> DecodedStart {
-    const BAD: DecodedStart = DecodedStart::Bad(0, "it does not begin as a snapshot does");
+    const BAD: DecodedStart = DecodedStart::Bad(0, "it does not begin with a snapshot header");
     let Some(mut fields) = from.get(..COVERED) else {
         return BAD;
     };

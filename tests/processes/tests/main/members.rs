@@ -164,7 +164,7 @@ async fn a_removed_node_forms_no_second_cluster() {
         cluster.node(1).terminate().await;
         cluster.node(1).start();
         cluster
-            .wait_until_unready(1, &["it was removed from one", "waits to be added"])
+            .wait_until_unready(1, &["it was removed from its cluster", "waits to be added"])
             .await;
     }
     let before = cluster.status(second).await.expect("it runs").cluster_id;

@@ -72,8 +72,8 @@ async fn refuses_to_go_back(cluster: &mut Cluster, node: u32) {
     assert_eq!(
         said,
         format!(
-            "raft-node: cannot use data folder {folder}: the cluster is at feature level 2, which never goes back, and this \
-             version supports level 1: run one that supports level 2"
+            "raft-node: cannot use data folder {folder}: the cluster is at feature level 2, which cannot be lowered, and this \
+             version supports level 1: run a version that supports level 2"
         )
     );
     cluster.node(node).install(LATER);

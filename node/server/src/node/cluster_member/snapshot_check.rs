@@ -56,9 +56,9 @@ impl SnapshotCheck {
             return;
         }
         self.contradiction = Some(format!(
-            "the snapshot up to entry {index} contradicts the log: the snapshot has term {term}, operation {operation_index} and running \
-             hash {running_hash:016x} there, the log has term {}, operation {} and running hash {:016x}: one of the two is damaged; \
-             {REPLACE}",
+            "the snapshot up to entry {index} contradicts the log: the snapshot has term {term}, operation {operation_index} \
+             and running hash {running_hash:016x} there, the log has term {}, operation {} and running hash {:016x}: the \
+             snapshot or the log is damaged; {REPLACE}",
             entry.term, entry.operation_index, entry.running_hash
         ));
     }

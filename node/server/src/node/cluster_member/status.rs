@@ -106,19 +106,20 @@ impl ClusterMember {
         }
         if self.raft.is_suspect() {
             return Some(
-                "the end of its log was damaged; it does not vote until a leader has sent the committed entries again"
+                "the end of its log was damaged; until a leader has sent the committed entries again, its vote counts only if \
+                 all other voters vote for the same candidate"
                     .to_owned(),
             );
         }
         if let Some(version) = self.removed_by() {
             return Some(format!(
-                "was removed from the cluster with configuration {version}: stop it for good, or start it again, which moves \
+                "was removed from the cluster with configuration {version}: stop it permanently, or start it again, which moves \
                  its data aside, and add it as a new member"
             ));
         }
         if self.replicator.feed.waits_for_snapshot() {
             return Some(
-                "its replicator's executor needs a newer snapshot than this node has, and waits for one from the leader"
+                "its replicator's executor needs a newer snapshot than this node has, and waits for the leader's snapshot"
                     .to_owned(),
             );
         }

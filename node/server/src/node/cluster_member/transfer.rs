@@ -178,7 +178,7 @@ impl ClusterMember {
         });
         let installed = installed.map_err(|why| {
             let file = store.snapshots.file(position.index);
-            format!("{file} contradicts the log: {why}: one of the two is damaged; {REPLACE}")
+            format!("{file} contradicts the log: {why}: the snapshot or the log is damaged; {REPLACE}")
         })?;
         let node = self.membership.node_of(leader);
         if installed == Installed::LogReplaced {

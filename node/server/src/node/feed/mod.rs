@@ -273,7 +273,10 @@ impl Feed {
             return;
         };
         if restoring.is_snapshot_removed() {
-            return self.start_over("newer snapshots took the place of the one being restored", steps);
+            return self.start_over(
+                "newer snapshots replaced the snapshot that was being restored",
+                steps,
+            );
         }
         steps.extend(restoring.next_step());
     }
@@ -287,7 +290,7 @@ impl Feed {
             return has_more;
         }
         self.start_over(
-            "a snapshot took the place of operations that are still to be fed",
+            "a snapshot replaced operations that the replicator has not received yet",
             steps,
         );
         false

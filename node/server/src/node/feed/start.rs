@@ -41,7 +41,7 @@ impl Feed {
         };
         if !self.is_own_cluster(&position, view) {
             let why = format!(
-                "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right folder or an empty one",
+                "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right folder or an empty folder",
                 position.cluster_id.map_or_else(String::new, |id| id.to_string()),
                 self.cluster
             );
@@ -182,6 +182,6 @@ fn difference(place: Place, view: View<'_>, read_back: &ReadBack) -> String {
     format!(
         "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \
          running hash there is {running_hash:016x}, this node's {own:016x}; 'raftctl verify' names the first operation \
-         that differs; empty its data folder so that it receives them anew"
+         that differs; empty its data folder so that it receives the operations again"
     )
 }

@@ -168,14 +168,14 @@ impl Formation {
             }
         }
         if self.was_removed {
-            return "belongs to no cluster: it was removed from one (the folder removed-... beside its data holds the old data), so it \
-                    does not form another one with its peers; it waits to be added as a new member"
+            return "belongs to no cluster: it was removed from its cluster (the folder removed-... beside its data holds the old \
+                data), so it does not form a new cluster with its peers; it waits to be added as a new member"
                 .to_owned();
         }
         if !removed.is_empty() {
             return format!(
-                "belongs to no cluster, and does not form one with nodes that were removed from one: {}; it waits to be added as a new \
-                 member",
+                "belongs to no cluster, and does not form a new cluster with nodes that were removed from a cluster: {}; it \
+                 waits to be added as a new member",
                 removed.join(", ")
             );
         }
@@ -375,7 +375,7 @@ mod tests {
         let peer = formation(1, &[(2, unformed(2)), (3, PeerReport::WasRemoved)]);
         assert_eq!(peer.decide(), Decision::Wait);
         let reason = peer.waiting_for();
-        assert!(reason.contains("removed from one: Node 3"), "{reason}");
+        assert!(reason.contains("removed from a cluster: Node 3"), "{reason}");
         // A cluster may list it again.
         let mut added_again = formation(1, &[(2, added()), (3, PeerReport::WasRemoved)]);
         added_again.forbid_forming();

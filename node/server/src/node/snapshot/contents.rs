@@ -71,19 +71,19 @@ impl Contents {
         let origin = Origin { cluster, member };
         if manifest.index > INDEX_MAX {
             return Err(format!(
-                "it ends with entry {}, which no log comes to",
+                "it ends with entry {}, which is above the maximum log index",
                 manifest.index
             ));
         }
         if place.index == 0 || place.index > manifest.index || place.term > manifest.term {
             return Err(format!(
-                "its metadata speak of operation {} of term {}, which a log up to entry {} of term {} does not hold",
+                "its metadata name operation {} of term {}, which a log up to entry {} of term {} does not hold",
                 place.index, place.term, manifest.index, manifest.term
             ));
         }
         if state_bytes > manifest.whole.bytes {
             return Err(format!(
-                "its metadata speak of a state of {state_bytes} bytes, of which it has {} at most",
+                "its metadata name a state of {state_bytes} bytes, but the whole snapshot has only {}",
                 manifest.whole.bytes
             ));
         }

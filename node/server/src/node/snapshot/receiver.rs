@@ -122,7 +122,7 @@ impl SnapshotReceiver {
     ) -> Option<SnapshotAnswer> {
         let refused = |why: String| Some(SnapshotAnswer::Refused(why));
         if raft.role() == RoleName::Leader {
-            return refused("it leads itself".to_owned());
+            return refused("it is the leader".to_owned());
         }
         if !raft.accepts_snapshot(manifest.index) {
             return Some(SnapshotAnswer::Installed);
@@ -131,7 +131,7 @@ impl SnapshotReceiver {
             && !matches!(incoming.stage, Stage::Receiving)
         {
             if incoming.manifest != manifest {
-                return refused("it starts from another one at this moment".to_owned());
+                return refused("it is installing another snapshot".to_owned());
             }
             // The response follows when the snapshot is installed.
             incoming.from = from;
@@ -344,7 +344,7 @@ fn check(manifest: &Manifest, contents: &Contents, raft: &Raft) -> Result<(), St
             .is_some_and(|hash| hash != place.running_hash);
     if differs {
         return Err(format!(
-            "it ends with entry {last} of term {} and operation {}, running hash {:016x}, which is not what is committed here",
+            "it ends with entry {last} of term {} and operation {}, running hash {:016x}, which differs from this node's committed log",
             manifest.term, place.index, place.running_hash
         ));
     }

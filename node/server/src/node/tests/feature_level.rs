@@ -11,7 +11,7 @@ use super::follower::invitation;
 use super::node::{TestNode, config, empty_disk, waiting_config};
 use crate::node::NodeConfig;
 
-const REFUSAL: &str = "the cluster is at feature level 2, which never goes back, and this version supports level 1: run one that \
+const REFUSAL: &str = "the cluster is at feature level 2, which cannot be lowered, and this version supports level 1: run a version that \
                        supports level 2";
 
 fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
@@ -57,7 +57,7 @@ fn version_that_dropped_the_level_names_the_version_to_run_first() {
     let refused = start(&node.disk, Supports::new(min, max).unwrap());
     let refused = refused.err().unwrap().to_string();
     assert!(
-        refused.contains("first run one that supports both 1 and 2 on all nodes"),
+        refused.contains("first run a version that supports both 1 and 2 on all nodes"),
         "{refused}"
     );
 }

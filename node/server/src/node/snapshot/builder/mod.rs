@@ -275,8 +275,12 @@ impl SnapshotBuilder {
         match (&self.state, snapshot) {
             (State::Ordered(_), Some(state)) => self.begin(id, state, progress, snapshots, now)?,
             (State::Writing(_), None) => {}
-            (_, None) => return Err("the first piece of its snapshot does not say of what".to_owned()),
-            (_, Some(_)) => return Err("a snapshot begins within another".to_owned()),
+            (_, None) => {
+                return Err("the first chunk of its snapshot does not describe the snapshot".to_owned());
+            }
+            (_, Some(_)) => {
+                return Err("a snapshot begins before the previous snapshot is complete".to_owned());
+            }
         }
         let State::Writing(writer) = &mut self.state else {
             return Ok(());
@@ -317,7 +321,7 @@ impl SnapshotBuilder {
         let held = log.replicated_state().operation_index;
         if place.index > held {
             return Err(format!(
-                "its snapshot holds operation {}, of which there are {held} here",
+                "its snapshot holds operation {}, but this node's log ends with operation {held}",
                 place.index
             ));
         }
@@ -333,7 +337,7 @@ impl SnapshotBuilder {
         };
         if term != place.term {
             return Err(format!(
-                "its snapshot is at operation {} of term {}, which is of term {term} here",
+                "its snapshot is at operation {} of term {}, which has term {term} in this node's log",
                 place.index, place.term
             ));
         }

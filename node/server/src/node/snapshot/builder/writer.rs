@@ -74,7 +74,7 @@ impl SnapshotWriter {
         let end = offset.saturating_add(data.len() as u64);
         if offset != self.state_received || end > whole || data.is_empty() && whole > 0 {
             return Err(format!(
-                "a piece of its snapshot is {} bytes at {offset}, where {} of {whole} bytes came before",
+                "a chunk of its snapshot has {} bytes at offset {offset}, after {} of {whole} bytes were received",
                 data.len(),
                 self.state_received
             ));
