@@ -206,7 +206,7 @@ impl fmt::Display for Notice {
             Self::DiskRecovered { node, after } => {
                 write!(
                     f,
-                    "Node {node} continues: its disk completed a write after {after:.1?}"
+                    "Node {node} goes on: its disk completed a write after {after:.1?}"
                 )
             }
             Self::MembershipChangeStarted { node, before, after } => {

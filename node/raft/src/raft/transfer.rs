@@ -7,7 +7,7 @@ use crate::ids::{MemberId, NodeNumber, Term};
 use crate::message::Body;
 use crate::time::Time;
 
-const RESIGNED: &str = "it is no longer a voter";
+const RESIGNED: &str = "it is no voter any more";
 
 /// A transfer in progress.
 #[derive(Debug)]

@@ -368,7 +368,7 @@ impl fmt::Display for Notice {
                 index,
             } => write!(
                 f,
-                "Node {node} is of cluster {cluster}, which was recovered from cluster {before}: its replicator continues \
+                "Node {node} is of cluster {cluster}, which was recovered from cluster {before}: its replicator goes on \
                  after index {index}"
             ),
             Self::Cut { node, from } => {
@@ -386,11 +386,11 @@ impl fmt::Display for Notice {
             }
             Self::Compacted { node, first } => write!(
                 f,
-                "Node {node}: its replicator holds operations from index {first} on, earlier operations are in snapshots"
+                "Node {node}: its replicator holds operations from index {first} on, earlier ones are in snapshots"
             ),
             Self::ExecutorGoesOn { node, after, before } => write!(
                 f,
-                "Node {node}: its executor continues after index {after}; the last position known to its replicator was {before}"
+                "Node {node}: its executor goes on after index {after}, which was at {before} as far as its replicator knew"
             ),
             Self::ExecutesForAll { node, term, after } => write!(
                 f,

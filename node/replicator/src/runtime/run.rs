@@ -196,7 +196,7 @@ fn resume_quarantine(config: &Config) -> Result<(), String> {
     })?;
     if let Some(place) = moved {
         info!(
-            "Node {}: its replicator begins with an empty log; the data of the previous cluster is now in {}",
+            "Node {}: its replicator begins anew, what it held of another cluster is in {} now",
             config.node,
             place.display()
         );

@@ -246,7 +246,7 @@ impl Node {
     fn wal_event(&mut self, now: Time, event: WalEvent<Entry>) {
         if let WalEvent::Full(is_full) = event {
             let line = if is_full {
-                "has a full disk: as Leader it hands over to a node with free space, and refuses submissions until space is available"
+                "has a full disk: as Leader it hands over to a node with room, and refuses submissions until there is any"
             } else {
                 "has room on its disk again"
             };
@@ -261,7 +261,7 @@ impl Node {
     fn snapshot_event(&mut self, now: Time, event: SnapshotEvent) {
         if let SnapshotEvent::Full(is_full) = event {
             let line = if is_full {
-                "has no room on its disk for a snapshot: the snapshot is written once space is available"
+                "has no room on its disk for a snapshot: it is written once there is"
             } else {
                 "has room on its disk for its snapshot"
             };

@@ -49,7 +49,7 @@ impl Node {
             outputs.push(Output::Notice(Notice::NewMember { node, member }));
         }
         for damage in &recovered.damages {
-            let what = format!("continues without a snapshot: {damage}");
+            let what = format!("goes on without a snapshot: {damage}");
             outputs.push(Output::Notice(Notice::Plain { node, what }));
         }
         let state = match identity.cluster.filter(|_| identity.formed) {

@@ -481,7 +481,7 @@ impl Cluster {
                     self.count(Seen::MadeWayForDisk);
                 } else if why.starts_with("its own replicator") {
                     self.count(Seen::MadeWayForExecution);
-                } else if why.contains("no longer a voter") {
+                } else if why.contains("no voter") {
                     self.count(Seen::LeaderRemoved);
                 }
             }

@@ -399,7 +399,7 @@ async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
     pod.program().lines.wait("less of the log", |lines| {
         lines
             .iter()
-            .any(|line| line.contains("earlier operations are in snapshots"))
+            .any(|line| line.contains("earlier ones are in snapshots"))
     });
     pod.serving.take();
     pod.machine = Machine::default();

@@ -191,17 +191,17 @@ impl ClusterMember {
         let bytes = self.log_retention.size.total();
         let line = if let (true, Some(failure)) = (is_full, self.snapshot_failure()) {
             format!(
-                "has {bytes} bytes of log, which is its limit, and cannot compact the log, as all snapshots fail: {}: it hands \
-                 leadership over, or refuses submissions until a snapshot succeeds",
+                "has {bytes} bytes of log, as much as it keeps, and no snapshot can take their place, as all attempts fail: {}: it \
+                 hands leadership over, or refuses submissions until one succeeds",
                 failure.message
             )
         } else if is_full {
             format!(
-                "has {bytes} bytes of log, which is its limit, and its replicator has to execute more before the log can be \
-                 compacted: it hands leadership over, or refuses submissions until then"
+                "has {bytes} bytes of log, as much as it keeps, and its replicator has to execute more before a snapshot can take \
+                 their place: it hands leadership over, or refuses submissions until then"
             )
         } else {
-            "has compacted its log, and has room for more".to_owned()
+            "has let go of log that is in a snapshot, and has room for more".to_owned()
         };
         outputs.push(self.notice(line));
     }

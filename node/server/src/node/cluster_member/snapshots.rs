@@ -73,7 +73,7 @@ impl ClusterMember {
             SnapshotEvent::Read { id, data } => (id, Some(data)),
             SnapshotEvent::Gone { id } => (id, None),
             SnapshotEvent::Damaged { id, damage } => {
-                outputs.push(self.notice(format!("continues without a snapshot: {damage}")));
+                outputs.push(self.notice(format!("goes on without a snapshot: {damage}")));
                 (id, None)
             }
         };

@@ -126,7 +126,7 @@ fn failure_of_the_executors_copies_is_reported() {
     assert!(
         notices
             .iter()
-            .any(|line| line.contains("all snapshots fail: no copy")),
+            .any(|line| line.contains("all attempts fail: no copy")),
         "{notices:?}"
     );
     pod.send(status(None));

@@ -281,7 +281,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             status.failure.take().is_some() || !was_connected
         };
         if self.link.status.send_if_modified(resumed) {
-            info!("Node {}: {} works again", self.link.node, self.endpoint);
+            info!("Node {}: {} goes on", self.link.node, self.endpoint);
         }
     }
 

@@ -217,10 +217,7 @@ impl StateMachine {
     /// Clears the failure, and logs the recovery.
     fn clear_failure(&mut self) {
         if self.failures > 0 {
-            info!(
-                "Node {}: the state machine at {} works again",
-                self.node, self.url
-            );
+            info!("Node {}: the state machine at {} goes on", self.node, self.url);
         }
         self.failures = 0;
         self.status
