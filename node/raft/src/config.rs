@@ -31,7 +31,8 @@ pub struct Config {
     pub election_timeout_max: Duration,
     /// Interval between heartbeats to each follower.
     pub heartbeat_interval: Duration,
-    /// After a follower was sent a commit index, the next commit index waits this long for a message with entries.
+    /// After a follower was sent a commit index, the next commit index waits this long for a message with entries. For a follower that
+    /// the last commit did not need, entries wait as well.
     pub commit_notice_interval: Duration,
     /// Limit on entries in flight to one follower: enough to fill a link, and little to send again after a failure.
     pub in_flight_bytes_max: usize,

@@ -73,6 +73,8 @@ pub struct Raft {
     /// just before; a member that has never been in any term has heard none.
     leader_heard_at: Option<Time>,
     election_deadline: Time,
+    /// An outdated candidate has shortened the election timeout. Doing that repeatedly would split votes.
+    is_timeout_halved: bool,
     full: Full,
     /// A snapshot that ends after this entry would make room in the log.
     wants_snapshot: Option<LogIndex>,
@@ -170,6 +172,7 @@ impl Raft {
             leader: None,
             leader_heard_at: (term > 0 && !config.planted.has(Bug::VoteAfterRestart)).then_some(now),
             election_deadline: now,
+            is_timeout_halved: false,
             full: Full::default(),
             wants_snapshot: None,
             execution_fails_since: None,
@@ -502,6 +505,7 @@ impl Raft {
     fn reset_election_timer(&mut self, now: Time) {
         let (low, high) = (self.config.election_timeout_min, self.config.election_timeout_max);
         let spread = u64::try_from(high.saturating_sub(low).as_micros()).unwrap_or(u64::MAX - 1);
+        self.is_timeout_halved = false;
         // A candidate votes for itself, so it must wait as long as any voter.
         self.election_deadline =
             now + self.vote_timeout() + Duration::from_micros(self.random.random_range(0..=spread));

@@ -125,6 +125,11 @@ impl Raft {
             return self.send(from, term, Body::Vote { pre_vote, answer });
         }
         if request.pre_vote {
+            // Under load, only a quorum has the last entries. Its members make up for the timeouts of the others, which cannot win.
+            if self.leader.is_some() && now < self.election_deadline && !self.is_timeout_halved {
+                self.is_timeout_halved = true;
+                self.election_deadline = now + (self.election_deadline - now) / 2;
+            }
             return self.reject_vote(from, true);
         }
         self.observe_term(now, term);

@@ -184,6 +184,11 @@ impl Raft {
             return;
         }
         let before = mem::replace(&mut self.commit, reached);
+        if let Role::Leader(leader_state) = &mut self.role {
+            for progress in leader_state.peers.values_mut() {
+                progress.is_outside_quorum = progress.match_index < reached;
+            }
+        }
         self.durability.committed(reached, now);
         self.log.commit_to(reached);
         self.log.evict(own);

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::feature::Supports;
 use crate::ids::{LogIndex, OperationIndex};
+use crate::log::Log;
 use crate::message::{READS_MAX, ReadAnswer};
 use crate::time::Time;
 
@@ -40,6 +41,12 @@ pub struct Progress {
     pub(super) commit_sent: LogIndex,
     /// Until then, a later commit index gets no message of its own.
     pub(super) next_commit_notice: Time,
+    /// Whether the last commit was reached without it.
+    pub(super) is_outside_quorum: bool,
+    /// Until then, further entries may wait.
+    pub(super) next_entries: Time,
+    /// Whether entries wait.
+    entries_wait: bool,
     /// Whether entries for it are being read from the leader's disk.
     pub(super) reading: bool,
     /// A message that the next flush sends even without entries.
@@ -109,6 +116,9 @@ impl Progress {
             acknowledged_round: 0,
             commit_sent: 0,
             next_commit_notice: now,
+            is_outside_quorum: false,
+            next_entries: now,
+            entries_wait: false,
             reading: false,
             pending_send: PendingSend::Heartbeat,
             read_answers: Vec::new(),
@@ -189,9 +199,24 @@ impl Progress {
         (self.pipelining || due && !self.has_probed) && !self.reading && !self.needs_snapshot()
     }
 
-    /// When a message is due that only carries this commit index.
+    /// Decides whether new entries wait. While faster members commit them, this follower needs a single message and sync for all of
+    /// them. It joins the quorum again once it acknowledges an entry before its commit.
+    pub(super) fn delay_entries(&mut self, log: &Log, now: Time) -> bool {
+        let has_message = self.pending_send != PendingSend::Nothing || !self.read_answers.is_empty();
+        self.entries_wait = self.is_outside_quorum
+            && self.pipelining
+            && !has_message
+            && now < self.next_entries.min(self.next_commit_notice)
+            // A follower that catches up from disk gets large messages anyway.
+            && log.entry(self.next_index).is_some();
+        self.entries_wait
+    }
+
+    /// When a message is due that carries this commit index, or delayed entries.
     pub(super) fn commit_notice_due(&self, commit: LogIndex) -> Time {
-        if self.pipelining && self.commit_sent < commit {
+        if self.entries_wait {
+            self.next_entries.min(self.next_commit_notice)
+        } else if self.pipelining && self.commit_sent < commit {
             self.next_commit_notice
         } else {
             Time::NEVER

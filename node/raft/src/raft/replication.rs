@@ -1,5 +1,6 @@
 //! Log replication on the leader: messages to the followers and their responses (Raft 5.3).
 
+use std::cmp::Reverse;
 use std::mem;
 
 use super::progress::PendingSend;
@@ -20,9 +21,22 @@ impl Raft {
             return;
         };
         let round = leader_state.next_round(now);
-        let peers: Vec<MemberId> = leader_state.peers.keys().copied().collect();
+        let mut peers = Vec::with_capacity(leader_state.peers.len());
+        for (&id, progress) in &mut leader_state.peers {
+            // Changes of members and of the leader never wait.
+            if progress.commit_sent < self.log.replicated_state().configuration.version
+                || self.transfer.is_some()
+            {
+                progress.next_commit_notice = now;
+            }
+            if !progress.delay_entries(&self.log, now) {
+                peers.push((Reverse(progress.next_index), id));
+            }
+        }
+        // The quorum comes first, and followers that get the same entries can share their encoding.
+        peers.sort_unstable();
         let mut sent = false;
-        for id in peers {
+        for (_, id) in peers {
             let paused = self.is_paused_while_full(now, id);
             while self.send_next(now, id, round, paused) {
                 sent = true;
@@ -68,10 +82,6 @@ impl Raft {
                 }
             }
         }
-        // Members act on a committed configuration, so it never waits.
-        if progress.commit_sent < self.log.committed_configuration().version {
-            progress.next_commit_notice = now;
-        }
         let push_commit = progress.commit_notice_due(self.commit) <= now;
         if entries.is_empty() && !due && !push_commit && progress.read_answers.is_empty() {
             return false;
@@ -98,6 +108,7 @@ impl Raft {
         };
         if let Some(last) = entries.last() {
             progress.record_sent(last.log_index, entries.iter().map(Entry::weight).sum());
+            progress.next_entries = now + self.config.commit_notice_interval;
         }
         if mem::replace(&mut progress.commit_sent, commit) < commit {
             progress.next_commit_notice = now + self.config.commit_notice_interval;

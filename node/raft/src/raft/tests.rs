@@ -13,6 +13,7 @@ mod leadership_transfer;
 mod leases;
 mod log_replication;
 mod membership;
+mod pacing;
 mod proposals;
 mod read_index;
 mod sessions;

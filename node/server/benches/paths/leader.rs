@@ -33,7 +33,11 @@ impl Leader {
     fn elected() -> Self {
         let random = ChaCha8Rng::seed_from_u64(1);
         let raft = Raft::new(
-            Config::new(id(LEADER)),
+            // As without load: every follower gets every entry at once.
+            Config {
+                commit_notice_interval: Duration::ZERO,
+                ..Config::new(id(LEADER))
+            },
             HardState::default(),
             empty_log(),
             random,
