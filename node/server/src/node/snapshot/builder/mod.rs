@@ -1,10 +1,11 @@
 //! Builds snapshots. The node orders the state of the executor from its replicator, which chooses the operation. Meanwhile the builder
-//! brings a replicated state to the same operation, entry by entry from disk. Both are stored.
+//! brings a replicated state to the same operation, entry by entry from disk, from the last checkpoint on. Both are stored.
 //!
 //! The builder keeps its own replicated state at the newest snapshot, so that it need not read that snapshot back to build the next
 //! snapshot. Each call does a bounded amount of work: a batch of entries, or as much of the replicated state as the disk's queue has
 //! room for.
 
+mod checkpoints;
 mod failures;
 mod progress;
 mod requests;
@@ -28,6 +29,7 @@ use crate::node::api::{
 };
 use crate::node::log_budget::SnapshotInterval;
 
+use checkpoints::Checkpoints;
 use failures::Failures;
 pub(in crate::node) use progress::Progress;
 use requests::SnapshotRequests;
@@ -55,6 +57,7 @@ pub(in crate::node) struct SnapshotBuilder {
     applied_through: LogIndex,
     /// Entries from this index on are being read back from disk.
     reading_from: Option<LogIndex>,
+    checkpoints: Checkpoints,
     state: State,
     last_order: u64,
     /// After a failed attempt, the next attempt starts at this time at the earliest.
@@ -98,6 +101,7 @@ impl SnapshotBuilder {
             replicated_state,
             applied_through,
             reading_from: None,
+            checkpoints: Checkpoints::default(),
             state: State::Idle,
             last_order: 0,
             not_before: None,
@@ -178,6 +182,17 @@ impl SnapshotBuilder {
             // A snapshot from the leader may end beyond the known commit index until the log begins after it.
             _ => newest.min(progress.committed),
         };
+        if self.reading_from.is_none()
+            && let Some((index, state)) = self.checkpoints.take(target, progress.log)
+            && index > self.applied_through
+        {
+            self.reset(state, index);
+        }
+        // The replicator has chosen the operation of an ordered snapshot, perhaps long ago: the checkpoint before it has to stay.
+        if !matches!(self.state, State::Ordered(_)) {
+            self.checkpoints
+                .update(progress, self.interval, self.applied_through);
+        }
         if self.applied_through < target {
             if self.reading_from.is_none() {
                 self.reading_from = Some(self.applied_through + 1);
@@ -429,7 +444,7 @@ impl SnapshotBuilder {
         self.state = State::Idle;
     }
 
-    /// The log now begins after a snapshot from the leader, which has this replicated state.
+    /// Continues with the replicated state of a checkpoint, or of a snapshot from the leader after which the log now begins.
     pub(in crate::node) fn reset(&mut self, replicated_state: ReplicatedState, applied_through: LogIndex) {
         self.replicated_state = replicated_state;
         self.applied_through = applied_through;
