@@ -32,6 +32,8 @@ pub struct Taken<C> {
 #[derive(Debug)]
 pub struct Queue<C> {
     waiting: VecDeque<(Ticket, Bytes, C)>,
+    /// The bytes of these operations.
+    bytes: usize,
     next: Ticket,
     last_taken: Option<Ticket>,
     /// Number of waiting submissions at which those without a caller are removed.
@@ -42,6 +44,7 @@ impl<C> Default for Queue<C> {
     fn default() -> Self {
         Self {
             waiting: VecDeque::new(),
+            bytes: 0,
             next: Ticket::default(),
             last_taken: None,
             clean_at: 0,
@@ -55,7 +58,9 @@ impl<C> Queue<C> {
         if self.waiting.len() >= self.clean_at.max(WAITING_MIN) {
             self.waiting.retain(|(_, _, caller)| !has_given_up(caller));
             self.clean_at = self.waiting.len() * 2;
+            self.bytes = self.waiting.iter().map(|(_, operation, _)| operation.len()).sum();
         }
+        self.bytes += operation.len();
         let ticket = self.next;
         self.next.0 += 1;
         self.waiting.push_back((ticket, operation, caller));
@@ -70,6 +75,7 @@ impl<C> Queue<C> {
             && let Some((ticket, operation, caller)) = self.waiting.pop_front()
         {
             if has_given_up(&caller) {
+                self.bytes -= operation.len();
                 continue;
             }
             let Some(sequence) = sequences.begin() else {
@@ -84,11 +90,13 @@ impl<C> Queue<C> {
                 caller,
             });
         }
+        self.bytes -= bytes;
         message
     }
 
     /// Removes all submissions without sending them, and returns their callers.
     pub fn give_back(&mut self) -> impl Iterator<Item = C> + use<C> {
+        self.bytes = 0;
         std::mem::take(&mut self.waiting)
             .into_iter()
             .map(|(_, _, caller)| caller)
@@ -97,6 +105,11 @@ impl<C> Queue<C> {
     /// Whether a message may have taken the submission. If not, and its caller has given up, it is never sent.
     pub fn may_be_sent(&self, ticket: Ticket) -> bool {
         Some(ticket) <= self.last_taken
+    }
+
+    /// Whether the next message would be full.
+    pub(super) fn fills_message(&self) -> bool {
+        self.waiting.len() >= OPERATIONS_MAX || self.bytes >= MESSAGE_BYTES_MAX
     }
 
     /// The number of submissions that the next message takes at most.
@@ -137,6 +150,19 @@ mod tests {
                 expected
             );
             assert!(queue.next_message_len() > 0);
+        }
+    }
+
+    #[test]
+    fn operations_or_bytes_fill_a_message() {
+        let (mut queue, mut sequences) = (Queue::default(), Sequences::new(1));
+        for (bytes, operations, gives_up) in [(64 << 10, 16, true), (64 << 10, 16, false), (1, 256, false)] {
+            for _ in 0..operations {
+                assert!(!queue.fills_message());
+                queue.push(vec![7; bytes].into(), (), |()| false);
+            }
+            assert!(queue.fills_message());
+            queue.take(&mut sequences, |()| gives_up);
         }
     }
 

@@ -18,8 +18,10 @@ use crate::{
     session::Sequences,
 };
 
-/// Maximum number of messages in progress. More would be smaller, and cost more.
+/// Maximum number of messages in progress.
 const MESSAGES_MAX: usize = 4;
+/// Beyond this number, only full messages are sent: each message costs every member a sync.
+const PARTIAL_MESSAGES_MAX: usize = 2;
 /// A message waits for at most this many turns of the runtime's other tasks.
 const GATHERING_TURNS_MAX: usize = 16;
 /// Time limit for opening the session.
@@ -39,7 +41,12 @@ pub(super) struct Sender {
 impl Sender {
     /// The task for another message, if that is needed and allowed. Start it after releasing the state.
     pub(super) fn if_needed(client: &Client, state: &mut State) -> Option<Self> {
-        if state.is_gathering || state.senders >= MESSAGES_MAX || state.queue.next_message_len() == 0 {
+        let senders_max = if state.queue.fills_message() {
+            MESSAGES_MAX
+        } else {
+            PARTIAL_MESSAGES_MAX
+        };
+        if state.is_gathering || state.senders >= senders_max || state.queue.next_message_len() == 0 {
             return None;
         }
         state.is_gathering = true;
