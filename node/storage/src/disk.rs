@@ -4,6 +4,7 @@ mod file_disk;
 mod file_name;
 mod folder_lock;
 mod in_place;
+mod page_cache;
 mod reserve;
 #[cfg(any(test, feature = "simulation"))]
 pub mod simulated;

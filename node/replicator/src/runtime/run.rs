@@ -184,7 +184,7 @@ async fn open_folder(config: &Config) -> Result<FileDisk, String> {
         .await
         .map_err(|error| format!("opening the data folder failed: {error}"))?;
     opened
-        .map(FileDisk::allocating)
+        .map(|disk| disk.allocating().releasing_pages())
         .map_err(|error| error.to_string())
 }
 

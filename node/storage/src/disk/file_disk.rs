@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::folder_lock::FolderLock;
 use super::in_place;
+use super::page_cache::{self, PageCache};
 use super::reserve::Reserve;
 use super::zeros::Zeros;
 use super::{Disk, DiskError, DiskErrorKind, FileInfo, FileName, Op, Outcome};
@@ -30,6 +31,8 @@ pub struct FileDisk {
     handle: File,
     files: BTreeMap<FileName, File>,
     zeros: Zeros,
+    /// `None` if the kernel alone decides about cached pages.
+    page_cache: Option<PageCache>,
     /// Files are only overwritten in place with an attribute.
     needs_attribute: bool,
     reserve: Reserve,
@@ -66,6 +69,7 @@ impl FileDisk {
             handle,
             files: BTreeMap::new(),
             zeros: Zeros::written(),
+            page_cache: None,
             reserve: Reserve::of(folder),
             lock,
         })
@@ -77,6 +81,14 @@ impl FileDisk {
     pub fn allocating(mut self) -> Self {
         // With copy-on-write, only space that was written is sure to be overwritten in place.
         self.zeros.allocates = !self.needs_attribute;
+        self
+    }
+
+    /// Releases written pages from the kernel's cache while nothing is read. It suits few large writes: a write that ends within a
+    /// page of a reused file has to read that page first.
+    #[must_use]
+    pub fn releasing_pages(mut self) -> Self {
+        self.page_cache = Some(PageCache::default());
         self
     }
 
@@ -123,10 +135,19 @@ impl FileDisk {
     }
 
     fn write(&mut self, name: FileName, offset: u64, data: &[Bytes]) -> Result<(), Failure> {
+        let bytes = data.iter().map(|piece| piece.len() as u64).sum();
+        let unread = self
+            .page_cache
+            .as_mut()
+            .and_then(|cache| cache.written(offset, bytes));
         let file = self.file(name).map_err(Failure::before)?;
         write_all(file, offset, data).map_err(Failure::before)?;
         // After a failed sync, the system may have discarded the data, regardless of the error.
-        file.sync_data().map_err(Failure::sync)
+        file.sync_data().map_err(Failure::sync)?;
+        if let Some(range) = unread {
+            page_cache::release(file, range);
+        }
+        Ok(())
     }
 
     fn create(&mut self, name: FileName, head: &Bytes, length: u64) -> Result<(), Failure> {
@@ -158,6 +179,9 @@ impl FileDisk {
     }
 
     fn read(&mut self, name: FileName, offset: u64, length: usize) -> Result<Bytes, Failure> {
+        if let Some(cache) = &mut self.page_cache {
+            cache.read();
+        }
         let file = self.file(name).map_err(Failure::before)?;
         let mut buffer = vec![0; length];
         let mut read = 0;
