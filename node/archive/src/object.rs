@@ -121,7 +121,7 @@ impl Head {
         self.body_bytes.saturating_add(HEAD_BYTES as u64)
     }
 
-    /// The whole object. `body` is that of [`Head::new`].
+    /// The head, followed by `body`: with that of [`Head::new`], the whole object.
     pub fn encode(&self, body: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
         out.put_slice(MAGIC);

@@ -9,7 +9,7 @@ use prost::encoding::{decode_varint, encode_varint};
 use raftlog_proto::OPERATION_BYTES_MAX;
 use raftlog_raft::replicated_state::running_hash;
 
-use crate::object::{Head, Kind, Place, Times};
+use crate::object::{HEAD_BYTES, Head, Kind, Place, Times};
 
 /// Room for the three numbers of a usual operation.
 const NUMBERS_BYTES: usize = 8;
@@ -34,22 +34,25 @@ pub fn encode(cluster: u64, before: Place, operations: &[Operation]) -> Option<V
         earliest: first.received,
         latest: first.received,
     };
-    let bytes = operations
+    let bytes: usize = operations
         .iter()
         .map(|operation| operation.data.len() + NUMBERS_BYTES)
         .sum();
-    let (mut body, mut term, mut received) = (Vec::with_capacity(bytes), 0, 0);
+    let (mut object, mut term, mut received) = (Vec::with_capacity(HEAD_BYTES + bytes), 0, 0);
+    object.resize(HEAD_BYTES, 0);
     for operation in operations {
-        encode_varint(operation.term.wrapping_sub(term), &mut body);
-        encode_varint(zigzag(operation.received.wrapping_sub(received)), &mut body);
-        encode_varint(operation.data.len() as u64, &mut body);
-        body.extend_from_slice(&operation.data);
+        encode_varint(operation.term.wrapping_sub(term), &mut object);
+        encode_varint(zigzag(operation.received.wrapping_sub(received)), &mut object);
+        encode_varint(operation.data.len() as u64, &mut object);
+        object.extend_from_slice(&operation.data);
         (term, received) = (operation.term, operation.received);
         times.earliest = times.earliest.min(received);
         times.latest = times.latest.max(received);
     }
-    let head = Head::new(Kind::Segment, cluster, (before, last.place), times, &body);
-    Some(head.encode(&body))
+    let (start, body) = object.split_at_mut(HEAD_BYTES);
+    let head = Head::new(Kind::Segment, cluster, (before, last.place), times, body);
+    start.copy_from_slice(&head.encode(&[]));
+    Some(object)
 }
 
 /// Reads a segment whose head was checked with its body, and checks that its operations lead from one running hash to the other.

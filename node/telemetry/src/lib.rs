@@ -13,6 +13,7 @@ pub mod bucket;
 pub mod clock;
 pub mod exit;
 pub mod exposition;
+pub mod heap;
 pub mod hostname;
 pub mod http;
 pub mod lines;

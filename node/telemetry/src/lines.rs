@@ -183,7 +183,7 @@ fn write_all(mut lines: mpsc::Receiver<Item>, mut out: Out<impl Write>, written:
         let mut count = 0;
         while let Some(item) = next {
             match item {
-                Item::Line(line) => out.line(&line),
+                Item::Line(line) => out.line(line),
                 Item::Written(then) => {
                     out.flush();
                     then();
@@ -209,8 +209,12 @@ struct Out<W> {
 }
 
 impl<W: Write> Out<W> {
-    fn line(&mut self, line: &str) {
-        self.buffer.extend_from_slice(line.as_bytes());
+    fn line(&mut self, line: String) {
+        if self.buffer.is_empty() {
+            self.buffer = line.into_bytes();
+        } else {
+            self.buffer.extend_from_slice(line.as_bytes());
+        }
         self.buffer.push(b'\n');
         if self.buffer.len() >= BUFFER_BYTES {
             self.flush();

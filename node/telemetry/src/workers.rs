@@ -5,6 +5,9 @@ use std::thread::available_parallelism;
 
 use tokio::runtime::{Builder, Runtime};
 
+/// The largest usual buffer of a server.
+const BATCH_BYTES: usize = 4 << 20;
+
 /// A runtime with a worker for every second processor of the machine, because node and replicator share it, and with at most `workers_max`.
 ///
 /// A single worker runs tasks in the order in which they were woken: it reads all requests that have arrived before the task that
@@ -14,6 +17,7 @@ use tokio::runtime::{Builder, Runtime};
 /// # Errors
 /// If the system cannot start threads.
 pub fn runtime(name: &str, workers_max: usize) -> io::Result<Runtime> {
+    crate::heap::reuse_blocks(BATCH_BYTES);
     let workers = available_parallelism().map_or(1, |cores| (cores.get() / 2).clamp(1, workers_max));
     let mut builder = if workers == 1 {
         Builder::new_current_thread()

@@ -46,6 +46,7 @@ pub(super) async fn archive(
     signals: &mut Signals,
     note: &mut dyn FnMut(&Event),
 ) -> Result<(), Failure> {
+    raftlog_telemetry::heap::reuse_blocks(2 * raftlog_archive::chain::SEGMENT_BYTES);
     let replicators = replicators::find(common, FIND_TIMEOUT).await?.endpoints;
     let options = Options {
         timeout: arguments.snapshot_timeout,

@@ -18,6 +18,8 @@ use crate::runtime::story::ExecutesLine;
 
 /// Bytes of lines that are written together; a longer line is written alone.
 const CHUNK_BYTES: usize = 64 << 10;
+/// Room for a usual line.
+const LINE_BYTES: usize = 512;
 
 /// Prints operations in order.
 pub(super) struct LogExecutor {
@@ -50,6 +52,9 @@ impl LogExecutor {
                 // The check takes a lock, and only printing takes time.
                 if (number == 0 || first.is_none()) && run.revoked().is_cancelled() {
                     return;
+                }
+                if first.is_none() {
+                    chunk.reserve(CHUNK_BYTES.min((run.operations.len() - number) * LINE_BYTES) + LINE_BYTES);
                 }
                 self.render(operation, run.leader_term, &mut chunk);
                 let from = *first.get_or_insert(operation.index);
