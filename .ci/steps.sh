@@ -10,7 +10,7 @@ PATH+=:$PWD/target/ci/prometheus/usr/bin
 
 step_tools() {
   local missing=() tool
-  for tool in buildah containerd ctr runc mount ip iptables-restore unshare nsenter g++ mkfs.btrfs mmdebstrap protoc grpc_python_plugin shellcheck dpkg-shlibdeps; do
+  for tool in buildah containerd ctr runc mount ip iptables-restore unshare nsenter g++ mkfs.btrfs mmdebstrap protoc grpc_python_plugin shellcheck dpkg-shlibdeps faketime; do
     command -v "$tool" >/dev/null || missing+=("$tool")
   done
   # Debian's Python, even if another comes first on PATH.
@@ -20,7 +20,7 @@ step_tools() {
     apt-get -qq update
     DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends \
       buildah containerd runc mount iproute2 iptables util-linux g++ libc6-dev btrfs-progs \
-      mmdebstrap python3-grpcio python3-venv protobuf-compiler protobuf-compiler-grpc shellcheck dpkg-dev >/dev/null
+      mmdebstrap python3-grpcio python3-venv protobuf-compiler protobuf-compiler-grpc shellcheck dpkg-dev faketime >/dev/null
   fi
   # Ubuntu has no such package. The test of the live page is left out there.
   command -v chromium >/dev/null || { apt-get -qq update && apt-get -qq install -y --no-install-recommends chromium >/dev/null; } ||

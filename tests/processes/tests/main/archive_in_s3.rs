@@ -1,5 +1,6 @@
 //! Archives in a real S3 server, which is killed, stopped, full and damaged.
 
+mod clock;
 mod credentials;
 mod restores;
 mod servers;
@@ -245,8 +246,7 @@ async fn damaged_objects_in_s3_are_named_and_not_restored() {
     *flipped.last_mut().expect("it is not empty") ^= 1;
     let cut = intact[..intact.len() - 3].to_vec();
     let exchanged = fs::read(first).expect("it can be read");
-    let restored = cluster.folder().join("restored");
-    let target = restored.display().to_string();
+    let restored = cluster.folder().join("restored-8");
     for (case, content) in [
         ("damaged", flipped),
         ("truncated", cut),
@@ -258,18 +258,7 @@ async fn damaged_objects_in_s3_are_named_and_not_restored() {
         let name = "log/00000000000000000006";
         let verified = s3.archive(&cluster, &["verify", URL]).await;
         verified.expect(1, &[name, "damaged"]);
-        let flags = [
-            "restore",
-            URL,
-            "--at",
-            "8",
-            "--data-dir",
-            &target,
-            "--id",
-            "1",
-            "--yes",
-        ];
-        let refused = s3.archive(&cluster, &flags).await;
+        let refused = restore(&s3, &cluster, 8).await;
         refused.expect(1, &[name, "damaged"]);
         assert!(!restored.exists(), "{case}");
     }
