@@ -5,15 +5,15 @@
 //!
 //! `cargo bench -p processes --bench results`
 
-use std::io::Read;
 use std::process::ExitCode;
 use std::time::Instant;
 
 use clap::Parser;
 use hdrhistogram::Histogram;
 use processes::cluster::{Cluster, Options};
+use processes::stateless::Stateless;
 use raftlog_client::{Options as ClientOptions, Session, WaitFor};
-use state_machine::{Batch, Failed, Listen, Position, QueryError, Snapshot, StateMachine, serve_until};
+use state_machine::{Listen, serve_until};
 
 const NODES: u32 = 3;
 const BYTES: usize = 256;
@@ -34,41 +34,13 @@ struct Arguments {
     bench: bool,
 }
 
-/// A state machine that only stores its position.
-#[derive(Default)]
-struct Nothing(Position);
-
-impl StateMachine for Nothing {
-    fn position(&mut self) -> Result<Position, Failed> {
-        Ok(self.0)
-    }
-
-    fn apply(&mut self, batch: &Batch) -> Result<Vec<Vec<u8>>, Failed> {
-        self.0 = batch.position();
-        Ok(batch.iter().map(|_| b"done".to_vec()).collect())
-    }
-
-    fn query(&mut self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
-        Ok(Vec::new())
-    }
-
-    fn snapshot(&mut self) -> Result<Snapshot, Failed> {
-        Ok(Box::new(|_| Ok(())))
-    }
-
-    fn restore(&mut self, position: Position, _: &mut dyn Read) -> Result<(), Failed> {
-        self.0 = position;
-        Ok(())
-    }
-}
-
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let sockets = tempfile::tempdir().expect("a folder");
     for node in 1..=NODES {
         let listen = Listen::Unix(sockets.path().join(node.to_string()));
-        tokio::spawn(async move { serve_until(&listen, Nothing::default(), std::future::pending()).await });
+        tokio::spawn(async move { serve_until(&listen, Stateless::default(), std::future::pending()).await });
     }
     let url = format!("unix://{}/{{node}}", sockets.path().display());
     let (_log, by_itself) = start(&["--executor", "log"]).await;

@@ -41,6 +41,7 @@ pub mod reaper;
 pub mod relay;
 pub mod s3;
 pub mod seed;
+pub mod stateless;
 pub mod streams;
 pub mod volume;
 pub mod wait;

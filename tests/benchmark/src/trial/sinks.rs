@@ -1,8 +1,9 @@
 //! A state machine and an HTTP endpoint that do nothing, so that a measurement shows the cost of the executor itself.
 
-use std::{ffi::OsString, io::Read, net::Ipv4Addr, path::Path};
+use std::{ffi::OsString, net::Ipv4Addr, path::Path};
 
-use state_machine::{Batch, Failed, Listen, Position, QueryError, Snapshot, StateMachine, serve_until};
+use processes::stateless::Stateless;
+use state_machine::{Listen, serve_until};
 use tokio::{net::TcpListener, task::JoinSet};
 
 use crate::{failure::Failure, system::flag};
@@ -37,32 +38,5 @@ impl Sinks {
             flag("http-url", url),
             flag("execute-on", "leader"),
         ])
-    }
-}
-
-#[derive(Default)]
-struct Stateless(Position);
-
-impl StateMachine for Stateless {
-    fn position(&mut self) -> Result<Position, Failed> {
-        Ok(self.0)
-    }
-
-    fn apply(&mut self, batch: &Batch) -> Result<Vec<Vec<u8>>, Failed> {
-        self.0 = batch.position();
-        Ok(batch.iter().map(|_| Vec::new()).collect())
-    }
-
-    fn query(&mut self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
-        Ok(Vec::new())
-    }
-
-    fn snapshot(&mut self) -> Result<Snapshot, Failed> {
-        Ok(Box::new(|_| Ok(())))
-    }
-
-    fn restore(&mut self, position: Position, _: &mut dyn Read) -> Result<(), Failed> {
-        self.0 = position;
-        Ok(())
     }
 }
