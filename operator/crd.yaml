@@ -2700,7 +2700,7 @@ spec:
                       rule: self.map(key, key.size() + self[key].size()).sum() <= 262109
                   type:
                     default: ClusterIP
-                    description: Its type.
+                    description: The type of the Service.
                     enum:
                     - ClusterIP
                     - NodePort
@@ -3402,7 +3402,7 @@ spec:
                   servingCertificateExpires:
                     description: >-
                       When the operator's certificate for clients expires; absent if the spec names
-                      another one.
+                      another certificate.
                     nullable: true
                     type: string
                 required:
@@ -3419,17 +3419,17 @@ spec:
         title: RaftCluster
         type: object
         x-kubernetes-validations:
-        - message: "metadata.name has more than 40 characters, and names of pods and Services are derived from it: choose a shorter one"
+        - message: "metadata.name has more than 40 characters, and names of pods and Services are derived from it: choose a shorter name"
           rule: self.metadata.name.size() <= 40
         - message: >-
             metadata.name must start with a letter and consist of lower case letters,
             digits and '-' only, as Services have the same name
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]*[a-z0-9])?$')
-        - message: "metadata.name may not end in -leader, -peers or -client, as objects of other clusters have such names: choose another one"
+        - message: "metadata.name may not end in -leader, -peers or -client, as objects of other clusters have such names: choose another name"
           rule: "!self.metadata.name.matches('-(leader|peers|client)$')"
         - message: "bootstrap can be neither added nor removed, as it is for the first start: restore it, or create a new RaftCluster"
           rule: has(self.spec.bootstrap) == has(oldSelf.spec.bootstrap)
-        - message: "storage.size may not shrink below the size of the volumes (status.volumeSize), as volumes cannot: restore it, or choose a larger one"
+        - message: "storage.size may not shrink below the size of the volumes (status.volumeSize), as volumes cannot: restore it, or choose a larger size"
           rule: "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)"
     served: true
     storage: true

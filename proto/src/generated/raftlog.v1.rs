@@ -253,7 +253,7 @@ pub mod entry {
         JointConfiguration(super::Configuration),
         #[prost(message, tag = "11")]
         Recovered(super::Recovered),
-        /// All members support this feature level. Its rules apply to the entries after this one.
+        /// All members support this feature level. Its rules apply to the entries after this entry.
         #[prost(message, tag = "12")]
         FeatureLevel(super::FeatureLevel),
     }
@@ -294,7 +294,7 @@ pub struct FeatureLevel {
 /// sessions end here.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Recovered {
-    /// The previous cluster, whose log ends with the entry before this one.
+    /// The previous cluster, whose log ends just before this entry.
     #[prost(fixed64, tag = "1")]
     pub parent_cluster_id: u64,
     /// The configuration of the new cluster, which lists the remaining member.
@@ -466,7 +466,7 @@ pub struct NodeStatus {
     /// Why the node gets no new snapshots; absent while they succeed. Without snapshots, the log grows until it is full.
     #[prost(message, optional, tag = "36")]
     pub snapshot_failure: ::core::option::Option<SnapshotFailure>,
-    /// Members that this node tries to reach in vain.
+    /// Members that this node fails to reach.
     #[prost(message, repeated, tag = "37")]
     pub unreachable: ::prost::alloc::vec::Vec<UnreachableMember>,
     /// The use of TLS in force, for connections of members and of clients: off, allow, prefer or require.
@@ -620,7 +620,7 @@ pub struct SubmitClientRequestRequest {
     pub sequence: u64,
     #[prost(enumeration = "WaitFor", tag = "4")]
     pub wait_for: i32,
-    /// The client no longer needs the answers to its sequences up to and including this one.
+    /// The client no longer needs the answers to its sequences up to and including this sequence.
     #[prost(uint64, tag = "5")]
     pub acknowledged_through: u64,
 }
@@ -1579,7 +1579,7 @@ pub struct AppendEntriesRequest {
     #[prost(message, repeated, tag = "10")]
     pub read_answers: ::prost::alloc::vec::Vec<ReadAnswer>,
     /// In the first message of a stream: the members with which the cluster was formed. It tells a node that does not belong to a cluster yet
-    /// that it was added to this one.
+    /// that it was added to this cluster.
     #[prost(message, repeated, tag = "11")]
     pub bootstrap: ::prost::alloc::vec::Vec<Member>,
     /// The leader's running hash up to and including previous_log_index, if the leader has it in memory. A follower that has a different hash
