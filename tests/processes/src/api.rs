@@ -7,8 +7,8 @@ use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
 use raftlog_proto::v1::{
-    GetStatusRequest, NodeStatus, QueryRequest, QueryResponse, ReadRequest, SubmitClientRequestRequest,
-    SubmitClientRequestResponse,
+    GetLogStatusRequest, GetStatusRequest, NodeStatus, QueryRequest, QueryResponse, ReadRequest,
+    SubmitClientRequestRequest, SubmitClientRequestResponse,
 };
 use std::time::Duration;
 use tonic::transport::{Channel, Endpoint};
@@ -131,6 +131,16 @@ pub fn operation_log(at: impl Into<Address>) -> OperationLogClient<Channel> {
 /// The server's error.
 pub async fn read_log(at: impl Into<Address>) -> Result<Vec<Logged>, Status> {
     read_from(&mut operation_log(at), 1).await
+}
+
+/// Returns the committed operations that a replicator has not dropped.
+///
+/// # Errors
+/// The server's error, also if the replicator drops operations between the two calls.
+pub async fn read_retained(at: impl Into<Address>) -> Result<Vec<Logged>, Status> {
+    let mut client = operation_log(at);
+    let status = call(client.get_log_status(GetLogStatusRequest::default())).await?;
+    read_from(&mut client, status.first_index.max(1)).await
 }
 
 /// Returns all committed operations from an index on, by a linearizable read.

@@ -701,6 +701,20 @@ impl Cluster {
 
     /// Waits until these replicators have executed all committed operations, and returns their logs.
     pub async fn settled_logs(&self, nodes: &[u32]) -> BTreeMap<u32, Vec<Logged>> {
+        self.settled(nodes, api::read_log).await
+    }
+
+    /// Like [`Cluster::settled_logs`] for all replicators, whose logs may begin after operation 1: a replicator drops its
+    /// history when its disk is small or full.
+    pub async fn retained_logs(&self) -> BTreeMap<u32, Vec<Logged>> {
+        self.settled(&self.numbers(), api::read_retained).await
+    }
+
+    async fn settled<F: Future<Output = Result<Vec<Logged>, Status>>>(
+        &self,
+        nodes: &[u32],
+        read: impl Fn(Address) -> F,
+    ) -> BTreeMap<u32, Vec<Logged>> {
         eventually(
             &format!("the replicators of nodes {nodes:?} to execute all committed operations"),
             async || {
@@ -719,7 +733,7 @@ impl Cluster {
                         .await
                         .map_err(|error| format!("node {node}: {error}"))?;
                     let executed = api::executed_index(&status);
-                    let log = api::read_log(self.replicator_address(node)).await;
+                    let log = read(self.replicator_address(node)).await;
                     let log = log.map_err(|error| format!("replicator {node}: {error}"))?;
                     if executed != goal || log.last().map_or(0, |last| last.index) != goal {
                         let held = log.len();
