@@ -14,7 +14,7 @@ spec:
     fsGroup: 65532
     seccompProfile: {type: RuntimeDefault}
   initContainers:
-    # Waits for the backup, and moves all data on the volume into a new folder, because a restore needs an empty one.
+    # Waits for the backup, and moves all data on the volume into a new folder, because a restore needs an empty folder.
     - name: upload
       image: busybox:1.37
       command:

@@ -1,8 +1,8 @@
 //! Access rules: which clients may call which methods.
 //!
 //! A [`Guard`] protects all services of a port. It determines the identity of a call, from a certificate, a token of a Kubernetes
-//! ServiceAccount, or the word of another member, and refuses calls without the necessary [`Permission`]. Without an access file every
-//! client may do everything.
+//! ServiceAccount, or the identity that another member forwards, and refuses calls without the necessary [`Permission`]. Without an
+//! access file every client may do everything.
 
 mod audit;
 mod call;

@@ -47,7 +47,7 @@ tests:
         eval_time: 5m
         exp_samples:
           - {labels: 'ALERTS{alertname="RaftNoLeader", alertstate="firing", namespace="shop", raftcluster="demo", severity="critical"}', value: 1}
-    # The text is that of a cluster on Kubernetes; the next test has one without namespace and pods.
+    # The text is that of a cluster on Kubernetes; the next test has a cluster without namespace and pods.
     alert_rule_test:
       - eval_time: 5m
         alertname: RaftNoLeader
@@ -113,7 +113,7 @@ tests:
           - {labels: '{alertname="RaftMemberDown"}', value: 1}
           - {labels: '{alertname="RaftQuorumAtRisk"}', value: 1}
 
-  # Of two and three members, one may fail at most, and of four as well.
+  # In clusters of two, three or four members, at most one member may fail.
   - name: a member of small clusters fails
     interval: 30s
     input_series:
@@ -134,7 +134,7 @@ tests:
           - {labels: '{alertname="RaftQuorumAtRisk", raftcluster="three"}', value: 1}
           - {labels: '{alertname="RaftQuorumAtRisk", raftcluster="four"}', value: 1}
 
-  # Both nodes see the changes; one is restarted meanwhile.
+  # Both nodes see the changes; one node is restarted meanwhile.
   - name: a new leader every two minutes
     interval: 30s
     input_series:

@@ -1,4 +1,4 @@
-//! Disks and logs without room, which keep writes waiting.
+//! Full disks and logs, which keep writes waiting.
 
 use crate::{
     cluster_status::View,

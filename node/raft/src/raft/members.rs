@@ -106,7 +106,7 @@ impl Raft {
         }
     }
 
-    /// Rejects a change with a new voter that is not ready. A new voter that lacks much of the log would delay commits
+    /// Rejects a change with a new voter that is not ready. A new voter that is far behind would delay commits
     /// that need it (thesis 4.2.1).
     fn check_new_voters(
         &self,

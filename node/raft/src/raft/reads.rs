@@ -135,7 +135,7 @@ impl Raft {
     }
 
     /// Drops the pending reads of a member whose stream broke. It may have restarted and reuse its request numbers: a
-    /// response to an old read must not pass for one to a new read, which may need a higher index.
+    /// response to an old read must not count as the response to a new read, which may need a higher index.
     pub(super) fn forget_reads_of(&mut self, member: MemberId) {
         let Role::Leader(leader_state) = &mut self.role else {
             return;

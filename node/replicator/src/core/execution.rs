@@ -146,7 +146,7 @@ impl Replicator {
                 self.commit.index
             };
             let first = self.execution.next();
-            // Hands out up to half of the room at a time: a run costs less than single operations.
+            // Hands out up to half of the limit at a time: a run costs less than single operations.
             let bytes = self.config.executing_bytes_max / 2;
             let count = self.config.executing_operations_max / 2;
             let busy = self.execution.handed_out_bytes > bytes || self.execution.operations() > count;

@@ -11,7 +11,7 @@ const BYTES_MAX: usize = 64 << 20;
 /// Added to the bytes of each request, so that [`BYTES_MAX`] also limits the number of requests.
 const OVERHEAD_BYTES: usize = 512;
 
-/// The room for requests. Clones share it.
+/// The byte budget of requests in progress. Clones share it.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
     room: Arc<Semaphore>,

@@ -225,7 +225,7 @@ impl Caller {
         }
     }
 
-    /// Marks the connection as one of the cluster itself, such as that of another node. It keeps its place, and takes none from clients.
+    /// Marks the connection as internal to the cluster, such as that of another node. It keeps its place, and takes none from clients.
     pub fn identify(&self) {
         if !self.place.is_identified.swap(true, Ordering::Relaxed) {
             self.place.port.identify(self.place.id);

@@ -1,8 +1,8 @@
-//! The places of a port: which connections it accepts, and which it closes to make room. Pure.
+//! The connection slots (places) of a port: which connections it accepts, and which it closes to make room. Pure.
 //!
 //! A part of the places is reserved for connections of the cluster itself, such as those between nodes, so that clients cannot keep
-//! nodes from electing a leader. Only the first call on a connection shows whose it is. So when the places of clients are taken, a new
-//! connection is accepted on trial, in the reserve. It stays if it turns out to be of the cluster, or if a client leaves meanwhile.
+//! nodes from electing a leader. Only the first call on a connection identifies the caller. So when the places of clients are taken, a new
+//! connection is accepted on trial, in the reserve. It stays if it turns out to be internal, or if a client leaves meanwhile.
 //! Otherwise it makes room for the next connection.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -85,7 +85,7 @@ impl<S> Places<S> {
         Some(Accepted::OnTrial { id, replaced })
     }
 
-    /// The connection is of the cluster itself, and keeps its place.
+    /// The connection is internal to the cluster, and keeps its place.
     pub(super) fn identify(&mut self, id: Id) {
         if self.clients.remove(&id) || self.trials.remove(&id).is_some() {
             self.internal.insert(id);
@@ -100,7 +100,7 @@ impl<S> Places<S> {
         }
     }
 
-    /// The connection is of a client: whether there is a place for it. If not, it makes room for the next connection.
+    /// Marks a connection as a client's, and returns whether there is a place for it. If not, it makes room for the next connection.
     pub(super) fn admit(&mut self, id: Id) -> bool {
         let has_room = self.has_room_for_client();
         match self.trials.get_mut(&id) {
@@ -129,7 +129,7 @@ impl<S> Places<S> {
         self.clients.len() + self.internal.len() + self.trials.len()
     }
 
-    /// Number of connections that are known to be of the cluster itself.
+    /// Number of connections that are known to be internal to the cluster.
     pub(super) fn internal(&self) -> usize {
         self.internal.len()
     }

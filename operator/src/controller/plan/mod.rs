@@ -104,7 +104,7 @@ pub struct Plan {
     pub objects: Vec<Resource>,
     /// Steps without a risk, in any order.
     pub chores: Vec<Step>,
-    /// The one step that changes the cluster, after objects and chores.
+    /// The single step that changes the cluster, after objects and chores.
     pub step: Option<Step>,
     /// The condition that the plan waits for, if there is more to do.
     pub waits: Option<String>,

@@ -205,7 +205,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
             },
         ),
         (
-            "a committed one",
+            "a committed entry",
             first.log_index,
             Entry {
                 term: term - 1,

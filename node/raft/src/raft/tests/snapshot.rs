@@ -278,7 +278,7 @@ fn s7_snapshot_that_contradicts_the_log_is_rejected() {
         ("another term", 2, 3, 0),
         ("a future term", 9, 9, 0),
         ("other operations than the committed operations", 2, 1, 3),
-        ("another term than the committed one", 2, 3, 3),
+        ("another term than the committed term", 2, 3, 3),
     ];
     for (name, index, term, commit) in cases {
         let (position, replicated_state) = (

@@ -162,7 +162,7 @@ fn operations_up_to_a_mark_are_not_repeated_while_its_place_is_read() {
         });
     }
     while rig.disk_step() {}
-    assert!(!rig.revoked, "nothing was handed out in vain");
+    assert!(!rig.revoked, "no operations were revoked");
     assert_eq!(executed(&mut rig), [6, 7, 8, 9]);
 }
 

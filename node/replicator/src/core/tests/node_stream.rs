@@ -97,7 +97,7 @@ fn fed_operations() {
         ("an empty operation", &[empty], 3, Taken::Refused),
         ("an operation that is too long", &[long], 3, Taken::Refused),
         ("a wrong hash", &[bad_hash], 3, Taken::Fatal),
-        ("a tail of another past", &theirs[4..5], 3, Taken::Fatal),
+        ("a tail of another log", &theirs[4..5], 3, Taken::Fatal),
         ("a committed operation", &[other_commit], 3, Taken::Fatal),
         ("a committed operation once more", &ours[2..3], 3, Taken::Fatal),
     ] {
@@ -208,7 +208,7 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
         ("all of it", 2, parent(2, cluster(1)), true),
         ("less than it", 1, parent(3, cluster(1)), true),
         (
-            "another past",
+            "another history",
             2,
             Parent {
                 running_hash: 7,

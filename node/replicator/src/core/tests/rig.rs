@@ -136,7 +136,7 @@ impl Rig {
                     assert!(!run.operations.is_empty());
                     assert!(
                         !self.revoked,
-                        "nothing is given before all that was taken back is let go of"
+                        "no run is handed out before revoked runs are released"
                     );
                     self.leader_term = run.leader_term;
                     self.runs.push_back(run.operations);

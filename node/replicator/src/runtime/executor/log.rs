@@ -18,7 +18,7 @@ use crate::runtime::story::ExecutesLine;
 
 /// Bytes of lines that are written together; a longer line is written alone.
 const CHUNK_BYTES: usize = 64 << 10;
-/// Room for a usual line.
+/// Buffer size for a typical line.
 const LINE_BYTES: usize = 512;
 
 /// Prints operations in order.

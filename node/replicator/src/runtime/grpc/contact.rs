@@ -19,8 +19,8 @@ use crate::runtime::handle::Handle;
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A watch ends after this time without contact: longer than an election.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// A watch that began without contact ends after this time. If no replicator has contact, clients go from one to the
-/// next at this pace. It exceeds the 15 s after which the client library gives up, unless a stream has lasted as long.
+/// A watch that began without contact ends after this time. If no replicator has contact, clients change
+/// replicators at this pace. It exceeds the 15 s after which the client library gives up, unless a stream has lasted as long.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 /// The contact of this replicator with a leader. Clones share it.

@@ -58,7 +58,7 @@ impl LogRetention {
     }
 
     /// The snapshot to compact the log up to instead of `target`, so that the entries after `needed` stay: an earlier snapshot, or none.
-    /// When the log is nearly full and no earlier snapshot would make room, it is `target` all the same.
+    /// When the log is nearly full and no earlier snapshot would make room, it is still `target`.
     fn target_within<'a>(
         &self,
         snapshots: &'a Snapshots,

@@ -73,7 +73,7 @@ impl Joining {
         declined.unwrap_or_else(|| self.formation.waiting_for())
     }
 
-    /// Checks a bootstrap request. A pending membership counts like one on disk.
+    /// Checks a bootstrap request. A pending membership counts as if it were on disk.
     pub(super) fn bootstrap(
         &mut self,
         own_id: MemberId,

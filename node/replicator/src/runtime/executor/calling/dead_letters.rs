@@ -19,7 +19,7 @@ use crate::core::Operation;
 const FILE: &str = "dead-letters.jsonl";
 /// The older file.
 const OLD_FILE: &str = "dead-letters.old.jsonl";
-/// Room for the two longest letters.
+/// Enough for two dead letters of the maximum length.
 pub(in crate::runtime) const BYTES_MIN: u64 = 4 << 20;
 
 /// A line.
