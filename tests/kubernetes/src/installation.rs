@@ -41,7 +41,25 @@ impl Installation {
         Self::install(test, images, Share::alone())
     }
 
+    /// Installs the operator by a `helm install` that a shell runs, with the namespace and the values that every test needs.
+    ///
+    /// # Panics
+    /// When the command fails.
+    pub fn by_command(test: &str, images: &Images, command: &str) -> Self {
+        let installation = Self::prepare(test, images, Share::with_others());
+        let script = format!("{command} \"$@\"");
+        installation.run_helm("bash", &["-c", &script, "bash"], &[]);
+        installation
+    }
+
     fn install(test: &str, images: &Images, share: Share) -> Self {
+        let installation = Self::prepare(test, images, share);
+        installation.set(&[]);
+        installation
+    }
+
+    /// Creates the namespace.
+    fn prepare(test: &str, images: &Images, share: Share) -> Self {
         let namespace = format!("raft-test-{test}-{}", std::process::id());
         run("kubectl", &["create", "namespace", &namespace]);
         // From here on, the namespace is removed in any case.
@@ -57,7 +75,6 @@ impl Installation {
             "kubectl",
             &["label", "namespace", &installation.namespace, restricted],
         );
-        installation.set(&[]);
         installation
     }
 
@@ -66,6 +83,28 @@ impl Installation {
     /// # Panics
     /// When helm fails.
     pub fn set(&self, values: &[&str]) {
+        // From its package, as users get it.
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let destination = folder.path().display().to_string();
+        run(
+            "helm",
+            &["package", "charts/raft-operator", "--destination", &destination],
+        );
+        let chart = format!("{destination}/raft-operator-{}.tgz", env!("CARGO_PKG_VERSION"));
+        let arguments = [
+            "upgrade",
+            RELEASE,
+            &chart,
+            "--install",
+            "--wait",
+            "--timeout",
+            "2m",
+        ];
+        self.run_helm("helm", &arguments, values);
+    }
+
+    /// Runs a command of Helm for this namespace and the images under test.
+    fn run_helm(&self, program: &str, arguments: &[&str], values: &[&str]) {
         let (images, namespace) = (&self.images, &self.namespace);
         let (repository, tag) = images.operator.rsplit_once(':').unwrap_or((&images.operator, ""));
         let own = [
@@ -77,20 +116,11 @@ impl Installation {
             format!("crds.install={}", self.owns_definition),
             "crds.keep=false".to_owned(),
         ];
-        // From its package, as users get it.
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let destination = folder.path().display().to_string();
-        run(
-            "helm",
-            &["package", "charts/raft-operator", "--destination", &destination],
-        );
-        let chart = format!("{destination}/raft-operator-{}.tgz", env!("CARGO_PKG_VERSION"));
-        let mut arguments = vec!["upgrade", RELEASE, &chart, "--install"];
-        arguments.extend(["--namespace", namespace, "--wait", "--timeout", "2m"]);
+        let mut arguments = [arguments, &["--namespace", namespace]].concat();
         for value in own.iter().map(String::as_str).chain(values.iter().copied()) {
             arguments.extend(["--set", value]);
         }
-        run("helm", &arguments);
+        run(program, &arguments);
     }
 
     /// The images under test.

@@ -23,7 +23,7 @@ impl Log {
     }
 
     /// Reads the log, and returns all lines so far. There are none before the container has started.
-    pub fn look(&mut self, installed: &Installation) -> &BTreeSet<String> {
+    pub fn read(&mut self, installed: &Installation) -> &BTreeSet<String> {
         let arguments = ["logs", &self.of, "--container", self.container];
         let said = installed.try_kubectl(&arguments).unwrap_or_default();
         self.lines.extend(said.lines().map(str::to_owned));

@@ -28,7 +28,7 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Observes pods, each given as `NAME=IP:PORT`, with `program`, which is look-at-nodes.
+    /// Observes pods, each given as `NAME=IP:PORT`, with `program`, which is poll-nodes.
     ///
     /// # Panics
     /// When the program cannot be run.

@@ -19,7 +19,7 @@ const SERVICE_FOLLOWS_MS: i64 = 2_000;
 /// The tolerance for observed times: nodes are polled every 20 ms, and it takes a moment to cut off a machine.
 const SEEN_LATE_MS: i64 = 100;
 /// The program that observes nodes.
-const LOOK: &str = env!("CARGO_BIN_EXE_look-at-nodes");
+const POLL_NODES: &str = env!("CARGO_BIN_EXE_poll-nodes");
 
 pub(crate) fn deleting_the_leader_pod_transfers_leadership_without_loss(images: &Images) {
     let installed = Installation::alone("handover", images);
@@ -173,15 +173,15 @@ impl Round<'_> {
             .map(|node| placed(installed, &self.cluster.pod(node)))
             .collect();
         let (inside, outside): (Vec<_>, Vec<_>) = placed.iter().partition(|pod| pod.machine == machine);
-        let look = |machine: &str, pods: &[&Placed]| {
+        let observe = |machine: &str, pods: &[&Placed]| {
             let pods: Vec<String> = pods
                 .iter()
                 .map(|pod| format!("{}={}:8001", pod.name, pod.ip))
                 .collect();
-            Observer::new(self.machines, machine, LOOK, &pods)
+            Observer::new(self.machines, machine, POLL_NODES, &pods)
         };
-        let from_outside = look(self.spared, &outside);
-        let from_inside = look(&machine, &inside);
+        let from_outside = observe(self.spared, &outside);
+        let from_inside = observe(&machine, &inside);
         let term = eventually("the leader's term", || {
             from_inside.first(0, |seen| seen.pod == leader && seen.role == "leader")
         })

@@ -1,8 +1,8 @@
-//! The first steps of a user.
+//! The first steps of a user, with the commands of the README.
 
 use std::collections::BTreeSet;
 
-use kubernetes_tests::command::run;
+use kubernetes_tests::command::{root, run, try_run};
 use kubernetes_tests::installation::{Installation, RELEASE};
 use kubernetes_tests::lines::{CLIENT, ELECTION, NODES, REPLICATOR, missing};
 use kubernetes_tests::logs::Log;
@@ -12,22 +12,40 @@ use kubernetes_tests::wait::eventually;
 const PODS: [&str; 5] = ["demo-0", "demo-1", "demo-2", "demo-3", "demo-4"];
 
 pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &Images) {
-    let installed = Installation::new("first", images);
-    installed.kubectl(&["apply", "--filename", "deploy/samples/demo.yaml"]);
+    let readme = std::fs::read_to_string(root().join("README.md")).unwrap();
+    let block = readme
+        .split("```shell\n")
+        .nth(1)
+        .unwrap()
+        .split("```")
+        .next()
+        .unwrap();
+    let [install, apply, get, logs] = Vec::from_iter(block.lines())[..] else {
+        panic!("expected the four commands for Kubernetes: {block}");
+    };
+    let installed = Installation::by_command("first", images, install);
+    let typed = |command: &str| {
+        let script = format!("kubectl() {{ command kubectl --namespace \"$0\" \"$@\"; }}\n{command}");
+        try_run("bash", &["-c", &script, installed.namespace()])
+    };
+    typed(apply).unwrap();
     for condition in ["Available", "Ready"] {
         let condition = format!("--for=condition={condition}");
         installed.kubectl(&["wait", "raft/demo", &condition, "--timeout=3m"]);
     }
-    check_columns(&installed);
+    check_columns(|| typed(get));
+    // The command follows the log until `grep` has ended.
+    let logs = format!("{logs} | grep --max-count=1 operation-");
+    eventually("a line of the test client", || typed(&logs));
     check_logs(&installed);
     check_addresses(&installed);
     run("helm", &["test", RELEASE, "--namespace", installed.namespace()]);
 }
 
 /// Ready pods, leader, term and commit index.
-fn check_columns(installed: &Installation) {
+fn check_columns(get: impl Fn() -> Result<String, String>) {
     eventually("the columns of kubectl get raft", || {
-        let table = installed.try_kubectl(&["get", "raft", "demo"])?;
+        let table = get()?;
         let rows: Vec<Vec<&str>> = table
             .lines()
             .map(|line| line.split_whitespace().collect())
@@ -65,19 +83,19 @@ fn check_logs(installed: &Installation) {
     });
     let mut client = Log::new("deployment/demo-client".to_owned(), "client");
     eventually("the lines of the client", || {
-        expect_none(&missing(&CLIENT, client.look(installed)))
+        expect_none(&missing(&CLIENT, client.read(installed)))
     });
     for pod in PODS {
         let mut replicator = Log::new(format!("pod/{pod}"), "replicator");
         eventually(&format!("the lines of the replicator of {pod}"), || {
-            expect_none(&missing(&REPLICATOR, replicator.look(installed)))
+            expect_none(&missing(&REPLICATOR, replicator.read(installed)))
         });
     }
 }
 
 fn together(logs: &mut [Log], installed: &Installation) -> BTreeSet<String> {
     logs.iter_mut()
-        .flat_map(|log| log.look(installed).clone())
+        .flat_map(|log| log.read(installed).clone())
         .collect()
 }
 

@@ -1,4 +1,4 @@
-//! Polls nodes and prints changes of their status: `look-at-nodes NAME=ADDRESS...`, with the addresses of their HTTP
+//! Polls nodes and prints changes of their status: `poll-nodes NAME=ADDRESS...`, with the addresses of their HTTP
 //! ports.
 //!
 //! Each line is `MILLISECONDS NAME CODE ROLE TERM`: the time since the Unix epoch, the status code of `/readyz` (0
@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// The status code, the role and the term of a node.
-type Look = (u16, String, u64);
+type Observation = (u16, String, u64);
 
 fn main() -> Result<(), String> {
     let nodes = std::env::args().skip(1).map(|argument| {
@@ -41,7 +41,7 @@ fn main() -> Result<(), String> {
 fn watch(name: &str, address: SocketAddr, stdout: &Mutex<io::Stdout>) {
     let mut before = None;
     loop {
-        let now = look(address);
+        let now = poll(address);
         if before.as_ref() != Some(&now) {
             let at = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let (code, role, term) = &now;
@@ -56,7 +56,7 @@ fn watch(name: &str, address: SocketAddr, stdout: &Mutex<io::Stdout>) {
     }
 }
 
-fn look(address: SocketAddr) -> Look {
+fn poll(address: SocketAddr) -> Observation {
     let nothing = || (0, "-".to_owned(), 0);
     let (Ok((code, _)), Ok((_, body))) = (get(address, "/readyz"), get(address, "/status")) else {
         return nothing();
