@@ -9,8 +9,8 @@ mod snapshot;
 mod status;
 
 pub(crate) use member::{
-    addresses_from_wire, addresses_to_wire, configuration_to_wire, leader_to_wire, members_from_wire,
-    members_to_wire, membership_change_from_wire,
+    Announced, addresses_from_wire, addresses_to_wire, configuration_to_wire, leader_to_wire,
+    members_from_wire, members_to_wire, membership_change_from_wire,
 };
 pub(crate) use packed::{ACCEPTS_PACKED, Packer, unpack};
 pub(crate) use raft::{

@@ -3,8 +3,8 @@
 //! connections is reserved for the nodes.
 
 mod connection;
-mod places;
 mod secured;
+mod slots;
 mod transport;
 
 use std::convert::Infallible;
@@ -33,9 +33,9 @@ use crate::bucket::Bucket;
 use crate::clock;
 
 pub use connection::{Caller, Connection, identify, manage};
-use places::{Accepted, Id, Places};
 pub use secured::Channel;
 use secured::PortSecurity;
+use slots::{Accepted, Id, Slots};
 
 /// Each port may use this fraction (1/4) of the file descriptors. A program has at most three ports, which leaves a quarter for its own
 /// connections and files.
@@ -144,7 +144,7 @@ impl Connections {
         self.limit.get_or_create(&label).set(number(self.max));
         self.reserved.get_or_create(&label).set(number(reserved));
         let port = Port {
-            places: Mutex::new(Places::new(self.max, reserved)),
+            slots: Mutex::new(Slots::new(self.max, reserved)),
             open: self.open.get_or_create_owned(&label),
             internal: self.internal.get_or_create_owned(&label),
             refused: self.refused.get_or_create_owned(&label),
@@ -164,41 +164,41 @@ impl Connections {
 /// The end of a trial, which a connection notices because the sender is dropped.
 type Signal = oneshot::Sender<Infallible>;
 
-/// The places of a port, which its listener, its connections and their calls share, with their metrics.
+/// The slots of a port, which its listener, its connections and their calls share, with their metrics.
 #[derive(Debug)]
 struct Port {
-    places: Mutex<Places<Signal>>,
+    slots: Mutex<Slots<Signal>>,
     open: Gauge<u64, AtomicU64>,
     internal: Gauge<u64, AtomicU64>,
     refused: Counter,
 }
 
 impl Port {
-    fn with<R>(&self, change: impl FnOnce(&mut Places<Signal>) -> R) -> R {
-        let mut places = self.places.lock().unwrap_or_else(PoisonError::into_inner);
-        let result = change(&mut places);
-        self.open.set(number(places.open()));
-        self.internal.set(number(places.internal()));
+    fn with<R>(&self, change: impl FnOnce(&mut Slots<Signal>) -> R) -> R {
+        let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut slots);
+        self.open.set(number(slots.open()));
+        self.internal.set(number(slots.internal()));
         result
     }
 
     fn identify(&self, id: Id) {
-        self.with(|places| places.identify(id));
+        self.with(|slots| slots.identify(id));
     }
 
     fn manage(&self, id: Id) {
-        self.with(|places| places.manage(id));
+        self.with(|slots| slots.manage(id));
     }
 
     fn admit(&self, id: Id) -> bool {
-        self.with(|places| places.admit(id))
+        self.with(|slots| slots.admit(id))
     }
 
     fn holds(&self, id: Id) -> bool {
-        self.with(|places| places.holds(id))
+        self.with(|slots| slots.holds(id))
     }
 
-    /// The connection has made no call in time. It stays if clients have room; otherwise it loses its place.
+    /// The connection has made no call in time. It stays if clients have room; otherwise it loses its slot.
     fn end_trial(&self, id: Id) -> bool {
         let stays = self.admit(id);
         if !stays && self.release(id) {
@@ -208,7 +208,7 @@ impl Port {
     }
 
     fn release(&self, id: Id) -> bool {
-        self.with(|places| places.release(id))
+        self.with(|slots| slots.release(id))
     }
 }
 
@@ -266,10 +266,10 @@ impl BoundedListener {
         Poll::Pending
     }
 
-    /// The connection, if there is a place for it. Otherwise it is closed.
+    /// The connection, if there is a slot for it. Otherwise it is closed.
     fn take(&mut self, stream: TcpStream) -> Option<Connection> {
         let (signal, decision) = oneshot::channel();
-        let accepted = self.port.with(|places| places.accept(clock::now(), signal));
+        let accepted = self.port.with(|slots| slots.accept(clock::now(), signal));
         let (id, decision) = match accepted {
             Some(Accepted::Client(id)) => (id, None),
             Some(Accepted::OnTrial { id, replaced }) => {

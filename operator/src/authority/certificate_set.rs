@@ -12,7 +12,7 @@ const TRUSTED_MAX: usize = 8;
 
 /// An authority, and the certificate that it signs for nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Stock {
+pub struct CertificateSet {
     /// The authority that signs.
     pub current: Option<Certified>,
     /// The authority that will sign once it is trusted.
@@ -23,7 +23,7 @@ pub struct Stock {
     pub certificate: Option<Certified>,
 }
 
-/// Everything else that the next stock depends on.
+/// Everything else that the next set depends on.
 pub struct Facts<'a> {
     /// The name of authority and certificate.
     pub name: &'a str,
@@ -58,14 +58,14 @@ impl Facts<'_> {
     }
 }
 
-impl Stock {
-    /// The next stock. It equals the present stock if there is nothing to do.
+impl CertificateSet {
+    /// The next set. It equals the present set if there is nothing to do.
     pub fn advance(&self, facts: &Facts<'_>) -> Result<Self, String> {
-        let mut stock = self.clone();
-        stock.advance_authorities(facts)?;
-        stock.advance_certificate(facts)?;
-        stock.advance_trust(facts);
-        Ok(stock)
+        let mut set = self.clone();
+        set.advance_authorities(facts)?;
+        set.advance_certificate(facts)?;
+        set.advance_trust(facts);
+        Ok(set)
     }
 
     fn advance_authorities(&mut self, facts: &Facts<'_>) -> Result<(), String> {
@@ -166,7 +166,7 @@ mod tests {
 
     /// A cluster whose nodes trust and use what a test says.
     struct World {
-        stock: Stock,
+        set: CertificateSet,
         now: Seconds,
         names: Vec<String>,
         renew_before: Option<Seconds>,
@@ -178,7 +178,7 @@ mod tests {
     impl World {
         fn new() -> Self {
             let mut world = Self {
-                stock: Stock::default(),
+                set: CertificateSet::default(),
                 now: NOW,
                 names: vec!["*.demo-peers.shop.svc".into()],
                 renew_before: None,
@@ -203,20 +203,20 @@ mod tests {
                 may_sign: &|_| self.trusts,
                 is_used: &|_| self.uses,
             };
-            let next = self.stock.advance(&facts).unwrap();
-            let last = std::mem::replace(&mut self.stock, next);
-            let stock = &self.stock;
+            let next = self.set.advance(&facts).unwrap();
+            let last = std::mem::replace(&mut self.set, next);
+            let set = &self.set;
             (
-                (&last.current, &last.next) != (&stock.current, &stock.next),
-                last.trusted != stock.trusted,
-                last.certificate != stock.certificate,
+                (&last.current, &last.next) != (&set.current, &set.next),
+                last.trusted != set.trusted,
+                last.certificate != set.certificate,
             )
         }
 
         /// Whether nodes accept each other's certificate.
         fn works(&self) -> bool {
-            let certificate = self.stock.certificate.as_ref().unwrap();
-            let mut trusted = self.stock.trusted.iter();
+            let certificate = self.set.certificate.as_ref().unwrap();
+            let mut trusted = self.set.trusted.iter();
             trusted.any(|trusted| certificate.is_signed_by(trusted, self.now))
         }
     }
@@ -226,9 +226,9 @@ mod tests {
     #[test]
     fn a_new_cluster_has_everything_at_once_and_nothing_changes_for_a_year() {
         let mut world = World::new();
-        assert!(world.works() && world.stock.next.is_none());
-        assert_eq!(world.stock.trusted.len(), 1);
-        assert!(world.stock.expires() >= Some(NOW + 10 * YEAR));
+        assert!(world.works() && world.set.next.is_none());
+        assert_eq!(world.set.trusted.len(), 1);
+        assert!(world.set.expires() >= Some(NOW + 10 * YEAR));
         for after in [1, 100 * DAY, YEAR - 1] {
             world.now = NOW + after;
             assert_eq!(world.advance(), NOTHING, "after {after} s");
@@ -239,7 +239,7 @@ mod tests {
     fn the_next_authority_signs_once_it_is_trusted() {
         for on_demand in [false, true] {
             let mut world = World::new();
-            let first = world.stock.clone();
+            let first = world.set.clone();
             (world.trusts, world.uses) = (false, false);
             if on_demand {
                 world.now = NOW + 10;
@@ -250,7 +250,7 @@ mod tests {
             // The certificate is renewed at once, still by the present authority.
             assert_eq!(world.advance(), (true, true, true));
             assert_eq!(
-                (world.stock.current.clone(), world.stock.trusted.len()),
+                (world.set.current.clone(), world.set.trusted.len()),
                 (first.current.clone(), 2)
             );
             assert!(world.works());
@@ -258,7 +258,7 @@ mod tests {
 
             world.trusts = true;
             assert_eq!(world.advance(), (true, false, true));
-            assert!(world.works() && world.stock.next.is_none());
+            assert!(world.works() && world.set.next.is_none());
             assert_eq!(
                 world.advance(),
                 NOTHING,
@@ -268,7 +268,7 @@ mod tests {
             world.uses = true;
             assert_eq!(world.advance(), (false, true, false));
             assert!(world.works());
-            assert!(!world.stock.trusted.contains(&first.trusted[0]));
+            assert!(!world.set.trusted.contains(&first.trusted[0]));
             assert_eq!(world.advance(), NOTHING);
         }
     }
@@ -279,20 +279,20 @@ mod tests {
         let mut world = World::new();
         world.now = NOW + YEAR;
         world.advance();
-        assert!(world.stock.next.is_some());
+        assert!(world.set.next.is_some());
         world.advance();
-        assert!(world.stock.next.is_none() && world.works());
+        assert!(world.set.next.is_none() && world.works());
     }
 
     #[test]
     fn a_lost_authority_is_replaced_while_its_certificate_stays_in_use() {
         let mut world = World::new();
-        let certificate = world.stock.certificate.clone();
+        let certificate = world.set.certificate.clone();
         (world.trusts, world.uses) = (false, false);
-        world.stock.current = None;
+        world.set.current = None;
         assert_eq!(world.advance(), (true, true, false));
         assert_eq!(
-            (world.stock.trusted.len(), &world.stock.certificate),
+            (world.set.trusted.len(), &world.set.certificate),
             (2, &certificate)
         );
         assert!(world.works());
@@ -300,20 +300,20 @@ mod tests {
         assert_eq!(world.advance(), (true, false, true));
         world.uses = true;
         world.advance();
-        assert!(world.works() && world.stock.trusted.len() == 1);
+        assert!(world.works() && world.set.trusted.len() == 1);
     }
 
     #[test]
     fn a_lost_certificate_and_lost_trust_are_replaced_at_once() {
         let mut world = World::new();
         world.trusts = false;
-        world.stock.certificate = None;
+        world.set.certificate = None;
         assert_eq!(world.advance(), (false, false, true));
-        world.stock.trusted.clear();
+        world.set.trusted.clear();
         assert_eq!(world.advance(), (false, true, false));
         assert!(world.works());
         // Nothing but the trust is left.
-        (world.stock.current, world.stock.certificate) = (None, None);
+        (world.set.current, world.set.certificate) = (None, None);
         assert_eq!(world.advance(), (true, true, true));
         assert!(world.works());
     }
@@ -341,10 +341,10 @@ mod tests {
         let mut world = World::new();
         (world.trusts, world.uses) = (false, false);
         for _ in 0..12 {
-            (world.stock.current, world.stock.next) = (None, None);
+            (world.set.current, world.set.next) = (None, None);
             world.advance();
         }
-        assert_eq!(world.stock.trusted.len(), TRUSTED_MAX);
+        assert_eq!(world.set.trusted.len(), TRUSTED_MAX);
         assert!(world.works(), "the signer of the certificate in use stays");
     }
 
@@ -352,8 +352,8 @@ mod tests {
     fn an_unverifiable_certificate_is_replaced_at_once() {
         let mut world = World::new();
         (world.trusts, world.uses) = (false, false);
-        world.stock.current = None;
-        world.stock.trusted.clear();
+        world.set.current = None;
+        world.set.trusted.clear();
         assert_eq!(world.advance(), (true, true, true));
         assert!(world.works());
         assert_eq!(world.advance(), NOTHING);

@@ -4,10 +4,10 @@
 //! certificate for clients, whose key other containers of the pod have, too: it must not be a way to pass for a node.
 
 pub mod certificate;
+pub mod certificate_set;
 pub mod mode;
-pub mod stock;
 pub mod trust;
 
 pub use certificate::{Certified, Seconds};
-pub use stock::Stock;
+pub use certificate_set::CertificateSet;
 pub use trust::{Member, Reported};

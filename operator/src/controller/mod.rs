@@ -24,13 +24,13 @@ use tokio::task::JoinSet;
 
 use self::observe::cache::Cache;
 use self::observe::listener::Listener;
-use self::observe::results::Comparisons;
 use self::observe::watches::Watches;
 use self::report::events::Events;
 use self::report::metrics::Metrics;
 use self::rollout_lock::RolloutLock;
 use self::supervisor::Supervisor;
 use self::task::Shared;
+use self::view::results::Comparisons;
 use crate::crd::status::Images;
 
 /// Settings of the controller.

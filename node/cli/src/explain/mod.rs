@@ -8,9 +8,9 @@ mod finding;
 mod leadership;
 mod members;
 mod operation;
-mod room;
 mod security;
 mod situation;
+mod space;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -86,7 +86,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     // Without a cluster, the states of its members say nothing more.
     if situation.has_members() {
         findings.extend(members::findings(situation));
-        findings.extend(room::findings(situation));
+        findings.extend(space::findings(situation));
         findings.extend(execution::findings(situation));
         findings.extend(security::findings(situation));
     }

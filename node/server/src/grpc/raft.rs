@@ -16,7 +16,7 @@ use crate::handle::{Command, Handle};
 use crate::lifecycle::Lifecycle;
 use crate::node::Input;
 use crate::peers::addresses::Addresses;
-use crate::peers::reach::{self, Announced};
+use crate::peers::reach;
 use crate::peers::{header, snapshot_stream};
 use crate::telemetry::lines;
 use crate::telemetry::metrics::{Metrics, Reason};
@@ -308,7 +308,7 @@ impl Raft for RaftService {
             )
             .await
             .map_err(Status::failed_precondition)?;
-            let Announced {
+            let wire::Announced {
                 peer_address,
                 client_address,
             } = announced;

@@ -14,6 +14,7 @@ use crate::handle::Handle;
 use crate::node::Status;
 use crate::peers::addresses::Addresses;
 use crate::peers::connect::Dialer;
+use crate::wire::Announced;
 
 /// Each address has this part of the timeout before the next is tried as well.
 const HEAD_START_PART: u32 = 4;
@@ -78,15 +79,6 @@ async fn find(
     let found = status_within(connection.channel.clone(), timeout).await?;
     check(&found, &core.published(), member, address)?;
     Ok(connection)
-}
-
-/// The addresses that a member announces.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Announced {
-    /// `HOST:PORT` for nodes.
-    pub(crate) peer_address: String,
-    /// `HOST:PORT` for clients.
-    pub(crate) client_address: String,
 }
 
 /// Looks for a member at the addresses that it announces. The error says why they are refused.

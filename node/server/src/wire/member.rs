@@ -9,7 +9,6 @@ use super::Malformed;
 use super::raft::header;
 use crate::config::is_address;
 use crate::node::{Leader, MembershipChange, RequestId};
-use crate::peers::reach::Announced;
 
 /// Maximum length of an address.
 const ADDRESS_BYTES_MAX: usize = 512;
@@ -82,6 +81,15 @@ pub(crate) fn addresses_to_wire(
         peer_address: peer_address.to_owned(),
         client_address: client_address.to_owned(),
     }
+}
+
+/// The addresses that a member announces.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Announced {
+    /// `HOST:PORT` for nodes.
+    pub(crate) peer_address: String,
+    /// `HOST:PORT` for clients.
+    pub(crate) client_address: String,
 }
 
 /// The addresses that a member announces, which have to be valid in its flags, too.

@@ -19,8 +19,8 @@ use tonic::transport::server::Connected;
 use tonic::{Extensions, Request, Status};
 
 use super::Port;
-use super::places::Id;
 use super::secured::{Channel, PortSecurity, Replaced, Secured};
+use super::slots::Id;
 use super::transport::Transport;
 
 /// A connection is closed if its client has not sent the first [`GREETING`] bytes within this time: in every protocol here, the client
@@ -32,7 +32,7 @@ pub(super) const GREETING: usize = 24;
 /// A connection on trial is closed if it makes no call within this time.
 pub(super) const TRIAL_MAX: Duration = Duration::from_secs(3);
 
-/// An accepted connection, which has a place at its port until it is dropped.
+/// An accepted connection, which has a slot at its port until it is dropped.
 pub struct Connection {
     transport: Transport,
     /// Ends when other TLS settings are in force. A port without TLS has none.
@@ -41,13 +41,13 @@ pub struct Connection {
     silence: Option<Pin<Box<Sleep>>>,
     /// Bytes of the greeting that have not arrived yet.
     ungreeted: usize,
-    standing: Standing,
+    admission: Admission,
     caller: Caller,
 }
 
 /// Whether a connection may stay.
 #[derive(Debug)]
-enum Standing {
+enum Admission {
     Stays,
     /// Until it is known whose connection it is.
     OnTrial {
@@ -55,7 +55,7 @@ enum Standing {
         decision: oneshot::Receiver<Infallible>,
         until: Pin<Box<Sleep>>,
     },
-    /// Another connection needed its place.
+    /// Another connection needed its slot.
     Closed,
 }
 
@@ -63,11 +63,11 @@ enum Standing {
 #[derive(Debug, Clone)]
 pub struct Caller {
     address: Option<SocketAddr>,
-    place: Arc<Place>,
+    slot: Arc<Slot>,
 }
 
 #[derive(Debug)]
-struct Place {
+struct Slot {
     port: Arc<Port>,
     id: Id,
     /// Set once [`Caller::admit`] has succeeded, which spares later calls the lock.
@@ -93,7 +93,7 @@ impl Connection {
         let secured = security.map(Secured::new);
         let config = secured.as_ref().and_then(Secured::server);
         let replaced = secured.as_ref().map(Secured::replaced);
-        let place = Place {
+        let slot = Slot {
             port,
             id,
             is_admitted: decision.is_none().into(),
@@ -105,21 +105,21 @@ impl Connection {
             replaced,
             silence: Some(Box::pin(sleep(SILENCE_MAX))),
             ungreeted: GREETING,
-            standing: decision.map_or(Standing::Stays, |decision| Standing::OnTrial {
+            admission: decision.map_or(Admission::Stays, |decision| Admission::OnTrial {
                 decision,
                 until: Box::pin(sleep(TRIAL_MAX)),
             }),
             caller: Caller {
                 // A port for both versions of IP shows the addresses of version 4 as ::ffff:10.0.0.1.
                 address: address.map(|address| SocketAddr::new(address.ip().to_canonical(), address.port())),
-                place: Arc::new(place),
+                slot: Arc::new(slot),
             },
         }
     }
 
     /// Whether the TLS settings in force do not allow the connection any more.
     fn is_revoked(&mut self, context: &mut Context<'_>) -> bool {
-        let (Some(replaced), Some(secured)) = (&mut self.replaced, &self.caller.place.secured) else {
+        let (Some(replaced), Some(secured)) = (&mut self.replaced, &self.caller.slot.secured) else {
             return false;
         };
         while replaced.as_mut().poll(context).is_ready() {
@@ -135,10 +135,10 @@ impl Connection {
     fn check(&mut self, context: &mut Context<'_>) -> io::Result<()> {
         if self.is_revoked(context) {
             self.replaced = None;
-            self.standing = Standing::Closed;
+            self.admission = Admission::Closed;
         }
-        if let Standing::OnTrial { decision, until } = &mut self.standing {
-            let Place { port, id, .. } = &*self.caller.place;
+        if let Admission::OnTrial { decision, until } = &mut self.admission {
+            let Slot { port, id, .. } = &*self.caller.slot;
             let stays = if Pin::new(decision).poll(context).is_ready() {
                 port.holds(*id)
             } else if until.as_mut().poll(context).is_ready() {
@@ -146,10 +146,14 @@ impl Connection {
             } else {
                 return Ok(());
             };
-            self.standing = if stays { Standing::Stays } else { Standing::Closed };
+            self.admission = if stays {
+                Admission::Stays
+            } else {
+                Admission::Closed
+            };
         }
-        match self.standing {
-            Standing::Closed => Err(io::ErrorKind::ConnectionAborted.into()),
+        match self.admission {
+            Admission::Closed => Err(io::ErrorKind::ConnectionAborted.into()),
             _ => Ok(()),
         }
     }
@@ -168,7 +172,7 @@ impl Connection {
     /// Waits for the end of the TLS handshake, if any.
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.check(context)?;
-        let Some(secured) = &self.caller.place.secured else {
+        let Some(secured) = &self.caller.slot.secured else {
             return Poll::Ready(Ok(()));
         };
         let is_known = secured.shown.get().is_some();
@@ -177,7 +181,7 @@ impl Connection {
             return self.poll_silence(context);
         }
         if !is_known && secured.is_member() {
-            // A member keeps its place, although its first call may take a while to arrive.
+            // A member keeps its slot, although its first call may take a while to arrive.
             self.caller.identify();
         }
         Poll::Ready(Ok(()))
@@ -195,7 +199,7 @@ impl fmt::Debug for Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        self.caller.place.port.release(self.caller.place.id);
+        self.caller.slot.port.release(self.caller.slot.id);
     }
 }
 
@@ -212,7 +216,7 @@ impl Caller {
 
     /// How the call has reached this server, and the certificate of its client.
     pub fn channel(&self) -> Channel {
-        self.place
+        self.slot
             .secured
             .as_ref()
             .map_or(Channel::Plaintext, Secured::channel)
@@ -220,29 +224,29 @@ impl Caller {
 
     /// Closes the connection. Only a port that may use TLS supports this.
     pub fn close(&self) {
-        if let Some(secured) = &self.place.secured {
+        if let Some(secured) = &self.slot.secured {
             secured.close();
         }
     }
 
-    /// Marks the connection as internal to the cluster, such as that of another node. It keeps its place, and takes none from clients.
+    /// Marks the connection as internal to the cluster, such as that of another node. It keeps its slot, and takes none from clients.
     pub fn identify(&self) {
-        if !self.place.is_identified.swap(true, Ordering::Relaxed) {
-            self.place.port.identify(self.place.id);
+        if !self.slot.is_identified.swap(true, Ordering::Relaxed) {
+            self.slot.port.identify(self.slot.id);
         }
     }
 
-    /// Marks the connection as used to manage the cluster. It may stay in a part of the places that are reserved for nodes.
+    /// Marks the connection as used to manage the cluster. It may stay in a part of the slots that are reserved for nodes.
     pub fn manage(&self) {
-        if !self.place.is_identified.load(Ordering::Relaxed) {
-            self.place.port.manage(self.place.id);
+        if !self.slot.is_identified.load(Ordering::Relaxed) {
+            self.slot.port.manage(self.slot.id);
         }
     }
 
     /// Whether a client's call on this connection may be served: false if clients have more connections than the port allows them.
     pub fn admit(&self) -> bool {
-        let is_admitted = &self.place.is_admitted;
-        if !is_admitted.load(Ordering::Relaxed) && self.place.port.admit(self.place.id) {
+        let is_admitted = &self.slot.is_admitted;
+        if !is_admitted.load(Ordering::Relaxed) && self.slot.port.admit(self.slot.id) {
             is_admitted.store(true, Ordering::Relaxed);
         }
         is_admitted.load(Ordering::Relaxed)

@@ -1,7 +1,7 @@
-//! The connection slots (places) of a port: which connections it accepts, and which it closes to make room. Pure.
+//! The connection slots of a port: which connections it accepts, and which it closes to make room. Pure.
 //!
-//! A part of the places is reserved for connections of the cluster itself, such as those between nodes, so that clients cannot keep
-//! nodes from electing a leader. Only the first call on a connection identifies the caller. So when the places of clients are taken, a new
+//! A part of the slots is reserved for connections of the cluster itself, such as those between nodes, so that clients cannot keep
+//! nodes from electing a leader. Only the first call on a connection identifies the caller. So when the slots of clients are taken, a new
 //! connection is accepted on trial, in the reserve. It stays if it turns out to be internal, or if a client leaves meanwhile.
 //! Otherwise it makes room for the next connection.
 
@@ -19,7 +19,7 @@ pub(super) type Id = u64;
 
 /// The connections of a port. `S` is the signal for a connection on trial: it is dropped at the end of the trial.
 #[derive(Debug)]
-pub(super) struct Places<S> {
+pub(super) struct Slots<S> {
     max: usize,
     reserved: usize,
     next: Id,
@@ -31,7 +31,7 @@ pub(super) struct Places<S> {
 
 #[derive(Debug)]
 struct Trial<S> {
-    /// From then on, the connection gives up its place to a new connection.
+    /// From then on, the connection gives up its slot to a new connection.
     replaceable_at: Time,
     _signal: S,
 }
@@ -39,18 +39,18 @@ struct Trial<S> {
 /// How a connection was accepted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Accepted {
-    /// With a place of its own.
+    /// With a slot of its own.
     Client(Id),
     /// In the reserve, until it is known whose connection it is.
     OnTrial {
         id: Id,
-        /// Another connection on trial lost its place.
+        /// Another connection on trial lost its slot.
         replaced: bool,
     },
 }
 
-impl<S> Places<S> {
-    /// Of `max` places, clients may take all but `reserved`.
+impl<S> Slots<S> {
+    /// Of `max` slots, clients may take all but `reserved`.
     pub(super) fn new(max: usize, reserved: usize) -> Self {
         Self {
             max,
@@ -62,7 +62,7 @@ impl<S> Places<S> {
         }
     }
 
-    /// Accepts a new connection, if there is a place for it.
+    /// Accepts a new connection, if there is a slot for it.
     pub(super) fn accept(&mut self, now: Time, signal: S) -> Option<Accepted> {
         let id = self.next;
         if self.open() < self.max && self.has_room_for_client() {
@@ -85,14 +85,14 @@ impl<S> Places<S> {
         Some(Accepted::OnTrial { id, replaced })
     }
 
-    /// The connection is internal to the cluster, and keeps its place.
+    /// The connection is internal to the cluster, and keeps its slot.
     pub(super) fn identify(&mut self, id: Id) {
         if self.clients.remove(&id) || self.trials.remove(&id).is_some() {
             self.internal.insert(id);
         }
     }
 
-    /// The connection is used to manage the cluster. It has the place of a client, or half of the reserve at most, because monitors may hold
+    /// The connection is used to manage the cluster. It has the slot of a client, or half of the reserve at most, because monitors may hold
     /// many such connections.
     pub(super) fn manage(&mut self, id: Id) {
         if !self.clients.contains(&id) && self.internal.len() < self.reserved / 2 {
@@ -100,7 +100,7 @@ impl<S> Places<S> {
         }
     }
 
-    /// Marks a connection as a client's, and returns whether there is a place for it. If not, it makes room for the next connection.
+    /// Marks a connection as a client's, and returns whether there is a slot for it. If not, it makes room for the next connection.
     pub(super) fn admit(&mut self, id: Id) -> bool {
         let has_room = self.has_room_for_client();
         match self.trials.get_mut(&id) {
@@ -114,12 +114,12 @@ impl<S> Places<S> {
         self.holds(id)
     }
 
-    /// Whether the connection has a place that it keeps.
+    /// Whether the connection has a slot that it keeps.
     pub(super) fn holds(&self, id: Id) -> bool {
         self.clients.contains(&id) || self.internal.contains(&id)
     }
 
-    /// The connection has ended. Returns whether it still had a place.
+    /// The connection has ended. Returns whether it still had a slot.
     pub(super) fn release(&mut self, id: Id) -> bool {
         self.clients.remove(&id) || self.internal.remove(&id) || self.trials.remove(&id).is_some()
     }
@@ -153,88 +153,88 @@ mod tests {
 
     #[test]
     fn clients_cannot_take_the_reserve_and_nodes_get_in_whatever_clients_hold() {
-        let mut places = Places::new(4, 2);
+        let mut slots = Slots::new(4, 2);
         let now = Time(0);
-        assert_eq!(places.accept(now, ()), Some(Accepted::Client(0)));
-        assert_eq!(places.accept(now, ()), Some(Accepted::Client(1)));
-        assert_eq!(places.accept(now, ()), Some(on_trial(2, false)));
-        assert_eq!(places.accept(now, ()), Some(on_trial(3, false)));
+        assert_eq!(slots.accept(now, ()), Some(Accepted::Client(0)));
+        assert_eq!(slots.accept(now, ()), Some(Accepted::Client(1)));
+        assert_eq!(slots.accept(now, ()), Some(on_trial(2, false)));
+        assert_eq!(slots.accept(now, ()), Some(on_trial(3, false)));
         // Both trials have just begun.
-        assert_eq!(places.accept(now, ()), None);
-        assert_eq!(places.accept(LATER, ()), Some(on_trial(4, true)));
-        places.identify(4);
-        assert_eq!(places.accept(LATER, ()), Some(on_trial(5, true)));
-        places.identify(5);
-        assert!(places.holds(4) && places.holds(5) && !places.holds(2) && !places.holds(3));
-        // Nothing is left but the places of connections that are known.
-        assert_eq!(places.accept(LATER, ()), None);
-        assert_eq!((places.open(), places.internal()), (4, 2));
-        // The place of a node that has disconnected stays reserved.
-        assert!(places.release(4));
-        assert_eq!(places.accept(LATER, ()), Some(on_trial(6, false)));
-        assert!(!places.admit(6));
+        assert_eq!(slots.accept(now, ()), None);
+        assert_eq!(slots.accept(LATER, ()), Some(on_trial(4, true)));
+        slots.identify(4);
+        assert_eq!(slots.accept(LATER, ()), Some(on_trial(5, true)));
+        slots.identify(5);
+        assert!(slots.holds(4) && slots.holds(5) && !slots.holds(2) && !slots.holds(3));
+        // Nothing is left but the slots of connections that are known.
+        assert_eq!(slots.accept(LATER, ()), None);
+        assert_eq!((slots.open(), slots.internal()), (4, 2));
+        // The slot of a node that has disconnected stays reserved.
+        assert!(slots.release(4));
+        assert_eq!(slots.accept(LATER, ()), Some(on_trial(6, false)));
+        assert!(!slots.admit(6));
     }
 
     #[test]
     fn client_on_trial_stays_only_if_another_client_has_left() {
-        let mut places = Places::new(3, 2);
-        places.accept(Time(0), ());
-        places.accept(Time(0), ());
-        assert!(places.admit(0) && !places.admit(1));
+        let mut slots = Slots::new(3, 2);
+        slots.accept(Time(0), ());
+        slots.accept(Time(0), ());
+        assert!(slots.admit(0) && !slots.admit(1));
         // It is known to be a client, so it makes room before the trials of the others end.
-        assert_eq!(places.accept(Time(0), ()), Some(on_trial(2, false)));
-        assert_eq!(places.accept(Time(0), ()), Some(on_trial(3, true)));
-        assert!(!places.release(1), "it has lost its place before");
-        assert!(places.release(0));
-        assert!(places.admit(2) && places.holds(2));
-        assert!(!places.admit(3));
+        assert_eq!(slots.accept(Time(0), ()), Some(on_trial(2, false)));
+        assert_eq!(slots.accept(Time(0), ()), Some(on_trial(3, true)));
+        assert!(!slots.release(1), "it has lost its slot before");
+        assert!(slots.release(0));
+        assert!(slots.admit(2) && slots.holds(2));
+        assert!(!slots.admit(3));
     }
 
     #[test]
-    fn node_that_arrived_among_clients_leaves_its_place_to_them() {
-        let mut places = Places::new(3, 1);
-        places.accept(Time(0), ());
-        places.identify(0);
-        assert_eq!(places.accept(Time(0), ()), Some(Accepted::Client(1)));
-        assert_eq!(places.accept(Time(0), ()), Some(Accepted::Client(2)));
-        assert_eq!(places.accept(LATER, ()), None);
-        assert_eq!((places.open(), places.internal()), (3, 1));
+    fn node_that_arrived_among_clients_leaves_its_slot_to_them() {
+        let mut slots = Slots::new(3, 1);
+        slots.accept(Time(0), ());
+        slots.identify(0);
+        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(1)));
+        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(2)));
+        assert_eq!(slots.accept(LATER, ()), None);
+        assert_eq!((slots.open(), slots.internal()), (3, 1));
     }
 
     #[test]
     fn connections_that_manage_the_cluster_leave_room_for_nodes() {
-        let mut places = Places::new(6, 4);
+        let mut slots = Slots::new(6, 4);
         for id in 0..6 {
-            places.accept(Time(0), ());
-            places.manage(id);
+            slots.accept(Time(0), ());
+            slots.manage(id);
         }
-        assert_eq!((places.open(), places.internal()), (6, 2));
-        assert_eq!(places.accept(LATER, ()), Some(on_trial(6, true)));
-        places.identify(6);
-        assert!(places.holds(0) && places.holds(2) && places.holds(6) && !places.holds(4));
+        assert_eq!((slots.open(), slots.internal()), (6, 2));
+        assert_eq!(slots.accept(LATER, ()), Some(on_trial(6, true)));
+        slots.identify(6);
+        assert!(slots.holds(0) && slots.holds(2) && slots.holds(6) && !slots.holds(4));
     }
 
     #[test]
     fn end_of_a_trial_drops_its_signal() {
-        let mut places = Places::new(3, 3);
+        let mut slots = Slots::new(3, 3);
         let signals: Vec<Rc<()>> = (0..4).map(|_| Rc::default()).collect();
         for signal in &signals {
-            places.accept(LATER, Rc::clone(signal));
+            slots.accept(LATER, Rc::clone(signal));
         }
         assert!(signals[..3].iter().all(|signal| Rc::strong_count(signal) == 2));
-        places.identify(0);
-        places.release(1);
-        places.accept(LATER + TRIAL_MIN, Rc::clone(&signals[3]));
-        places.accept(LATER + TRIAL_MIN, Rc::clone(&signals[3]));
+        slots.identify(0);
+        slots.release(1);
+        slots.accept(LATER + TRIAL_MIN, Rc::clone(&signals[3]));
+        slots.accept(LATER + TRIAL_MIN, Rc::clone(&signals[3]));
         assert!(signals[..3].iter().all(|signal| Rc::strong_count(signal) == 1));
     }
 
     #[test]
     fn port_without_a_reserve_refuses_connections_beyond_its_limit() {
-        let mut places = Places::new(1, 0);
-        assert_eq!(places.accept(Time(0), ()), Some(Accepted::Client(0)));
-        assert_eq!(places.accept(LATER, ()), None);
-        assert!(places.release(0));
-        assert_eq!(places.accept(LATER, ()), Some(Accepted::Client(1)));
+        let mut slots = Slots::new(1, 0);
+        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(0)));
+        assert_eq!(slots.accept(LATER, ()), None);
+        assert!(slots.release(0));
+        assert_eq!(slots.accept(LATER, ()), Some(Accepted::Client(1)));
     }
 }

@@ -15,9 +15,9 @@ use super::applier::merge;
 use super::error::StepError;
 use crate::api::{CallError, call};
 use crate::authority::certificate::{DAY, YEAR, der, fingerprint};
-use crate::authority::stock::Facts;
+use crate::authority::certificate_set::Facts;
 use crate::authority::trust::suffices;
-use crate::authority::{Certified, Member, Reported, Seconds, Stock};
+use crate::authority::{CertificateSet, Certified, Member, Reported, Seconds};
 use crate::controller::observe::ownership;
 use crate::controller::view::tls::Certificates;
 use crate::crd::RaftCluster;
@@ -68,8 +68,8 @@ impl Circumstances<'_> {
         self.facts.mode == Some(Mode::Off) || suffices(&self.facts.members, confirms, waited)
     }
 
-    /// The next stock of peer certificates.
-    fn advance_peers(&self, stock: &Stock) -> Result<Stock, String> {
+    /// The next set of peer certificates.
+    fn advance_peers(&self, set: &CertificateSet) -> Result<CertificateSet, String> {
         let trust = |next: &Certified| {
             let own = fingerprint(next.certificate());
             let trusts = |fingerprint: &String| Some(fingerprint) == own.as_ref();
@@ -82,7 +82,7 @@ impl Circumstances<'_> {
                 certificate.issued(),
             )
         };
-        stock.advance(&Facts {
+        set.advance(&Facts {
             name: &self.title("peers"),
             purpose: Purpose::Member,
             names: &tls::peer_names(self.cluster),
@@ -95,9 +95,13 @@ impl Circumstances<'_> {
         })
     }
 
-    /// The next stock of certificates for clients.
-    fn advance_serving(&self, stock: &Stock, peers: &Stock) -> Result<Stock, String> {
-        stock.advance(&Facts {
+    /// The next set of certificates for clients.
+    fn advance_serving(
+        &self,
+        set: &CertificateSet,
+        peers: &CertificateSet,
+    ) -> Result<CertificateSet, String> {
+        set.advance(&Facts {
             name: &self.title("servers"),
             purpose: Purpose::Server,
             names: &tls::serving_names(self.cluster),
@@ -203,9 +207,9 @@ impl CertificateKeeper {
         if self.certificates.is_some() || !self.read_all(now.cluster).await? {
             return Ok(());
         }
-        let peers = self.stock(&peers, &now.facts.peer_authorities);
+        let peers = self.stored(&peers, &now.facts.peer_authorities);
         if peers.certificate.is_some() {
-            let serving = self.stock(&serving, &now.facts.authorities);
+            let serving = self.stored(&serving, &now.facts.authorities);
             self.use_certificates(now.cluster, &peers, &serving);
         }
         Ok(())
@@ -231,26 +235,26 @@ impl CertificateKeeper {
             return Ok(false);
         }
         let [peers, serving] = secrets_of(now.cluster);
-        let stock = self.stock(&peers, &now.facts.peer_authorities);
-        let next_peers = now.advance_peers(&stock).map_err(|error| now.failed(error))?;
-        let mut changed = self.store(now.cluster, &peers, &stock, &next_peers).await?;
-        let stock = self.stock(&serving, &now.facts.authorities);
-        let next = now.advance_serving(&stock, &next_peers);
+        let set = self.stored(&peers, &now.facts.peer_authorities);
+        let next_peers = now.advance_peers(&set).map_err(|error| now.failed(error))?;
+        let mut changed = self.store(now.cluster, &peers, &set, &next_peers).await?;
+        let set = self.stored(&serving, &now.facts.authorities);
+        let next = now.advance_serving(&set, &next_peers);
         let next = next.map_err(|error| now.failed(error))?;
-        changed |= self.store(now.cluster, &serving, &stock, &next).await?;
+        changed |= self.store(now.cluster, &serving, &set, &next).await?;
         self.use_certificates(now.cluster, &next_peers, &next);
         Ok(changed)
     }
 
-    fn use_certificates(&mut self, cluster: &RaftCluster, peers: &Stock, serving: &Stock) {
+    fn use_certificates(&mut self, cluster: &RaftCluster, peers: &CertificateSet, serving: &CertificateSet) {
         self.to_nodes = client(cluster, peers, &peers.trusted);
         self.to_replicators = client(cluster, peers, &serving.trusted);
         self.certificates = Some(Certificates::new(peers, serving));
     }
 
-    fn stock(&self, [authority, certificate]: &[String; 2], trusted: &[String]) -> Stock {
+    fn stored(&self, [authority, certificate]: &[String; 2], trusted: &[String]) -> CertificateSet {
         let part = |secret: &String, part| parse(&self.stored.get(secret)?.data, part);
-        Stock {
+        CertificateSet {
             current: part(authority, CURRENT),
             next: part(authority, NEXT),
             trusted: trusted.to_vec(),
@@ -263,20 +267,20 @@ impl CertificateKeeper {
         &mut self,
         cluster: &RaftCluster,
         [authority, certificate]: &[String; 2],
-        stock: &Stock,
-        next: &Stock,
+        set: &CertificateSet,
+        next: &CertificateSet,
     ) -> Result<bool, StepError> {
         let mut changed = false;
         let is_orphan = |name| self.stored.get(name).is_some_and(|stored| !stored.owned);
         let [lost_authority, lost_certificate] = [authority, certificate].map(is_orphan);
-        if lost_authority || (&stock.current, &stock.next) != (&next.current, &next.next) {
+        if lost_authority || (&set.current, &set.next) != (&next.current, &next.next) {
             let current = next.current.iter().flat_map(|current| texts(current, CURRENT));
             let following = next.next.iter().flat_map(|next| texts(next, NEXT));
             let data = current.chain(following).collect();
             self.write(cluster, authority, "Opaque", data).await?;
             changed = true;
         }
-        if lost_certificate || stock.certificate != next.certificate {
+        if lost_certificate || set.certificate != next.certificate {
             let data = next.certificate.iter().flat_map(|own| texts(own, CERTIFICATE));
             self.write(cluster, certificate, "kubernetes.io/tls", data.collect())
                 .await?;
@@ -410,7 +414,7 @@ fn parse(data: &BTreeMap<String, String>, part: &str) -> Option<Certified> {
 }
 
 /// The operator shows the nodes' own certificate. Pods are reached by their addresses, and share a name.
-fn client(cluster: &RaftCluster, peers: &Stock, trusted: &[String]) -> Option<TlsClient> {
+fn client(cluster: &RaftCluster, peers: &CertificateSet, trusted: &[String]) -> Option<TlsClient> {
     let authorities = trusted.iter().filter_map(|authority| der(authority).ok());
     let authorities: Vec<_> = authorities.collect();
     let own = peers.certificate.as_ref()?.certified_key().ok()?;

@@ -8,7 +8,6 @@ pub mod machines;
 pub mod missing_pods;
 pub mod nodes;
 pub mod ownership;
-pub mod results;
 pub mod stored;
 mod validation;
 pub mod watches;

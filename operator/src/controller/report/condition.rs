@@ -4,12 +4,10 @@ use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
 use crate::controller::observe::watches::CANNOT_WATCH;
+pub use crate::crd::status::STATE_DIVERGED;
 
 /// Type of the condition that an executor fails. Such a failure makes neither its pod unready nor the cluster unavailable.
 pub const EXECUTOR_FAILING: &str = "ExecutorFailing";
-
-/// Type of the condition that state machines gave different results for the same operation.
-pub const STATE_DIVERGED: &str = "StateDiverged";
 
 /// Type of the condition that a certificate expires soon.
 pub const CERTIFICATE_EXPIRING: &str = "CertificateExpiring";

@@ -9,6 +9,7 @@ use prometheus_client::registry::Registry;
 use super::condition_metric::ConditionMetric;
 use crate::api::Calls;
 use crate::controller::observe::watches::WatchMetrics;
+use crate::controller::view::results::ComparisonLabel;
 
 /// Label `step`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -24,13 +25,6 @@ pub struct ErrorLabel {
     pub step: &'static str,
     /// The reason of its failure.
     pub reason: &'static str,
-}
-
-/// Label `result` of a comparison.
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-pub struct ComparisonLabel {
-    /// `equal`, `different`, `allowed` or `unknown`.
-    pub result: &'static str,
 }
 
 /// Labels of a RaftCluster.

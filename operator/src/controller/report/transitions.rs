@@ -6,7 +6,7 @@ use kube::runtime::events::EventType;
 use super::condition::{ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, STATE_DIVERGED};
 use super::conditions::degraded::NODE_MISSING;
 use super::conditions::quorum::MAJORITY_ON_ONE_MACHINE;
-use super::conditions::room::{DISK_FULL, LOG_FULL, SNAPSHOTS_FAIL};
+use super::conditions::space::{DISK_FULL, LOG_FULL, SNAPSHOTS_FAIL};
 use super::disks::{self, DISK_FILLING};
 use crate::controller::observe::stored::Refusal;
 use crate::controller::observe::watches::CANNOT_WATCH;

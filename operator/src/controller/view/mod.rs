@@ -6,7 +6,8 @@ pub mod executor;
 pub mod observer;
 pub mod pod;
 pub mod raft;
-pub mod room;
+pub mod results;
+pub mod space;
 pub mod state_machine;
 pub mod stateful_set;
 pub mod tls;
@@ -15,11 +16,11 @@ use std::collections::BTreeMap;
 
 use self::claim::ClaimView;
 use self::pod::PodView;
+use self::results::Results;
 use self::stateful_set::StatefulSetView;
 use self::tls::Certificates;
 use crate::controller::observe::archiver::ArchiveView;
-use crate::controller::observe::results::Results;
-use crate::controller::report::condition::STATE_DIVERGED;
+use crate::crd::status::STATE_DIVERGED;
 use crate::crd::status::{Images, MemberStatus, RaftClusterStatus};
 use crate::resources::record::Record;
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use raftlog_client::ResultComparison;
@@ -16,10 +17,9 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tonic::Code;
 
-use super::dialer::Dialer;
-use crate::controller::report::metrics::ComparisonLabel;
-use crate::controller::view::pod::PodView;
-use crate::controller::view::raft::Raft;
+use super::pod::PodView;
+use super::raft::Raft;
+use crate::controller::observe::dialer::Dialer;
 use crate::resources::names::REPLICATOR_PORT;
 use crate::text::one_line;
 
@@ -39,6 +39,13 @@ pub struct Results {
     pub is_complete: bool,
     /// Why there was nothing to compare, if replicators refused the operator or did not respond.
     pub obstacle: Option<String>,
+}
+
+/// Label `result` of a comparison.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+pub struct ComparisonLabel {
+    /// `equal`, `different`, `allowed` or `unknown`.
+    pub result: &'static str,
 }
 
 /// Limits and counts the comparisons of all clusters. Clones share their state.

@@ -5,7 +5,7 @@ use raftlog_tls::Mode;
 
 use super::Observed;
 use super::raft::Raft;
-use crate::authority::{Member, Reported, Seconds, Stock, mode};
+use crate::authority::{CertificateSet, Member, Reported, Seconds, mode};
 use crate::crd::RaftCluster;
 use crate::crd::tls::{ClientTls, PeerTls};
 
@@ -34,7 +34,7 @@ pub struct Certificates {
 
 impl Certificates {
     /// The public part of both stocks.
-    pub fn new(peers: &Stock, serving: &Stock) -> Self {
+    pub fn new(peers: &CertificateSet, serving: &CertificateSet) -> Self {
         Self {
             peer_authorities: peers.trusted.clone(),
             authorities: serving.trusted.clone(),

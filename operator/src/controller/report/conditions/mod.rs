@@ -7,7 +7,7 @@ mod diverged;
 mod lost;
 pub mod quorum;
 mod resize;
-pub mod room;
+pub mod space;
 #[cfg(test)]
 mod tests;
 mod tls;

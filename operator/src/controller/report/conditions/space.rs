@@ -5,7 +5,7 @@ use super::degraded::degraded;
 use crate::controller::report::condition::ConditionState;
 use crate::controller::report::disks::{self, DISK_FILLING};
 use crate::controller::view::pod::PodView;
-use crate::controller::view::room::{self, Lack};
+use crate::controller::view::space::{self, Lack};
 use crate::text::one_line;
 
 /// Reason: disks are full.
@@ -21,7 +21,7 @@ const SNAPSHOT_ATTEMPTS_MIN: u64 = 3;
 impl Context<'_> {
     /// Why the leader accepts no submissions, as reason and message, if that is for lack of room.
     pub(super) fn refusal(&self) -> Option<(&'static str, String)> {
-        let lack = room::refusal(&self.observed.pods, self.raft)?;
+        let lack = space::refusal(&self.observed.pods, self.raft)?;
         Some(match lack {
             Lack::Disk => (
                 DISK_FULL,
@@ -36,7 +36,7 @@ impl Context<'_> {
 
     /// Any full disk or log, whether submissions are refused or not.
     pub(super) fn lack_of_room(&self) -> Option<ConditionState> {
-        let lacks = self.nodes().filter_map(|(_, status)| room::lack(status));
+        let lacks = self.nodes().filter_map(|(_, status)| space::lack(status));
         Some(match lacks.min()? {
             Lack::Disk => degraded(DISK_FULL, self.full_disks()),
             Lack::Log => degraded(LOG_FULL, self.full_logs()),
@@ -59,7 +59,7 @@ impl Context<'_> {
     fn pods_that_lack(&self, lack: Lack) -> String {
         let lacking = self
             .nodes()
-            .filter(|(_, status)| room::lack(status) == Some(lack));
+            .filter(|(_, status)| space::lack(status) == Some(lack));
         let names: Vec<&str> = lacking.map(|(pod, _)| pod.name.as_str()).collect();
         names.join(", ")
     }
