@@ -82,7 +82,7 @@ pub(crate) struct Flags {
           value_parser = quantity::duration)]
     pub(crate) heartbeat_interval: Duration,
 
-    /// Take a snapshot after this many committed entries, and keep the log from the snapshot before the newest on; 0: take no
+    /// Take a snapshot after this many committed entries, and drop the entries before the previous snapshot; 0: take no
     /// snapshots
     #[arg(
         long,

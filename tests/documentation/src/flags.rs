@@ -59,7 +59,11 @@ fn row(argument: &Arg) -> String {
                 .get_value_names()
                 .filter(|_| argument.get_action().takes_values())
                 .map(|names| names.iter().map(|name| format!(" {name}")).collect::<String>());
-            format!("`--{long}{}`", value.unwrap_or_default())
+            let aliases = argument.get_visible_aliases().unwrap_or_default();
+            let aliases = aliases.iter().map(|alias| format!(", `--{alias}`"));
+            let short = argument.get_short().map(|short| format!(", `-{short}`"));
+            let others: String = aliases.chain(short).collect();
+            format!("`--{long}{}`{others}", value.unwrap_or_default())
         },
     );
     let variable = argument
@@ -114,13 +118,15 @@ mod tests {
     fn a_row_shows_the_flag_its_variable_its_default_and_its_help() {
         let argument = Arg::new("size")
             .long("size")
+            .visible_alias("length")
+            .short('s')
             .value_name("BYTES")
             .env("SIZE")
             .default_value("1|2")
             .help("How much");
         assert_eq!(
             row(&argument),
-            "| `--size BYTES` | `SIZE` | `1\\|2` | How much |\n"
+            "| `--size BYTES`, `--length`, `-s` | `SIZE` | `1\\|2` | How much |\n"
         );
     }
 }

@@ -8,6 +8,7 @@ pub mod man;
 pub mod metrics;
 pub mod pages;
 pub mod reasons;
+pub mod sources;
 
 use std::path::{Path, PathBuf};
 

@@ -1,13 +1,12 @@
 //! Tables of metrics, from the code that registers them. A registry only shows metrics that have a value, so the source is read.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use raftlog_telemetry::exposition;
 use regex::Regex;
 
-use crate::cell;
+use crate::{cell, sources};
 
 /// The metrics that the sources below `folders` register.
 ///
@@ -15,15 +14,7 @@ use crate::cell;
 /// When a file cannot be read, or no file registers a metric.
 pub fn table(root: &Path, folders: &[&str]) -> Result<String, String> {
     let patterns = Patterns::new().map_err(|error| error.to_string())?;
-    let mut code = Vec::new();
-    for folder in folders {
-        for file in sources(&root.join(folder))? {
-            let source = fs::read_to_string(&file)
-                .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-            code.push(source.split("#[cfg(test)]").next().unwrap_or_default().to_owned());
-        }
-    }
-    let found = patterns.registered(&code);
+    let found = patterns.registered(&sources::read(root, folders)?);
     if found.is_empty() {
         return Err(format!("no source below {folders:?} registers a metric"));
     }
@@ -32,24 +23,6 @@ pub fn table(root: &Path, folders: &[&str]) -> Result<String, String> {
         text += &format!("| `{name}` | {} |\n", cell(&help));
     }
     Ok(text)
-}
-
-/// The source files below a folder, without those of tests.
-fn sources(folder: &Path) -> Result<Vec<PathBuf>, String> {
-    let cannot = |error| format!("cannot read {}: {error}", folder.display());
-    let mut files = Vec::new();
-    for entry in fs::read_dir(folder).map_err(cannot)? {
-        let path = entry.map_err(cannot)?.path();
-        if path.file_stem().is_some_and(|name| name == "tests") {
-            continue;
-        }
-        if path.is_dir() {
-            files.extend(sources(&path)?);
-        } else if path.extension().is_some_and(|extension| extension == "rs") {
-            files.push(path);
-        }
-    }
-    Ok(files)
 }
 
 struct Patterns {
@@ -77,7 +50,7 @@ type Fields = BTreeMap<String, BTreeMap<String, String>>;
 impl Patterns {
     fn new() -> Result<Self, regex::Error> {
         Ok(Self {
-            prefix: Regex::new(r#"sub_registry_with_prefix\("(\w+)"\)"#)?,
+            prefix: Regex::new(r#"with_prefix\("(\w+)"\)"#)?,
             list_prefix: Regex::new(r#"register\(format!\("(\w+)\{name\}"\)"#)?,
             inline: Regex::new(
                 r#"(?<call>register)?\(\s*"(?<name>[a-z0-9_]+)",\s*"(?<help>(?:[^"\\]|\\[\s\S])*)",\s*&?(?<path>[\w.]+)"#,

@@ -95,6 +95,7 @@ fn table(root: &Path, name: &str) -> Result<String, String> {
             ],
         )?,
         "metrics-raft-operator" => metrics::table(root, &["operator/src", "node/telemetry/src"])?,
+        "metrics-archiver" => metrics::table(root, &["node/cli/src/archive"])?,
         "metrics-tracing" => metrics::table(root, &["node/trace/src"])?,
         "error-reasons" => {
             let source = fs::read_to_string(root.join("proto/src/reason.rs"));

@@ -7,7 +7,7 @@ use std::sync::{
 
 use prometheus_client::{
     metrics::{counter::Counter, gauge::Gauge},
-    registry::{Registry, Unit},
+    registry::Registry,
 };
 use raftlog_archive::Event;
 use raftlog_telemetry::http::{Answer, Probe};
@@ -39,6 +39,11 @@ struct State {
 pub(super) struct Monitor {
     state: Mutex<State>,
     registry: Registry,
+    metrics: Metrics,
+}
+
+#[derive(Debug, Default)]
+struct Metrics {
     index: Gauge<u64, AtomicU64>,
     bytes: Gauge<u64, AtomicU64>,
     failing: Gauge<i64, AtomicI64>,
@@ -47,37 +52,30 @@ pub(super) struct Monitor {
     failed_deletions: Counter,
 }
 
+impl Metrics {
+    fn registry(&self) -> Registry {
+        let mut registry = Registry::with_prefix("raftlog_archive");
+        registry.register("index", "Last archived operation", self.index.clone());
+        let help = "Length of all archived objects of the cluster";
+        registry.register("size_bytes", help, self.bytes.clone());
+        registry.register("failing", "1 while nothing can be archived", self.failing.clone());
+        let help = "Operations that replicators dropped before they were archived";
+        registry.register("missed_operations", help, self.missed.clone());
+        let help = "Failed attempts to archive a snapshot";
+        registry.register("snapshot_failures", help, self.failed_snapshots.clone());
+        let help = "Failed attempts to delete old objects";
+        registry.register("retention_failures", help, self.failed_deletions.clone());
+        registry
+    }
+}
+
 impl Monitor {
     pub(super) fn new() -> Self {
-        let mut registry = Registry::with_prefix("raftlog_archive");
-        let (index, bytes, failing) = (Gauge::default(), Gauge::default(), Gauge::default());
-        let missed = Counter::default();
-        registry.register("index", "Last archived operation", index.clone());
-        let help = "Length of all archived objects of the cluster";
-        registry.register_with_unit("size", help, Unit::Bytes, bytes.clone());
-        registry.register("failing", "1 while nothing can be archived", failing.clone());
-        let help = "Operations that replicators dropped before they were archived";
-        registry.register("missed_operations", help, missed.clone());
-        let (failed_snapshots, failed_deletions) = (Counter::default(), Counter::default());
-        registry.register(
-            "snapshot_failures",
-            "Failed attempts to archive a snapshot",
-            failed_snapshots.clone(),
-        );
-        registry.register(
-            "retention_failures",
-            "Failed attempts to delete old objects",
-            failed_deletions.clone(),
-        );
+        let metrics = Metrics::default();
         Self {
             state: Mutex::default(),
-            registry,
-            index,
-            bytes,
-            failing,
-            missed,
-            failed_snapshots,
-            failed_deletions,
+            registry: metrics.registry(),
+            metrics,
         }
     }
 
@@ -94,12 +92,14 @@ impl Monitor {
             Event::Missed(1, last) => self.archived(&mut state, *last),
             Event::Missed(first, last) => {
                 state.gap_index = Some(*last);
-                self.missed.inc_by(last.saturating_sub(*first).saturating_add(1));
+                self.metrics
+                    .missed
+                    .inc_by(last.saturating_sub(*first).saturating_add(1));
                 self.archived(&mut state, *last);
             }
             Event::Size(bytes) => {
                 state.bytes = Some(*bytes);
-                self.bytes.set(*bytes);
+                self.metrics.bytes.set(*bytes);
             }
             Event::Snapshot(place) => {
                 state.snapshot_index = Some(place.index);
@@ -107,10 +107,10 @@ impl Monitor {
             }
             Event::NoSnapshot(error) => {
                 state.snapshot_problem = Some(error.to_string());
-                self.failed_snapshots.inc();
+                self.metrics.failed_snapshots.inc();
             }
             Event::NotDeleted(_) => {
-                self.failed_deletions.inc();
+                self.metrics.failed_deletions.inc();
             }
             Event::Failing(error) => self.fail(&mut state, error.to_string()),
             Event::Deleted(_) => {}
@@ -125,13 +125,13 @@ impl Monitor {
     fn archived(&self, state: &mut State, index: u64) {
         state.index = Some(index);
         state.problem = None;
-        self.index.set(index);
-        self.failing.set(0);
+        self.metrics.index.set(index);
+        self.metrics.failing.set(0);
     }
 
     fn fail(&self, state: &mut State, why: String) {
         state.problem = Some(why);
-        self.failing.set(1);
+        self.metrics.failing.set(1);
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -79,11 +79,11 @@ pub(super) struct Flags {
     )]
     pub(super) retain_operations: Option<u64>,
 
-    /// Keep them for at most this long after their commit, such as 36h or 7days; see --retain-operations
+    /// Keep operations for at most this long after their commit, such as 36h or 7days; see --retain-operations
     #[arg(long, env = "REPLICATOR_RETAIN_AGE", value_name = "DURATION", value_parser = quantity::duration)]
     pub(super) retain_age: Option<Duration>,
 
-    /// Keep them while the log on disk has at most this size, such as 512MiB; see --retain-operations
+    /// Keep operations while the log on disk has at most this size, such as 512MiB; see --retain-operations
     #[arg(long, env = "REPLICATOR_RETAIN_BYTES", value_name = "BYTES", value_parser = quantity::bytes)]
     pub(super) retain_bytes: Option<u64>,
 

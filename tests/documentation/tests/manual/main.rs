@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use documentation::{pages, root};
+use documentation::{pages, root, sources};
 use regex::Regex;
 
 #[test]
@@ -24,6 +24,36 @@ fn generated_tables_are_up_to_date() {
             page.display()
         );
     }
+}
+
+/// The generated tables contain only the variables of flags.
+#[test]
+fn every_environment_variable_is_documented() {
+    /// `raftctl demo` sets this for the processes that it starts.
+    const INTERNAL: &str = "RAFTCTL_DEMO_PARENT";
+    let variable =
+        Regex::new(r#""((?:AWS|KUBERNETES|OTEL|RAFT|RAFTCTL|RAFTLOG|REPLICATOR|XDG)_[A-Z_]+)""#).unwrap();
+    let pages = pages::all(&root()).unwrap();
+    let manual = pages.iter().filter(|page| page.starts_with("docs"));
+    let manual: String = manual
+        .map(|page| fs::read_to_string(root().join(page)).unwrap())
+        .collect();
+    let words: BTreeSet<&str> = manual
+        .split(|letter: char| !letter.is_ascii_uppercase() && letter != '_')
+        .collect();
+    let code = sources::read(&root(), &["node", "operator/src"])
+        .unwrap()
+        .concat();
+    let names: BTreeSet<&str> = variable
+        .captures_iter(&code)
+        .map(|found| found.get(1).unwrap().as_str())
+        .collect();
+    assert!(names.contains(INTERNAL), "the sources were not read: {names:?}");
+    let missing: Vec<_> = names
+        .difference(&words)
+        .filter(|name| **name != INTERNAL)
+        .collect();
+    assert!(missing.is_empty(), "no page in docs/ names {missing:?}");
 }
 
 #[test]

@@ -103,7 +103,7 @@ impl Watchers {
         registry.register("raft_replicator_watchers_refused", help, self.refused.clone());
         let help = "Watches and reads that ended because their next operation was compacted";
         registry.register("raft_replicator_watchers_overtaken", help, self.overtaken.clone());
-        let help = "Watches that ended because the replicator had lost contact with the leader, so that they continue at another";
+        let help = "Watches that ended because the replicator had lost contact with the leader, so that they continue at another replicator";
         registry.register(
             "raftlog_replicator_watchers_without_contact",
             help,
