@@ -20,7 +20,7 @@ pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &Images
         .split("```")
         .next()
         .unwrap();
-    let [install, apply, get, logs] = Vec::from_iter(block.lines())[..] else {
+    let [install, apply, get, logs] = block.lines().collect::<Vec<_>>()[..] else {
         panic!("expected the four commands for Kubernetes: {block}");
     };
     let installed = Installation::by_command("first", images, install);

@@ -173,7 +173,7 @@ async fn a_follower_with_a_full_disk_delays_no_commit() {
     }
     volume.make_room();
     cluster.wait_until_ready().await;
-    assert_logs_end_with(&cluster, &Vec::from_iter((0..count).map(operation))).await;
+    assert_logs_end_with(&cluster, &(0..count).map(operation).collect::<Vec<_>>()).await;
 }
 
 /// Kills everything while all disks are full and logs are compacted. The cluster elects a leader without any space.
@@ -219,7 +219,7 @@ async fn a_cluster_starts_on_full_disks() {
             submit_once(&cluster, accepted).await
         })
         .await;
-        assert_logs_end_with(&cluster, &Vec::from_iter((0..=accepted).map(operation))).await;
+        assert_logs_end_with(&cluster, &(0..=accepted).map(operation).collect::<Vec<_>>()).await;
     }
 }
 
