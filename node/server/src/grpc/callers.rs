@@ -2,15 +2,21 @@
 
 use raftlog_proto::{error, reason};
 use raftlog_telemetry::listener::Caller;
-use tonic::{Code, Request, Status};
+use tonic::codegen::http::HeaderMap;
+use tonic::{Code, Extensions, Request, Status};
 
 use crate::grpc::forward;
 
-/// An interceptor for services that clients call, and other nodes to forward requests. It refuses clients for whom the port has no
-/// connections left.
+/// An interceptor for services that clients call, and other nodes to forward requests.
 pub(crate) fn admit(request: Request<()>) -> Result<Request<()>, Status> {
-    match Caller::of(request.extensions()) {
-        Some(caller) if forward::is_from_node(request.metadata()) => caller.identify(),
+    check(request.extensions(), request.metadata().as_ref())?;
+    Ok(request)
+}
+
+/// Refuses clients for whom the port has no connections left.
+pub(crate) fn check(extensions: &Extensions, headers: &HeaderMap) -> Result<(), Status> {
+    match Caller::of(extensions) {
+        Some(caller) if forward::is_from_node(headers) => caller.identify(),
         Some(caller) if !caller.admit() => {
             let message = "this node has too many connections; call another node, or close connections that are not needed";
             return Err(error::status(
@@ -21,5 +27,5 @@ pub(crate) fn admit(request: Request<()>) -> Result<Request<()>, Status> {
         }
         _ => {}
     }
-    Ok(request)
+    Ok(())
 }

@@ -10,6 +10,7 @@ use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_tls::Settings;
 use raftlog_trace::TraceContext;
+use tonic::codegen::http::HeaderMap;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
@@ -37,12 +38,12 @@ pub(crate) fn is_forwarded(metadata: &MetadataMap, own: MemberId) -> Result<bool
             "the request was forwarded to the leader, but another node is at its address; try again later";
         return Err(error::status(Code::Unavailable, reason::NO_LEADER, message));
     }
-    Ok(is_from_node(metadata))
+    Ok(is_from_node(metadata.as_ref()))
 }
 
 /// Whether another node sent this request.
-pub(crate) fn is_from_node(metadata: &MetadataMap) -> bool {
-    metadata.contains_key(FORWARDED_BY)
+pub(crate) fn is_from_node(headers: &HeaderMap) -> bool {
+    headers.contains_key(FORWARDED_BY)
 }
 
 /// A request whose metadata name the node that forwards it and the member that it is for, and its timeout.

@@ -2,7 +2,7 @@
 //! nothing about the log.
 //!
 //! - `serve` opens the ports for the services `operations`, `cluster` and `raft`, with their `health`. `callers` keeps clients from taking
-//!   the connections that are reserved for nodes.
+//!   the connections that are reserved for nodes. `shortcut` passes short submissions by the router.
 //! - `submit_stream` with `runs`, `query`, `status_watch` and `download` implement single methods.
 //! - `operation`, `deadline`, `limits`, `forward` and `refusal` are shared: validation, deadlines, requests in progress, forwarding to
 //!   the leader, and errors. `sessions` binds sessions to their clients.
@@ -23,6 +23,7 @@ pub(crate) mod refusal;
 pub(crate) mod runs;
 pub(crate) mod serve;
 mod sessions;
+mod shortcut;
 mod status_watch;
 pub(crate) mod submit_many;
 pub(crate) mod submit_stream;

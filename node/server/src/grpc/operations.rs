@@ -31,7 +31,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::wire;
 
 /// Operations up to this length are copied out of the buffer in which they arrived.
-const COPIED_BYTES_MAX: usize = 32 << 10;
+pub(crate) const COPIED_BYTES_MAX: usize = 32 << 10;
 
 /// The implementation of the service Operations. Clones share its state.
 #[derive(Clone)]
@@ -116,13 +116,24 @@ impl OperationsService {
         Ok((client, request))
     }
 
+    /// `SubmitClientRequest`, without the allocation of the trait's future.
+    pub(crate) async fn submit_unary(
+        &self,
+        request: Request<v1::SubmitClientRequestRequest>,
+    ) -> Result<Response<v1::SubmitClientRequestResponse>, Status> {
+        self.log("SubmitClientRequest");
+        let (timeout, origin) = (deadline::of(request.metadata()), self.origin(&request)?);
+        self.answer(self.submit(request.into_inner(), origin, timeout).await)
+    }
+
     async fn submit(
         &self,
-        request: v1::SubmitClientRequestRequest,
+        mut request: v1::SubmitClientRequestRequest,
         origin: Origin,
         timeout: Option<Duration>,
     ) -> Result<v1::SubmitClientRequestResponse, Status> {
-        let (data, client_id) = (unshared(&request.operation), request.client_id.as_str().into());
+        request.operation = unshared(&request.operation);
+        let (data, client_id) = (request.operation.clone(), request.client_id.as_str().into());
         let operation = operation::checked(data, &client_id, request.sequence, request.acknowledged_through)?;
         let wait_for = v1::WaitFor::try_from(request.wait_for)
             .map_err(|_| operation::invalid(format!("wait_for {} is unknown", request.wait_for)))?;
@@ -296,9 +307,7 @@ impl Operations for OperationsService {
         &self,
         request: Request<v1::SubmitClientRequestRequest>,
     ) -> Result<Response<v1::SubmitClientRequestResponse>, Status> {
-        self.log("SubmitClientRequest");
-        let (timeout, origin) = (deadline::of(request.metadata()), self.origin(&request)?);
-        self.answer(self.submit(request.into_inner(), origin, timeout).await)
+        self.submit_unary(request).await
     }
 
     type SubmitStreamStream = ReceiverStream<Result<v1::SubmitStreamResponse, Status>>;

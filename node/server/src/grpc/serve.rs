@@ -1,5 +1,6 @@
 //! The gRPC ports, each with its services, health and reflection.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{Guard, GuardLayer};
@@ -21,6 +22,7 @@ use crate::grpc::cluster::ClusterService;
 use crate::grpc::health::Health;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::raft::RaftService;
+use crate::grpc::shortcut::ShortcutLayer;
 use crate::grpc::traced::Traced;
 use crate::peers::connect::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
 
@@ -43,7 +45,7 @@ pub(crate) struct Services {
 }
 
 /// The services of a port, behind the guard.
-type Router = tonic::transport::server::Router<Stack<GuardLayer, Identity>>;
+type Router = tonic::transport::server::Router<Stack<ShortcutLayer, Stack<GuardLayer, Identity>>>;
 
 /// Serves until `drain` is cancelled, and then until every call has ended. Without `peers`, the port for clients serves everything;
 /// with it, that port serves Operations, and the port for peers serves Raft, Cluster, and Operations that other nodes forward.
@@ -58,8 +60,10 @@ pub(crate) async fn serve(
     } else {
         &[OPERATIONS, RAFT, CLUSTER]
     };
-    let operations = InterceptedService::new(Traced(limited(services.operations)), callers::admit);
-    let router = base(&services.guard, &services.health.clients, names)?.add_service(operations.clone());
+    let shared = Arc::new(services.operations);
+    let layers = (&services.guard, &ShortcutLayer(Arc::clone(&shared)));
+    let operations = InterceptedService::new(Traced(limited(shared)), callers::admit);
+    let router = base(layers, &services.health.clients, names)?.add_service(operations.clone());
     let for_peers = |router: Router| {
         let raft = RaftServer::new(services.raft.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -72,7 +76,7 @@ pub(crate) async fn serve(
     let served = match peers {
         None => run(for_peers(router), clients, &drain).await,
         Some(peers) => {
-            let second = for_peers(base(&services.guard, &services.health.peers, &[RAFT, CLUSTER])?);
+            let second = for_peers(base(layers, &services.health.peers, &[RAFT, CLUSTER])?);
             let second = second.add_service(operations);
             tokio::try_join!(run(router, clients, &drain), run(second, peers, &drain)).map(|_| ())
         }
@@ -85,14 +89,18 @@ pub(crate) async fn serve(
     })
 }
 
-fn limited(operations: OperationsService) -> OperationsServer<OperationsService> {
-    OperationsServer::new(operations)
+fn limited(operations: Arc<OperationsService>) -> OperationsServer<OperationsService> {
+    OperationsServer::from_arc(operations)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
 /// A router with health and reflection, which lists the services `names`.
-fn base(guard: &Guard, health: &HealthReporter, names: &[&str]) -> Result<Router, String> {
+fn base(
+    (guard, shortcut): (&Guard, &ShortcutLayer),
+    health: &HealthReporter,
+    names: &[&str],
+) -> Result<Router, String> {
     let reflection = || {
         let reflection = Reflection::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)
@@ -115,6 +123,7 @@ fn base(guard: &Guard, health: &HealthReporter, names: &[&str]) -> Result<Router
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
         .layer(GuardLayer(guard.clone()))
+        .layer(shortcut.clone())
         .add_service(HealthServer::new(HealthService::from_health_reporter(
             health.clone(),
         )))
