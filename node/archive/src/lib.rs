@@ -70,5 +70,5 @@ pub mod verify;
 pub use archiver::{Archiver, Event, Settings};
 pub use client_source::ClusterSource;
 pub use error::Error;
-pub use location::{BucketLocation, Location, OpenBucket, open_folder, parse_endpoint};
+pub use location::{BucketLocation, Location, OpenBucket, open_folder};
 pub use store::Store;

@@ -52,18 +52,6 @@ pub fn open_folder(path: &Path, create: bool) -> Result<Store, Error> {
     Ok(Store::new(Arc::new(Folder::open(path, create)?)))
 }
 
-/// Parses the URL of an S3 store.
-pub fn parse_endpoint(endpoint: &str) -> Result<String, String> {
-    let rest = endpoint
-        .strip_prefix("https://")
-        .or_else(|| endpoint.strip_prefix("http://"));
-    let is_allowed = |byte: u8| byte.is_ascii_graphic() && !b"@?#\\\"<>".contains(&byte);
-    match rest.map(|rest| rest.trim_end_matches('/')) {
-        Some(rest) if !rest.is_empty() && rest.bytes().all(is_allowed) => Ok(endpoint.to_owned()),
-        _ => Err("must be http:// or https:// and a host, such as https://s3.example.com".to_owned()),
-    }
-}
-
 /// Accepts what S3 accepts as the name of a bucket, and folders whose names need no encoding.
 fn parse_bucket(rest: &str) -> Result<Location, String> {
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
@@ -112,20 +100,6 @@ mod tests {
                 Location::Bucket(found) => (&found.bucket[..], &found.prefix[..]),
             });
             assert_eq!(found, expected, "{url}");
-        }
-    }
-
-    #[test]
-    fn endpoint_is_a_url_without_credentials() {
-        for (endpoint, is_accepted) in [
-            ("http://127.0.0.1:7070", true),
-            ("https://s3.example.com/", true),
-            ("s3.example.com", false),
-            ("https://", false),
-            ("https://user:secret@s3.example.com", false),
-            ("https://s3.example.com/a b", false),
-        ] {
-            assert_eq!(parse_endpoint(endpoint).is_ok(), is_accepted, "{endpoint}");
         }
     }
 }

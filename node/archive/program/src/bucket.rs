@@ -19,6 +19,7 @@ use raftlog_archive::{
 };
 
 use crate::{
+    checked::Checked,
     client::Http,
     container::Provider,
     credentials::{Credentials, Profile},
@@ -42,7 +43,8 @@ impl Bucket {
     /// Opens a bucket with the settings in the environment variables. Nothing is sent yet.
     pub(crate) fn open(location: &BucketLocation, endpoint: Option<&str>) -> Result<Self, Error> {
         let BucketLocation { bucket, prefix } = location;
-        let settings = Settings::new(endpoint, &|name| std::env::var(name).ok())?;
+        let variable = |name: &str| Some(std::env::var_os(name)?.to_string_lossy().into_owned());
+        let settings = Settings::new(endpoint, &variable)?;
         let failed = |why: &dyn std::fmt::Display| Error::lasting(format!("cannot use s3://{bucket}: {why}"));
         let prefix = Path::parse(prefix).map_err(|error| failed(&error))?;
         let (max_retries, retry_timeout) = RETRIES;
@@ -60,7 +62,14 @@ impl Bucket {
         if let Some(endpoint) = &settings.endpoint {
             builder = builder.with_endpoint(endpoint);
         }
-        let store = with_credentials(builder, &settings)?.build();
+        let builder = with_credentials(builder, &settings)?;
+        // Only a store that was built has the provider for a role.
+        let unchecked = builder.clone().build().map_err(|error| failed(&error))?;
+        let checked = Checked {
+            provider: Arc::clone(unchecked.credentials()),
+            origin: settings.credentials.origin(),
+        };
+        let store = builder.with_credentials(Arc::new(checked)).build();
         Ok(Self {
             store: store.map_err(|error| failed(&error))?,
             url: format!("s3://{bucket}/{prefix}").trim_end_matches('/').to_owned(),

@@ -16,7 +16,7 @@ use object_store::{aws::AwsCredential, client::CredentialProvider};
 
 use raftlog_archive::Error;
 
-use crate::{container::Service, failure::Failure};
+use crate::{address, checked, container::Service, failure::Failure};
 
 /// Maximum size of a file with credentials.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -58,11 +58,25 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
+    /// Where the credentials come from, for messages.
+    pub(crate) fn origin(&self) -> String {
+        match self {
+            Self::Keys { .. } => "the variables AWS_*".to_owned(),
+            Self::Role { .. } => "the role in AWS_ROLE_ARN".to_owned(),
+            Self::File { path, .. } => path.display().to_string(),
+            Self::Container(service) => format!("{service:?}"),
+        }
+    }
+
     /// Finds the first credentials in the order of the tools of AWS.
     pub(crate) fn find(variable: Variable<'_>) -> Result<Self, Error> {
         match (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) {
             (Some(id), Some(secret)) => {
-                let session = variable("AWS_SESSION_TOKEN");
+                let in_header = |name, value: &str| checked::header(name, value).map_err(Error::lasting);
+                let id = in_header("AWS_ACCESS_KEY_ID", &id)?;
+                let session =
+                    variable("AWS_SESSION_TOKEN").map(|token| in_header("AWS_SESSION_TOKEN", &token));
+                let session = session.transpose()?;
                 return Ok(Self::Keys { id, secret, session });
             }
             (None, None) => {}
@@ -78,11 +92,12 @@ impl Credentials {
                     "AWS_ENDPOINT_URL_STS does not begin with https://, and the token of a role must not be sent without TLS: correct it",
                 ));
             }
+            let endpoint = endpoint.map(|url| address::endpoint("AWS_ENDPOINT_URL_STS", &url));
             return Ok(Self::Role {
                 token_file,
                 role,
                 session_name: variable("AWS_ROLE_SESSION_NAME"),
-                endpoint,
+                endpoint: endpoint.transpose()?,
             });
         }
         let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());

@@ -1,6 +1,8 @@
 //! The program `raftctl-archive`: raftctl with archives in S3, whose client takes long to compile. `raftctl archive` starts it for S3.
 
+mod address;
 mod bucket;
+mod checked;
 mod client;
 mod container;
 mod credentials;

@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use raftlog_archive::{Error, parse_endpoint};
+use raftlog_archive::Error;
 
-use crate::credentials::Credentials;
+use crate::{address, credentials::Credentials};
 
 /// The region of stores that have none, and the default of S3.
 const DEFAULT_REGION: &str = "us-east-1";
@@ -28,15 +28,20 @@ impl Settings {
         endpoint: Option<&str>,
         variable: &dyn Fn(&str) -> Option<String>,
     ) -> Result<Self, Error> {
-        let variable = |name: &str| variable(name).filter(|value| !value.is_empty());
-        let first = |names: &[&str]| names.iter().find_map(|name| variable(name));
+        // A value from a file, as in a Secret, often ends with a line break.
+        let variable = |name: &str| Some(variable(name)?.trim().to_owned()).filter(|value| !value.is_empty());
+        let first =
+            |names: [&'static str; 2]| names.into_iter().find_map(|name| Some((name, variable(name)?)));
         let endpoint = endpoint
-            .map(ToOwned::to_owned)
-            .or_else(|| first(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
-        let endpoint = endpoint.as_deref().map(parse_endpoint).transpose();
+            .map(|url| ("--endpoint", url.trim().to_owned()))
+            .or_else(|| first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
+        let region =
+            first(["AWS_REGION", "AWS_DEFAULT_REGION"]).map(|(name, region)| address::region(name, &region));
         Ok(Self {
-            endpoint: endpoint.map_err(|why| Error::lasting(format!("the endpoint of S3 {why}")))?,
-            region: first(&["AWS_REGION", "AWS_DEFAULT_REGION"]).unwrap_or_else(|| DEFAULT_REGION.to_owned()),
+            endpoint: endpoint
+                .map(|(origin, url)| address::endpoint(origin, &url))
+                .transpose()?,
+            region: region.transpose()?.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
             authorities: variable("AWS_CA_BUNDLE").map(PathBuf::from),
             credentials: Credentials::find(&variable)?,
         })
@@ -60,6 +65,22 @@ mod tests {
                 .map(|(_, value)| (*value).to_owned())
         };
         Settings::new(endpoint, &variable).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn values_are_trimmed_and_unusable_values_are_named() {
+        for (name, value, wrong) in [
+            ("AWS_ACCESS_KEY_ID", "key", "k\ney"),
+            ("AWS_SESSION_TOKEN", "token", "to\u{7f}ken"),
+            ("AWS_REGION", "eu-central-1", "eu central"),
+            ("AWS_DEFAULT_REGION", "eu-central-1", "eu\ncentral"),
+            ("AWS_ENDPOINT_URL", "http://127.0.0.1:9", "http://127.0.0.1:99999"),
+        ] {
+            let plain = settings(None, &[(name, value)]).unwrap();
+            assert_eq!(settings(None, &[(name, &format!("{value}\r\n"))]), Ok(plain));
+            let why = settings(None, &[(name, wrong)]).unwrap_err();
+            assert!(why.starts_with(name) && !why.contains('\n'), "{why}");
+        }
     }
 
     #[test]

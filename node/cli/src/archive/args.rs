@@ -3,7 +3,7 @@
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
-use raftlog_archive::{Location, parse_endpoint, restore::Target};
+use raftlog_archive::{Location, restore::Target};
 use raftlog_client::Endpoint;
 
 /// The longest interval that a flag accepts.
@@ -15,7 +15,8 @@ pub(crate) struct ArchiveArgs {
     #[arg(long = "to", visible_alias = "from", global = true, value_name = "URL", value_parser = Location::parse)]
     pub(super) url: Option<Location>,
     /// URL of the S3 store, if it is not that of AWS. Credentials, region and CA come from the variables AWS_*
-    #[arg(long, global = true, value_name = "URL", value_parser = parse_endpoint)]
+    // It is checked when the bucket is opened, so that a service reports a wrong URL in its status.
+    #[arg(long, global = true, value_name = "URL")]
     pub(super) endpoint: Option<String>,
     /// Longest time until a committed operation is in the archive
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = interval)]

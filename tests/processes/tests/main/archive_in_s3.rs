@@ -195,6 +195,16 @@ async fn refusals_of_s3_say_what_to_do() {
             ("AWS_ENDPOINT_URL", "https://127.0.0.1:1"),
             &["127.0.0.1:1", "check the endpoint"],
         ),
+        (
+            URL,
+            ("AWS_ENDPOINT_URL", "http://127.0.0.1:99999"),
+            &["AWS_ENDPOINT_URL", "65535"],
+        ),
+        (
+            URL,
+            ("AWS_SESSION_TOKEN", "to\nken"),
+            &["AWS_SESSION_TOKEN", "line break"],
+        ),
         (URL, ("AWS_CA_BUNDLE", "/no/such/file"), &["/no/such/file"]),
     ] {
         for flags in [&["--to", url, "--once"][..], &["list", url]] {
