@@ -3,6 +3,7 @@
 use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
+use jiff::Timestamp;
 use raftlog_archive::{Location, restore::Target};
 use raftlog_client::Endpoint;
 
@@ -145,9 +146,11 @@ fn target(text: &str) -> Result<Target, String> {
             .map(Target::Index)
             .ok_or_else(|| "must be 1 or more".to_owned());
     }
-    let time = humantime::parse_rfc3339_weak(text)
-        .map_err(|_| "must be an index, or a time in UTC such as 2026-01-31T12:00:00Z".to_owned())?;
-    Ok(Target::Time(super::milliseconds(time)))
+    // A time without an offset is in UTC.
+    let time = text.parse::<Timestamp>().or_else(|_| format!("{text}Z").parse());
+    time.map(|time| Target::Time(time.as_millisecond())).map_err(|_| {
+        "must be an index, or a time such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00".to_owned()
+    })
 }
 
 #[cfg(test)]
@@ -160,6 +163,13 @@ mod tests {
             ("7", Some(Target::Index(7))),
             ("1970-01-01T00:00:01.5Z", Some(Target::Time(1500))),
             ("1970-01-01 00:00:01", Some(Target::Time(1000))),
+            ("1970-01-01T02:00:01+02:00", Some(Target::Time(1000))),
+            ("1970-01-01T02:00:01.5+02:00", Some(Target::Time(1500))),
+            ("1970-01-01T00:00:01.5-00:30", Some(Target::Time(1_801_500))),
+            ("1970-01-01T00:00:01.5+99:00", None),
+            ("1970-01-01T00:00:01.5 CET", None),
+            ("1970-02-30T00:00:00Z", None),
+            ("1970-01-01", None),
             ("0", None),
             ("", None),
             ("yesterday", None),
