@@ -27,6 +27,10 @@ pub struct ConsoleSpec {
 const BUCKET: &str = "self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')";
 /// The same, or an empty text.
 const BUCKET_OR_NONE: &str = "self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')";
+/// No folder of a URL is `.` or `..`.
+const PLAIN_FOLDERS: &str = "!self.matches('/[.][.]?(/|$)')";
+/// The longest interval that `raftctl archive` accepts: 366 days.
+const INTERVAL: &str = "duration(self) <= duration('8784h')";
 /// The URL of an S3 store; empty for that of AWS.
 const ENDPOINT: &str = "self.matches('^(https?://[^@?# ]+)?$')";
 
@@ -39,6 +43,7 @@ pub struct ArchiveSpec {
     #[x_kube(validation = Rule::new(BUCKET).message(
         "archive.url must be s3://BUCKET/FOLDER with letters, digits and - . _ ="
     ))]
+    #[x_kube(validation = Rule::new(PLAIN_FOLDERS).message("archive.url must have no folder . or ..: remove it"))]
     pub url: String,
     /// The URL of the S3 store, if it is not that of AWS, such as <https://s3.example.org>.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -51,9 +56,11 @@ pub struct ArchiveSpec {
     pub secret_name: String,
     /// The longest time until a committed operation is in the archive.
     #[serde(default = "ArchiveSpec::flush_interval")]
+    #[x_kube(validation = Rule::new(INTERVAL).message("archive.flushInterval must be at most 8784h, which are 366 days"))]
     pub flush_interval: DurationText,
     /// The interval between snapshots, which make restores of state machines faster.
     #[serde(default = "ArchiveSpec::snapshot_every")]
+    #[x_kube(validation = Rule::new(INTERVAL).message("archive.snapshotEvery must be at most 8784h, which are 366 days"))]
     pub snapshot_every: DurationText,
     /// The cluster can be restored as it was at any time within this period, such as 30d. Older objects are deleted.
     #[serde(default = "ArchiveSpec::keep")]
@@ -108,6 +115,7 @@ pub struct BootstrapArchiveSpec {
     #[x_kube(validation = Rule::new(BUCKET_OR_NONE).message(
         "bootstrap.archive.url must be s3://BUCKET/FOLDER with letters, digits and - . _ ="
     ))]
+    #[x_kube(validation = Rule::new(PLAIN_FOLDERS).message("bootstrap.archive.url must have no folder . or ..: remove it"))]
     pub url: String,
     /// The URL of the S3 store, if it is not that of AWS.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -129,11 +137,11 @@ pub struct BootstrapArchiveSpec {
     #[serde(default, skip_serializing_if = "is_zero")]
     #[schemars(range(min = 0))]
     pub target_index: i64,
-    /// The time up to which operations are restored, such as 2026-01-31T12:00:00Z.
+    /// The time up to which operations are restored, such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    #[schemars(length(max = 30))]
-    #[x_kube(validation = Rule::new("self.matches('^([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]+)?Z)?$')").message(
-        "bootstrap.archive.targetTime must be a time in UTC, such as 2026-01-31T12:00:00Z"
+    #[schemars(length(max = 35))]
+    #[x_kube(validation = Rule::new("self.matches('^([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]{1,9})?(Z|[-+]([01][0-9]|2[0-3]):[0-5][0-9]))?$')").message(
+        "bootstrap.archive.targetTime must be a time such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00"
     ))]
     pub target_time: String,
 }

@@ -78,6 +78,8 @@ fn valid_specs_are_accepted() {
         "archive: {url: 's3://backups/raft/', endpoint: '', secretName: key, flushInterval: 60s, snapshotEvery: 24h, keep: 30d}",
         "bootstrap: {archive: {url: '', endpoint: '', secretName: '', clusterId: '', targetIndex: 0, targetTime: ''}}",
         "bootstrap: {archive: {url: 's3://backups', clusterId: '', targetIndex: 0, targetTime: '2026-01-31T12:00:00Z'}}",
+        "bootstrap: {archive: {url: 's3://backups/..a/.b', targetTime: '2026-01-31T12:00:00.5+02:00'}}",
+        "archive: {url: 's3://backups', snapshotEvery: 8784h}",
         "tls: {peers: false, clients: Require, secretName: mine, clientCA: {configMapName: ca}, \
          names: [raft.example.com, '*.example.com', 10.0.0.7, 'fd00::1']}",
         "access: {anonymous: [], rules: [{who: {serviceAccount: shop/checkout}, may: [submit, read]}, {who: {uri: 'spiffe://a/b'}, may: [admin]}]}",
@@ -109,6 +111,16 @@ fn invalid_specs_are_refused_with_advice() {
         ),
         ("storage: {size: 1Mi}", "at least 32Mi"),
         ("archive: {url: 'file:///a'}", "archive.url must be s3://"),
+        ("archive: {url: 's3://bbb/../x'}", "no folder . or .."),
+        ("bootstrap: {archive: {url: 's3://bbb/.'}}", "no folder . or .."),
+        (
+            "archive: {url: 's3://backups', snapshotEvery: 9000h}",
+            "at most 8784h",
+        ),
+        (
+            "archive: {url: 's3://backups', flushInterval: 9000h}",
+            "at most 8784h",
+        ),
         ("archive: {url: 's3://backups', keep: 1y}", "such as 30d"),
         (
             "bootstrap: {archive: {url: 's3://backups', targetIndex: 1, targetTime: '2026-01-31T12:00:00Z'}}",

@@ -1,10 +1,16 @@
 //! Checks of a stored RaftCluster. The API server applies the same rules, but an object may be older than they are.
 
+use std::time::Duration;
+
 use kube::ResourceExt as _;
 
 use crate::crd::RaftCluster;
+use crate::crd::clients::ArchiveSpec;
 use crate::crd::duration::DurationText;
 use crate::crd::replicator::{ExecuteOn, ReplicatorSpec};
+
+/// The longest interval that the archiver accepts.
+const ARCHIVE_INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
 
 /// Why the operator cannot serve the RaftCluster, and what to change.
 pub(super) fn validate(cluster: &RaftCluster) -> Result<(), String> {
@@ -22,8 +28,7 @@ pub(super) fn validate(cluster: &RaftCluster) -> Result<(), String> {
     let heartbeat = parse("raft.heartbeatInterval", &spec.raft.heartbeat_interval)?;
     parse("testClient.interval", &spec.test_client.interval)?;
     if let Some(archive) = &spec.archive {
-        parse("archive.flushInterval", &archive.flush_interval)?;
-        parse("archive.snapshotEvery", &archive.snapshot_every)?;
+        validate_archive(archive)?;
     }
     if let Some(after) = &spec.storage.replace_lost_after {
         parse("storage.replaceLostAfter", after)?;
@@ -40,6 +45,24 @@ pub(super) fn validate(cluster: &RaftCluster) -> Result<(), String> {
             "metadata.name has {} characters: choose a name of at most 40",
             name.len()
         ));
+    }
+    Ok(())
+}
+
+fn validate_archive(spec: &ArchiveSpec) -> Result<(), String> {
+    for (field, text) in [
+        ("flushInterval", &spec.flush_interval),
+        ("snapshotEvery", &spec.snapshot_every),
+    ] {
+        let interval = text
+            .parse()
+            .map_err(|error| format!("spec.archive.{field}: {error}"))?;
+        if interval > ARCHIVE_INTERVAL_MAX {
+            return Err(format!("spec.archive.{field} is {text}: give at most 8784h"));
+        }
+    }
+    if spec.url.split('/').any(|folder| folder == "." || folder == "..") {
+        return Err("spec.archive.url has a folder . or ..: remove it".into());
     }
     Ok(())
 }
@@ -89,6 +112,11 @@ mod tests {
             ("replicas: 11", "give 1, 3, 5, 7 or 9"),
             ("raft: {heartbeatInterval: soon}", "spec.raft.heartbeatInterval"),
             ("raft: {heartbeatInterval: 2s}", "must be below"),
+            (
+                "archive: {url: 's3://bbb', snapshotEvery: 9000h}",
+                "at most 8784h",
+            ),
+            ("archive: {url: 's3://bbb/../x'}", "spec.archive.url"),
             ("replicator: {executor: {}}", "exactly one"),
             (
                 "replicator: {executor: {log: {}, http: {url: 'http://a'}}}",
