@@ -37,6 +37,8 @@ pub struct ArchiverStatus {
     pub gap_index: Option<u64>,
     /// Why the snapshot that is due is not archived.
     pub snapshot_problem: Option<String>,
+    /// Why old objects are not deleted.
+    pub retention_problem: Option<String>,
     /// Why nothing is archived.
     pub problem: Option<String>,
 }

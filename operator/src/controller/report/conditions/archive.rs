@@ -52,6 +52,13 @@ impl Context<'_> {
             let message = format!("operations are archived, but no snapshot: {}", one_line(problem));
             return state(true, "NoSnapshot", &message);
         }
+        if let Some(problem) = &status.retention_problem {
+            let message = format!(
+                "operations are archived, but old objects are not deleted: {}",
+                one_line(problem)
+            );
+            return state(true, "RetentionFailing", &message);
+        }
         state(false, "UpToDate", "committed operations are archived in time")
     }
 }

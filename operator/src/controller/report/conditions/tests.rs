@@ -9,6 +9,7 @@ use super::*;
 use crate::authority::Reported;
 use crate::controller::apply::failures::Attempt;
 use crate::controller::fixture::World;
+use crate::controller::observe::archiver::ArchiveView;
 use crate::controller::report::absence::Absence;
 use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING};
 use crate::controller::report::disks;
@@ -735,4 +736,18 @@ fn a_certificate_that_a_node_cannot_use_is_reported_with_its_secret() {
             degraded.message
         );
     }
+}
+
+#[test]
+fn failing_retention_of_the_archive_is_reported() {
+    let mut world = ready_world(3);
+    world.set_spec("replicas: 3\narchive: {url: 's3://backups'}");
+    let status = r#"{"index": 7, "retention_problem": "access is denied"}"#;
+    world.observed.archive = Some(ArchiveView {
+        status: serde_json::from_str(status).unwrap(),
+        ..ArchiveView::default()
+    });
+    let state = find(&world, &Failures::default(), "ArchiveBehind");
+    assert_eq!((state.is, &state.reason[..]), (Some(true), "RetentionFailing"));
+    assert!(state.message.contains("access is denied"), "{}", state.message);
 }
