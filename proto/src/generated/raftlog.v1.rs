@@ -4109,6 +4109,12 @@ pub struct GetLogStatusResponse {
     /// Milliseconds since the replicator lost its node; 0 while they are connected. Meanwhile it receives no operations.
     #[prost(uint64, tag = "6")]
     pub disconnected_milliseconds: u64,
+    /// The last operation before those that the replicator holds, and the running hash up to it. 0 if the replicator has dropped no
+    /// operation, and from replicators of earlier versions.
+    #[prost(uint64, tag = "7")]
+    pub dropped_index: u64,
+    #[prost(fixed64, tag = "8")]
+    pub dropped_hash: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetResultHashesRequest {

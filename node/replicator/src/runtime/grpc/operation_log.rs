@@ -210,7 +210,8 @@ impl OperationLog for OperationLogService {
         _: Request<GetLogStatusRequest>,
     ) -> Result<Response<GetLogStatusResponse>, Status> {
         let (status, disconnected) = (self.handle.status(), self.handle.disconnected());
-        Ok(Response::new(wire::log_status(&status, disconnected)))
+        let dropped = *self.handle.dropped().borrow();
+        Ok(Response::new(wire::log_status(&status, dropped, disconnected)))
     }
 }
 

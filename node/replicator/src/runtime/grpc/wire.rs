@@ -8,7 +8,7 @@ use raftlog_raft::ids::ClusterId;
 use replicate_log::Malformed;
 use tonic::Code;
 
-use crate::core::{Operation, Refusal, Status};
+use crate::core::{Operation, Place, Refusal, Status};
 
 /// An operation for clients.
 pub(in crate::runtime) fn logged(operation: Operation) -> v1::LoggedOperation {
@@ -21,7 +21,11 @@ pub(in crate::runtime) fn logged(operation: Operation) -> v1::LoggedOperation {
 }
 
 /// The status for clients that compare replicas, of a replicator that lost its node this long ago, if it did.
-pub(in crate::runtime) fn log_status(status: &Status, disconnected: Duration) -> v1::GetLogStatusResponse {
+pub(in crate::runtime) fn log_status(
+    status: &Status,
+    dropped: Place,
+    disconnected: Duration,
+) -> v1::GetLogStatusResponse {
     v1::GetLogStatusResponse {
         cluster_id: status.cluster.map_or(0, ClusterId::get),
         node: status.node,
@@ -29,6 +33,8 @@ pub(in crate::runtime) fn log_status(status: &Status, disconnected: Duration) ->
         commit_index: status.commit.index,
         commit_hash: status.commit.running_hash,
         disconnected_milliseconds: u64::try_from(disconnected.as_millis()).unwrap_or(u64::MAX),
+        dropped_index: dropped.index,
+        dropped_hash: dropped.running_hash,
     }
 }
 
