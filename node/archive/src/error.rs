@@ -26,6 +26,15 @@ impl Error {
         }
     }
 
+    /// Adds what to do next to a lasting error. A temporary error is that of a store or a cluster, and says so already.
+    #[must_use]
+    pub fn advising(self, advice: &str) -> Self {
+        if self.is_temporary {
+            return self;
+        }
+        Self::lasting(format!("{}; {advice}", self.message))
+    }
+
     /// Whether the same call may succeed later.
     pub fn is_temporary(&self) -> bool {
         self.is_temporary

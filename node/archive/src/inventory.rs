@@ -1,13 +1,16 @@
 //! The content of an archive, as far as names and heads tell it.
 
+use std::ops::RangeInclusive;
+
 use serde::Serialize;
 
 use crate::{
     error::Error,
     names::SnapshotName,
-    object::{Kind, Times},
-    snapshot::{self, ParentView},
-    store::{Contents, Listed, Store},
+    object::{Head, Kind, Times},
+    snapshot::ParentView,
+    store::Store,
+    survey::{Flaw, Survey},
 };
 
 /// The archive of a cluster.
@@ -21,6 +24,8 @@ pub struct ClusterView {
     pub bytes: u64,
     /// In the order of their operations.
     pub chains: Vec<ChainView>,
+    /// One line for each object that is missing, or whose head or length is wrong.
+    pub problems: Vec<String>,
 }
 
 /// Operations without gaps.
@@ -47,11 +52,25 @@ pub struct Chain {
     pub first: u64,
     /// The last archived operation. A chain that consists of a snapshot only ends before its first operation.
     pub last: u64,
-    /// Its last segment; `None` if it consists of a snapshot only.
-    last_segment: Option<u64>,
+    /// The earliest time of its first object, and the latest of its last.
+    times: Times,
 }
 
 impl Chain {
+    /// The chain without operations at the end of a gap, or at a snapshot.
+    fn after(head: &Head) -> Self {
+        Self {
+            first: head.after.index + 1,
+            last: head.after.index,
+            times: head.times,
+        }
+    }
+
+    /// The operations that a cluster can be restored to.
+    pub fn restorable(&self, snapshots: &[SnapshotName]) -> Option<RangeInclusive<u64>> {
+        self.restorable_from(snapshots).map(|from| from..=self.last)
+    }
+
     /// Its snapshots.
     pub fn snapshots<'a>(
         &self,
@@ -71,107 +90,110 @@ impl Chain {
     }
 }
 
-/// The chains of an archive that ends with the operation `end`. `gaps` contains the name and the last operation of each gap.
-fn chains(log: &[Listed], gaps: &[(u64, u64)], end: u64) -> Vec<Chain> {
-    let mut chains = Vec::new();
-    let mut open: Option<Chain> = None;
-    for (listed, next) in log.iter().zip(log.iter().skip(1).map(Some).chain([None])) {
-        let last = next.map_or(end, |next| next.first.saturating_sub(1));
-        if let Some((_, missed)) = gaps.iter().find(|(first, _)| *first == listed.first) {
-            chains.extend(open.take());
-            open = Some(Chain {
-                first: missed + 1,
-                last: *missed,
-                last_segment: None,
-            });
-        } else {
-            let first = open.map_or(listed.first, |chain| chain.first);
-            open = Some(Chain {
-                first,
-                last,
-                last_segment: Some(listed.first),
-            });
+/// The chains of these heads of the log. A gap ends a chain, and so does an object that is not among them.
+fn chains(heads: &[Head]) -> Vec<Chain> {
+    let mut chains: Vec<Chain> = Vec::new();
+    for head in heads {
+        match chains.last_mut() {
+            _ if head.kind == Kind::Gap => chains.push(Chain::after(head)),
+            Some(open) if open.last == head.before.index => {
+                if open.last < open.first {
+                    open.times = head.times;
+                }
+                (open.last, open.times.latest) = (head.after.index, head.times.latest);
+            }
+            _ => chains.push(Chain {
+                first: head.first(),
+                last: head.after.index,
+                times: head.times,
+            }),
         }
     }
-    chains.extend(open);
     chains
 }
 
-/// The chains of a cluster's archive.
-pub async fn chains_of(store: &Store, cluster: u64, contents: &Contents) -> Result<Vec<Chain>, Error> {
-    let mut gaps = Vec::new();
-    for gap in contents.log.iter().filter(|listed| listed.is_gap()) {
-        let head = store.read_head(cluster, gap.first).await?;
-        // A truncated segment may have the length of a gap.
-        if head.kind == Kind::Gap {
-            gaps.push((gap.first, head.after.index));
+/// The chains of a cluster's archive. A snapshot between or after the chains of the log is a chain of its own. Those before the log are
+/// not, because retention deletes them next.
+pub(crate) fn chains_of(survey: &Survey) -> Vec<Chain> {
+    let mut chains = chains(&survey.heads);
+    let start = survey.contents.log.first().map_or(0, |listed| listed.first);
+    for (name, (head, _)) in &survey.snapshots {
+        let at = chains.partition_point(|chain| chain.last < name.index);
+        if name.index >= start
+            && chains
+                .get(at)
+                .is_none_or(|chain| chain.first > head.after.index + 1)
+        {
+            chains.insert(at, Chain::after(head));
         }
     }
-    let end = store.end(cluster, contents).await?.index;
-    Ok(chains(&contents.log, &gaps, end))
+    chains
 }
 
-/// Describes the archive of a cluster.
+/// Describes the archive of a cluster. Fails only if the store does.
 pub async fn view(store: &Store, cluster: u64) -> Result<ClusterView, Error> {
-    let contents = store.contents(cluster).await?;
-    let mut views = Vec::new();
-    for chain in chains_of(store, cluster, &contents).await? {
-        let (mut from, mut to) = (Times::default(), Times::default());
-        if let Some(last) = chain.last_segment {
-            from = store.read_head(cluster, chain.first).await?.times;
-            to = store.read_head(cluster, last).await?.times;
-        } else if let Some(gap) = contents.containing(chain.last) {
-            from = store.read_head(cluster, gap.first).await?.times;
-            to = from;
-        }
-        views.push(ChainView {
-            first: chain.first,
-            last: chain.last,
-            restorable_from: chain.restorable_from(&contents.snapshots),
-            snapshots: chain
-                .snapshots(&contents.snapshots)
-                .map(|name| name.index)
-                .collect(),
-            received_from: from.earliest,
-            received_to: to.latest,
-        });
-    }
-    let parent = match contents.snapshots.last() {
-        Some(newest) => snapshot::read_manifest(store, cluster, *newest).await?.1.parent,
-        None => None,
-    };
+    let survey = Survey::of(store, cluster).await?;
+    let snapshots = &survey.contents.snapshots;
+    let chains = chains_of(&survey).into_iter().map(|chain| ChainView {
+        first: chain.first,
+        last: chain.last,
+        restorable_from: chain.restorable_from(snapshots),
+        snapshots: chain.snapshots(snapshots).map(|name| name.index).collect(),
+        received_from: chain.times.earliest,
+        received_to: chain.times.latest,
+    });
+    let newest = survey.snapshots.values().next_back();
     Ok(ClusterView {
         cluster: format!("{cluster:016x}"),
-        parent,
-        bytes: contents.bytes,
-        chains: views,
+        parent: newest.and_then(|(_, manifest)| manifest.parent.clone()),
+        bytes: survey.contents.bytes,
+        chains: chains.collect(),
+        problems: survey.flaws.iter().map(Flaw::describe).collect(),
     })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::object::Place;
 
     #[test]
-    fn gaps_separate_chains() {
-        let listed = |first| Listed { first, bytes: 0 };
-        for (name, log, gaps, expected) in [
-            ("empty", &[][..], &[][..], &[][..]),
-            ("whole", &[1, 5], &[], &[(1, 9)]),
-            ("after retention", &[5, 7], &[], &[(5, 9)]),
-            ("gap in the middle", &[1, 4, 7], &[(4, 6)], &[(1, 3), (7, 9)]),
-            ("gap at the start", &[1, 6], &[(1, 5)], &[(6, 9)]),
-            ("gap at the end", &[1, 4], &[(4, 9)], &[(1, 3), (10, 9)]),
+    fn gaps_and_missing_objects_separate_chains() {
+        let head = |kind, first: u64, last| {
+            let place = |index| Place {
+                index,
+                running_hash: 0,
+            };
+            Head::new(kind, 1, (place(first - 1), place(last)), Times::default(), &[])
+        };
+        let segment = |first, last| head(Kind::Segment, first, last);
+        let gap = |first, last| head(Kind::Gap, first, last);
+        for (name, heads, expected) in [
+            ("empty", &[][..], &[][..]),
+            ("whole", &[segment(1, 4), segment(5, 9)], &[(1, 9)]),
+            ("after retention", &[segment(5, 6), segment(7, 9)], &[(5, 9)]),
+            (
+                "missing object",
+                &[segment(1, 3), segment(7, 9)],
+                &[(1, 3), (7, 9)],
+            ),
+            (
+                "gap in the middle",
+                &[segment(1, 3), gap(4, 6), segment(7, 9)],
+                &[(1, 3), (7, 9)],
+            ),
+            ("gap at the start", &[gap(1, 5), segment(6, 9)], &[(6, 9)]),
+            ("gap at the end", &[segment(1, 3), gap(4, 9)], &[(1, 3), (10, 9)]),
             (
                 "two gaps",
-                &[1, 4, 6, 8],
-                &[(4, 5), (6, 7)],
-                &[(1, 3), (6, 5), (8, 9)],
+                &[gap(4, 5), gap(6, 7), segment(8, 9)],
+                &[(6, 5), (8, 9)],
             ),
         ] {
-            let log: Vec<_> = log.iter().copied().map(listed).collect();
-            let chains = chains(&log, gaps, 9);
-            let found: Vec<_> = chains.iter().map(|chain| (chain.first, chain.last)).collect();
+            let found: Vec<_> = chains(heads)
+                .iter()
+                .map(|chain| (chain.first, chain.last))
+                .collect();
             assert_eq!(found, expected, "{name}");
         }
     }
@@ -190,7 +212,7 @@ mod tests {
             let chain = Chain {
                 first,
                 last,
-                last_segment: None,
+                times: Times::default(),
             };
             assert_eq!(chain.restorable_from(&snapshots), from, "{first} to {last}");
         }

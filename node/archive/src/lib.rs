@@ -63,6 +63,7 @@ pub mod segment;
 pub mod snapshot;
 pub mod source;
 pub mod store;
+mod survey;
 #[cfg(test)]
 mod tests;
 pub mod verify;

@@ -13,6 +13,10 @@ use crate::{
     store::{Contents, Listed, Store},
 };
 
+/// The next step after an operation could not be read.
+pub(crate) const REMEDY: &str =
+    "put back a copy of the object, or choose other operations: see 'raftctl archive list'";
+
 /// Reads these objects of the log in order.
 pub(crate) fn segments(
     store: &Store,
@@ -37,21 +41,40 @@ pub async fn read<E: From<Error>>(
     let mut next = *wanted.start();
     let mut segments = segments(store, cluster, contents.covering(&wanted));
     while next <= *wanted.end() {
-        let read = segments.next().await.transpose()?;
-        let has_next =
-            |head: &Head| head.kind == Kind::Segment && (head.first()..=head.after.index).contains(&next);
+        let read = segments
+            .next()
+            .await
+            .transpose()
+            .map_err(|error| error.advising(REMEDY))?;
+        let has_next = |head: &Head| (head.first()..=head.after.index).contains(&next);
         let Some((head, mut operations)) = read.filter(|(head, _)| has_next(head)) else {
-            return Err(store.missing(cluster, next).into());
+            return Err(store.missing(cluster, next).advising(REMEDY).into());
         };
+        if head.kind == Kind::Gap {
+            return Err(in_gap(store, &head).into());
+        }
         if last.is_some_and(|last| place_at(&head, &operations, last.index) != Some(last)) {
             let why = "it does not continue the operations before it: an object was exchanged";
-            return Err(store.damaged(&names::log(cluster, head.first()), why).into());
+            return Err(store
+                .damaged(&names::log(cluster, head.first()), why)
+                .advising(REMEDY)
+                .into());
         }
         operations.retain(|operation| (next..=*wanted.end()).contains(&operation.place.index));
         take(&head, operations)?;
         (next, last) = (head.after.index + 1, Some(head.after));
     }
     Ok(())
+}
+
+fn in_gap(store: &Store, gap: &Head) -> Error {
+    Error::lasting(format!(
+        "{} has a gap from operation {} to {}, because the replicators did not hold them: read on with --first {}",
+        store.url(),
+        gap.first(),
+        gap.after.index,
+        gap.after.index + 1
+    ))
 }
 
 /// The position after an operation, if this object of the log knows it.

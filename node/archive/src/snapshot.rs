@@ -21,6 +21,10 @@ use crate::{
 /// Length of all parts but the last.
 pub const PART_BYTES: usize = 8 << 20;
 
+/// The remedy for a damaged snapshot. Parts that stay would be used by the next snapshot of the same operation.
+pub(crate) const REMEDY: &str =
+    "put back a copy of it, or move the whole folder of this snapshot out of the archive";
+
 /// The body of a manifest, in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Manifest {
@@ -40,6 +44,10 @@ pub struct Manifest {
     pub executor: String,
     /// The cluster that this cluster was recovered from.
     pub parent: Option<ParentView>,
+    /// The log of the archive had reached the snapshot when the manifest was written. Not so for the snapshot of a gap, and for those of
+    /// earlier archivers.
+    #[serde(default)]
+    pub is_in_log: bool,
 }
 
 /// A cluster that another was recovered from, and their last common operation.
@@ -172,6 +180,7 @@ fn manifest(taken: &Taken, parts: Vec<u32>, parent: Option<ParentView>) -> Manif
         parts,
         executor: taken.executor.clone(),
         parent,
+        is_in_log: false,
     }
 }
 

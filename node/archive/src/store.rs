@@ -201,7 +201,14 @@ impl Store {
     /// The end of a cluster's archive.
     pub async fn end(&self, cluster: u64, contents: &Contents) -> Result<Place, Error> {
         match contents.log.last() {
-            Some(last) => Ok(self.read_head(cluster, last.first).await?.after),
+            Some(last) => {
+                let head = self.read_head(cluster, last.first).await;
+                head.map(|head| head.after).map_err(|error| {
+                    error.advising(
+                        "put back a copy of it, or move it out of the archive, so that its operations are archived again",
+                    )
+                })
+            }
             None => Ok(Place::default()),
         }
     }
@@ -209,10 +216,24 @@ impl Store {
     /// The error of an operation that no object has.
     pub(crate) fn missing(&self, cluster: u64, index: u64) -> Error {
         Error::lasting(format!(
-            "{} is missing in {}, and no other object has operation {index}: run 'raftctl archive list' and 'raftctl archive verify'",
+            "{} is missing in {}, and no other object has operation {index}",
             names::log(cluster, index),
             self.url()
         ))
+    }
+
+    /// The error of an object of the log that does not begin at the end of its predecessor.
+    pub(crate) fn discontinuous(&self, last: Place, head: &Head) -> Error {
+        let before = head.before;
+        if before.index > last.index {
+            return self.missing(head.cluster, last.index + 1);
+        }
+        let why = format!(
+            "it begins after operation {} and running hash {:016x}, and the object before it ends with {} and {:016x}: either of them \
+             was exchanged",
+            before.index, before.running_hash, last.index, last.running_hash
+        );
+        self.damaged(&names::log(head.cluster, head.first()), &why)
     }
 
     /// The error of an object that is not what it should be.

@@ -1,5 +1,6 @@
 //! The archiver with a cluster in memory.
 
+mod damage;
 mod faults;
 
 use std::{
@@ -174,6 +175,13 @@ impl Memory {
     fn objects(&self) -> MutexGuard<'_, BTreeMap<String, Bytes>> {
         self.objects.lock().unwrap()
     }
+
+    /// Changes a bit of an object.
+    fn flip(&self, name: &str, at: usize) {
+        let mut object = self.objects()[name].to_vec();
+        object[at] ^= 1;
+        self.objects().insert(name.to_owned(), object.into());
+    }
 }
 
 impl Objects for Memory {
@@ -266,6 +274,25 @@ async fn archive(cluster: &Cluster, store: &Store) -> Vec<Event> {
         .await
         .unwrap();
     events
+}
+
+/// The error of a single run.
+async fn failure(cluster: &Cluster, store: &Store) -> String {
+    let archiver = Archiver {
+        source: cluster,
+        store,
+        settings: settings(true),
+        wall: || 1000,
+    };
+    let ended = archiver.run(pending(), &mut |_| {}).await;
+    ended.unwrap_err().to_string()
+}
+
+/// Archives a snapshot without regard to the log.
+async fn store_snapshot(cluster: &Cluster, store: &Store) {
+    crate::snapshot::archive(cluster, store, CLUSTER, 1000)
+        .await
+        .unwrap();
 }
 
 /// The operations and problems that `verify` finds.
@@ -392,7 +419,7 @@ async fn damaged_truncated_exchanged_and_missing_objects_are_named() {
             None => drop(objects.objects().remove(&name(11))),
         }
         let (_, _, problems) = verified(&store).await;
-        let named = if case == "missing" { name(21) } else { name(11) };
+        let named = name(11);
         assert!(
             problems.iter().any(|problem| problem.contains(&named)),
             "{case}: {problems:?}"
@@ -431,9 +458,7 @@ async fn snapshot_of_another_history_is_not_used() {
     archive(&Cluster::new(10, 1, "state-machine"), &store).await;
     let mut other = Cluster::new(15, 1, "state-machine");
     other.log.last_mut().unwrap().place.running_hash ^= 1;
-    crate::snapshot::archive(&other, &store, CLUSTER, 1000)
-        .await
-        .unwrap();
+    store_snapshot(&other, &store).await;
     archive(&Cluster::new(30, 1, "state-machine"), &store).await;
     let (_, entries) = restored(&store, Target::Index(20)).await;
     assert_eq!(entries.first().map(|entry| entry.operation_index), Some(11));

@@ -12,7 +12,11 @@ use crate::{
     segment::Operation,
     snapshot,
     store::{Contents, Store},
+    survey::Survey,
 };
+
+/// The check begins at most this often, if retention deletes objects during it.
+const ATTEMPTS_MAX: usize = 10;
 
 /// The result for a cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -23,13 +27,15 @@ pub struct Verified {
     pub operations: u64,
     /// Number of intact snapshots that belong to the operations.
     pub snapshots: u64,
+    /// Whether a cluster can be restored to any operation. An archive without its first snapshot cannot, and yet has no problem.
+    pub restorable: bool,
     /// One line for each problem.
     pub problems: Vec<String>,
 }
 
 /// Checks the archive of a cluster. `seen` is called with the number of bytes of each object. Fails only if the store does.
 pub async fn verify(store: &Store, cluster: u64, seen: &mut dyn FnMut(u64)) -> Result<Verified, Error> {
-    loop {
+    for _ in 0..ATTEMPTS_MAX {
         let contents = store.contents(cluster).await?;
         let verified = verify_contents(store, cluster, &contents, seen).await?;
         // Objects may be missing because retention has deleted them meanwhile.
@@ -37,6 +43,10 @@ pub async fn verify(store: &Store, cluster: u64, seen: &mut dyn FnMut(u64)) -> R
             return Ok(verified);
         }
     }
+    Err(Error::temporary(format!(
+        "objects in {} are deleted faster than they can be checked: stop the archiver for the check, or raise its --snapshot-every",
+        store.url()
+    )))
 }
 
 async fn verify_contents(
@@ -62,17 +72,7 @@ async fn verify_contents(
         }
         seen(listed.bytes);
     }
-    if walk.verified.problems.is_empty() {
-        for chain in chains_of(store, cluster, contents).await? {
-            // The first snapshot of a new archive may still be on its way.
-            if chain.first > 1 && chain.restorable_from(&contents.snapshots).is_none() {
-                walk.problem(format!(
-                    "{}/snapshots in {} has no snapshot for the operations from {} on: a manifest or an earlier segment is missing",
-                    names::cluster(cluster), store.url(), chain.first
-                ));
-            }
-        }
-    }
+    walk.finish(&Survey::of(store, cluster).await?);
     Ok(walk.verified)
 }
 
@@ -109,6 +109,7 @@ impl<'a> Walk<'a> {
                 cluster: format!("{cluster:016x}"),
                 operations: 0,
                 snapshots: 0,
+                restorable: false,
                 problems: Vec::new(),
             },
         }
@@ -119,9 +120,31 @@ impl<'a> Walk<'a> {
         self.last = None;
     }
 
-    fn damaged(&mut self, first: u64, why: &str) {
-        let name = names::log(self.cluster, first);
-        self.problem(self.store.damaged(&name, why).to_string());
+    /// Checks the archive as a whole.
+    fn finish(&mut self, survey: &Survey) {
+        let (chains, snapshots) = (chains_of(survey), &survey.contents.snapshots);
+        self.verified.snapshots += self.snapshots.len() as u64;
+        self.verified.restorable = chains.iter().any(|chain| chain.restorable(snapshots).is_some());
+        if self.verified.problems.is_empty() {
+            self.verified
+                .problems
+                .extend(survey.flaws.iter().map(|flaw| flaw.error.to_string()));
+        }
+        if !self.verified.problems.is_empty() {
+            return;
+        }
+        let mut starts = chains.iter().skip(1).map(|next| next.first);
+        for chain in &chains {
+            // The replicators may have dropped more operations before the chain reached its snapshot.
+            let possible = chain.first - 1..starts.next().unwrap_or(u64::MAX);
+            // The first snapshot of a new archive may still be on its way.
+            if chain.first > 1 && !snapshots.iter().any(|name| possible.contains(&name.index)) {
+                self.problem(format!(
+                    "{}/snapshots in {} has no snapshot for the operations from {} on: a manifest or an earlier segment is missing",
+                    names::cluster(self.cluster), self.store.url(), chain.first
+                ));
+            }
+        }
     }
 
     fn object(&mut self, head: &Head, operations: &[Operation]) {
@@ -129,12 +152,7 @@ impl<'a> Walk<'a> {
         if let Some(last) = self.last
             && last != before
         {
-            let why = format!(
-                "it begins after operation {} and running hash {:016x}, and the object before it ends with {} and {:016x}: an object is \
-                 missing, or was exchanged",
-                before.index, before.running_hash, last.index, last.running_hash
-            );
-            self.damaged(before.index + 1, &why);
+            self.problem(self.store.discontinuous(last, head).to_string());
         }
         self.last = Some(after);
         self.verified.operations += operations.len() as u64;

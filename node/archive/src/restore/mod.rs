@@ -11,6 +11,7 @@
 mod buffered;
 mod folder;
 mod history;
+mod target;
 
 use futures::TryStreamExt as _;
 use raftlog_raft::{
@@ -23,29 +24,19 @@ use raftlog_raft::{
 use raftlog_storage::{Disk, snapshots::Manifest as NodeManifest};
 
 use crate::{
-    ahead,
     error::Error,
-    inventory::{Chain, chains_of},
     names::{self, SnapshotName},
-    object::{Head, Kind, Place},
+    object::{Head, Place},
     operations,
     segment::Operation,
     snapshot::{self, Manifest, Metadata, PART_BYTES},
     store::{Contents, Store},
+    survey::{Flaw, Survey},
 };
 use buffered::Buffered;
 use folder::Folder;
-
-/// The operation up to which a cluster is restored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Target {
-    /// The last operation in the archive.
-    Last,
-    /// The operation with this index.
-    Index(u64),
-    /// The last operation that the archiver had received at this time, in milliseconds since 1970.
-    Time(i64),
-}
+use target::Choice;
+pub use target::Target;
 
 /// A restore that was prepared, and has changed nothing yet.
 #[derive(Debug)]
@@ -62,6 +53,10 @@ pub struct Restore<'a> {
     pub received: Option<i64>,
     /// The last operation in the archive.
     pub last: u64,
+    /// The target is a time after that of the last operation in the archive.
+    pub is_after_end: bool,
+    /// One line for each missing or damaged object that was found, and that this restore does without.
+    pub problems: Vec<String>,
     /// The first operation that may be restored for clients to read.
     first: u64,
     /// The newest snapshot up to the target, or else the first after it.
@@ -90,33 +85,24 @@ pub struct Restored {
 impl<'a> Restore<'a> {
     /// Finds the target, and all that is needed to restore it.
     pub async fn prepare(store: &'a Store, cluster: u64, target: Target) -> Result<Self, Error> {
-        let contents = store.contents(cluster).await?;
-        let no_snapshot = || {
-            Error::lasting(format!(
+        let survey = Survey::of(store, cluster).await?;
+        let contents = &survey.contents;
+        let no_snapshot = || match survey.flaws.iter().find(|flaw| !flaw.is_in_log) {
+            Some(flaw) => flaw
+                .error
+                .clone()
+                .advising("there is no other snapshot: put back a copy of it"),
+            None => Error::lasting(format!(
                 "{} has no snapshot of cluster {cluster:016x} yet, which names its members: run 'raftctl archive --to URL --once'",
                 store.url()
-            ))
+            )),
         };
         if contents.snapshots.is_empty() {
             return Err(no_snapshot());
         }
-        let chains = chains_of(store, cluster, &contents).await?;
-        let last = chains.last().map_or(0, |chain| chain.last);
-        let index = match target {
-            Target::Last => last,
-            Target::Index(index) => index,
-            Target::Time(time) => index_at(store, cluster, &contents, time).await?,
-        };
-        let is_offered = |chain: &&Chain| {
-            let from = chain.restorable_from(&contents.snapshots);
-            from.is_some_and(|from| (from..=chain.last).contains(&index))
-        };
-        let chain = chains.iter().find(is_offered).ok_or_else(|| {
-            Error::lasting(format!(
-                "{} cannot restore operation {index} of cluster {cluster:016x}: 'raftctl archive list' shows the operations that it can",
-                store.url()
-            ))
-        })?;
+        let choice = Choice::new(store, cluster, &survey);
+        let (index, chain) = choice.find(target).await?;
+        let last = choice.last();
         let before = chain
             .snapshots(&contents.snapshots)
             .rev()
@@ -124,24 +110,33 @@ impl<'a> Restore<'a> {
         let after = contents.snapshots.iter().filter(|name| name.index > index);
         let mut nearest = None;
         for name in before.chain(after) {
-            let found = read_snapshot(store, cluster, *name).await?;
-            if snapshot::matches_log(store, cluster, &contents, found.metadata.place).await? {
+            let found = read_snapshot(store, cluster, *name).await.map_err(of_snapshot)?;
+            if snapshot::matches_log(store, cluster, contents, found.metadata.place).await? {
                 nearest = Some(found);
                 break;
             }
         }
         let nearest = nearest.ok_or_else(no_snapshot)?;
-        let replicated_state = read_replicated_state(store, cluster, &nearest).await?;
-        let (place, term, received) = match read_operation(store, cluster, &contents, index).await? {
+        let replicated_state = read_replicated_state(store, cluster, &nearest)
+            .await
+            .map_err(of_snapshot)?;
+        let operation = match survey.head_of(index) {
+            Some(_) => read_operation(store, cluster, contents, index).await?,
+            None => None,
+        };
+        let (place, term, received) = match operation {
             Some(operation) => (operation.place, operation.term, Some(operation.received)),
             None if nearest.metadata.place.index == index => {
                 (nearest.metadata.place, nearest.metadata.term, None)
             }
-            None => return Err(store.missing(cluster, index)),
+            None => return Err(store.missing(cluster, index).advising(operations::REMEDY)),
         };
         Ok(Self {
             store,
-            contents,
+            is_after_end: index == last
+                && matches!(target, Target::Time(time) if received.is_none_or(|at| at < time)),
+            problems: survey.flaws.iter().map(Flaw::describe).collect(),
+            contents: survey.contents,
             cluster,
             target: place,
             term,
@@ -222,7 +217,11 @@ impl<'a> Restore<'a> {
             _ => read_operation(self.store, self.cluster, &self.contents, index)
                 .await?
                 .map(|operation| (operation.place, operation.term))
-                .ok_or_else(|| self.store.missing(self.cluster, index))?,
+                .ok_or_else(|| {
+                    self.store
+                        .missing(self.cluster, index)
+                        .advising(operations::REMEDY)
+                })?,
         };
         let last = LogPosition { index, term };
         let members = self.replicated_state.configuration.members().to_vec();
@@ -238,7 +237,9 @@ impl<'a> Restore<'a> {
         // These executors have the same short state after all operations: it names their kind.
         let state_bytes = self.nearest.metadata.state_bytes;
         let place = (self.cluster, self.nearest.name);
-        let part = snapshot::read_part(self.store, place, &self.nearest.manifest, 0).await?;
+        let part = snapshot::read_part(self.store, place, &self.nearest.manifest, 0)
+            .await
+            .map_err(of_snapshot)?;
         let state = usize::try_from(state_bytes)
             .ok()
             .and_then(|length| part.get(..length));
@@ -278,7 +279,7 @@ impl<'a> Restore<'a> {
             folder::manifest(LogPosition { index, term }, base.metadata.encode(), (bytes, crc));
         let mut receiving = folder.receive(manifest)?;
         let mut parts = snapshot::parts(self.store, (self.cluster, base.name), &base.manifest);
-        while let Some(part) = parts.try_next().await? {
+        while let Some(part) = parts.try_next().await.map_err(of_snapshot)? {
             receiving.push(&part)?;
             seen(part.len() as u64);
         }
@@ -328,6 +329,10 @@ impl<'a> Restore<'a> {
     }
 }
 
+fn of_snapshot(error: Error) -> Error {
+    error.advising(snapshot::REMEDY)
+}
+
 async fn read_snapshot(store: &Store, cluster: u64, name: SnapshotName) -> Result<Archived, Error> {
     let (head, manifest) = snapshot::read_manifest(store, cluster, name).await?;
     let damaged = |why| store.damaged(&names::manifest(cluster, name), why);
@@ -372,41 +377,9 @@ async fn read_operation(
     let Some(listed) = contents.containing(index) else {
         return Ok(None);
     };
-    let (head, operations) = store.read_segment(cluster, listed.first).await?;
-    if head.after.index < index {
-        return Err(store.missing(cluster, head.after.index + 1));
-    }
+    let read = store.read_segment(cluster, listed.first).await;
+    let (_, operations) = read.map_err(|error| error.advising(operations::REMEDY))?;
     Ok(operations
         .into_iter()
         .find(|operation| operation.place.index == index))
-}
-
-/// The last operation that was received at or before this time. Clocks jump, so the search goes back from the end.
-async fn index_at(store: &Store, cluster: u64, contents: &Contents, time: i64) -> Result<u64, Error> {
-    let reads = contents.log.iter().rev().map(|listed| {
-        let (store, first) = (store.clone(), listed.first);
-        async move { store.read_head(cluster, first).await }
-    });
-    let mut heads = ahead::read(ahead::HEADS, reads);
-    let mut later: Option<Head> = None;
-    while let Some(head) = heads.try_next().await? {
-        let is_continued = later
-            .replace(head)
-            .is_none_or(|later| later.before.index == head.after.index);
-        // Gaps of earlier archivers have no time.
-        if head.times.earliest > time || (head.kind, head.times.latest) == (Kind::Gap, 0) {
-            continue;
-        }
-        let (_, operations) = store.read_segment(cluster, head.first()).await?;
-        let last = operations.iter().rfind(|operation| operation.received <= time);
-        let index = last.map_or(head.after.index, |last| last.place.index);
-        if index == head.after.index && !is_continued {
-            return Err(store.missing(cluster, index + 1));
-        }
-        return Ok(index);
-    }
-    Err(Error::lasting(format!(
-        "{} has no operation of cluster {cluster:016x} from that time or before: 'raftctl archive list' shows the times",
-        store.url()
-    )))
 }

@@ -3,9 +3,14 @@
 use super::*;
 use crate::{object::HEAD_BYTES, retention};
 
-const HOUR: i64 = 3_600_000;
+pub(super) const HOUR: i64 = 3_600_000;
 
-async fn run(cluster: &Cluster, store: &Store, settings: Settings, wall: impl Fn() -> i64) -> Vec<Event> {
+pub(super) async fn run(
+    cluster: &Cluster,
+    store: &Store,
+    settings: Settings,
+    wall: impl Fn() -> i64,
+) -> Vec<Event> {
     let archiver = Archiver {
         source: cluster,
         store,
@@ -18,7 +23,7 @@ async fn run(cluster: &Cluster, store: &Store, settings: Settings, wall: impl Fn
 }
 
 /// Ten operations and a snapshot at each of the hours 1, 2 and 3.
-async fn three_hours() -> (Arc<Memory>, Store) {
+pub(super) async fn three_hours() -> (Arc<Memory>, Store) {
     let (objects, store) = store();
     for hour in 1..=3_i64 {
         let cluster = Cluster::new(10 * hour.unsigned_abs(), 1, "log");
@@ -27,14 +32,14 @@ async fn three_hours() -> (Arc<Memory>, Store) {
     (objects, store)
 }
 
-fn live(operations: u64) -> Cluster {
+pub(super) fn live(operations: u64) -> Cluster {
     Cluster {
         is_live: true,
         ..Cluster::new(operations, 1, "log")
     }
 }
 
-async fn target(store: &Store, target: Target) -> Result<u64, String> {
+pub(super) async fn target(store: &Store, target: Target) -> Result<u64, String> {
     let restore = Restore::prepare(store, CLUSTER, target).await;
     restore
         .map(|restore| restore.target.index)
@@ -124,10 +129,15 @@ async fn time_in_a_lost_segment_does_not_select_an_earlier_operation() {
 }
 
 #[tokio::test]
-async fn time_after_a_gap_selects_its_snapshot() {
+async fn time_in_a_gap_is_refused_and_time_after_it_selects_its_snapshot() {
     let (_, store) = three_hours().await;
     run(&Cluster::new(50, 45, "log"), &store, settings(true), || 5 * HOUR).await;
-    assert_eq!(target(&store, Target::Time(4 * HOUR)).await, Ok(30));
+    assert_eq!(target(&store, Target::Time(3 * HOUR)).await, Ok(30));
+    let why = target(&store, Target::Time(4 * HOUR)).await.unwrap_err();
+    assert!(
+        why.contains("in the gap") && why.contains("--at 30 or --at 50"),
+        "{why}"
+    );
     assert_eq!(target(&store, Target::Time(5 * HOUR)).await, Ok(50));
 }
 
@@ -150,7 +160,7 @@ async fn damage_between_snapshot_and_target_is_refused_for_every_executor() {
             archive(&Cluster::new(operations, 1, executor), &store).await;
         }
         let name = names::log(CLUSTER, 11);
-        objects.objects().get_mut(&name).unwrap().truncate(100);
+        objects.flip(&name, 100);
         let folder = tempfile::tempdir().unwrap();
         let mut disk = FileDisk::open(folder.path()).unwrap();
         let restore = Restore::prepare(&store, CLUSTER, Target::Last).await.unwrap();

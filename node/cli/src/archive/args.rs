@@ -49,7 +49,7 @@ pub(super) enum ArchiveCommand {
         #[arg(value_name = "URL", value_parser = Location::parse)]
         location: Option<Location>,
     },
-    /// Read the whole archive and check it; exits with 1 if an object is damaged or missing
+    /// Read the whole archive and check it; exits with 1 if an object is damaged or missing, or a cluster cannot be restored
     Verify {
         /// URL of the archive, instead of --from
         #[arg(value_name = "URL", value_parser = Location::parse)]

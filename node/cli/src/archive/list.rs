@@ -3,7 +3,7 @@
 use raftlog_archive::{Store, inventory};
 use serde::Serialize;
 
-use super::utc;
+use super::{utc, warn};
 use crate::{
     args::Common,
     failure::Failure,
@@ -30,6 +30,7 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
     let mut views = Vec::new();
     for cluster in store.clusters().await? {
         let found = inventory::view(store, cluster).await?;
+        warn(&found.problems);
         let parent = found.parent;
         views.extend(found.chains.into_iter().map(|chain| ChainView {
             cluster: found.cluster.clone(),

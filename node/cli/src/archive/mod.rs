@@ -21,6 +21,9 @@ use args::ArchiveCommand;
 
 use crate::{args::Common, failure::Failure, text};
 
+/// Maximum number of damaged objects of a cluster that `list` and `restore` name.
+const WARNINGS_MAX: usize = 10;
+
 /// Runs an `archive` command. `s3` opens archives in S3, if this program can.
 pub(crate) async fn run(
     common: &Common,
@@ -87,6 +90,16 @@ async fn cluster(store: &Store, given: Option<u64>) -> Result<u64, Failure> {
                 ids.join(", ")
             )))
         }
+    }
+}
+
+/// Names missing and damaged objects on stderr.
+fn warn(problems: &[String]) {
+    for problem in problems.iter().take(WARNINGS_MAX) {
+        eprintln!("raftctl: {problem}");
+    }
+    if problems.len() > WARNINGS_MAX {
+        eprintln!("raftctl: more objects are missing or damaged: run 'raftctl archive verify'");
     }
 }
 

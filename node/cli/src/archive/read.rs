@@ -14,11 +14,16 @@ use crate::{
 pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) -> Result<(), Failure> {
     let cluster = cluster(store, arguments.cluster).await?;
     let contents = store.contents(cluster).await?;
-    let end = store.end(cluster, &contents).await?.index;
+    let end = match store.end(cluster, &contents).await {
+        Ok(end) => end.index,
+        Err(error) if error.is_temporary() => return Err(error.into()),
+        // The last object is damaged. The read fails when it gets there.
+        Err(_) => u64::MAX,
+    };
     let oldest = contents.log.iter().find(|listed| !listed.is_gap());
     let first = arguments
         .first
-        .unwrap_or(oldest.map_or(end + 1, |listed| listed.first));
+        .unwrap_or(oldest.map_or(end.saturating_add(1), |listed| listed.first));
     let last = arguments.last.unwrap_or(end).min(end);
     if first > last {
         return Err(Failure::failed(format!(

@@ -12,7 +12,7 @@ use raftlog_server::confirm::{Answer, confirm};
 use raftlog_storage::{FileDisk, LOCK_FILE};
 use serde::Serialize;
 
-use super::{args::RestoreArgs, cluster, progress_bar, utc};
+use super::{args::RestoreArgs, cluster, progress_bar, utc, warn};
 use crate::{
     args::Common,
     failure::Failure,
@@ -42,6 +42,8 @@ struct PlanView {
     index: u64,
     running_hash: String,
     received: Option<String>,
+    /// The time in `--at` is after that of the last operation in the archive.
+    after_end: bool,
     /// Length of the objects that would be read.
     bytes: u64,
 }
@@ -56,6 +58,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     }
     let node = node_of(arguments, &restore)?;
     check_empty(folder)?;
+    warn(&restore.problems);
     let plan = plan(arguments, store, &restore, &node);
     let mut output = Output::stdout();
     if arguments.dry_run {
@@ -64,6 +67,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
             index: restore.target.index,
             running_hash: format!("{:016x}", restore.target.running_hash),
             received: restore.received.map(utc),
+            after_end: restore.is_after_end,
             bytes: restore.bytes(),
         };
         let table =
@@ -171,6 +175,9 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
             index + 1,
             restore.last
         )
+    } else if restore.is_after_end {
+        "all operations that were not archived. The archive ends before the time in --at, and the cluster may have committed more by then"
+            .to_owned()
     } else {
         "all operations that were not archived".to_owned()
     };

@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
     let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
-    let mut problems = Vec::new();
+    let (mut problems, mut unrestorable) = (Vec::new(), None);
     let clusters = store.clusters().await?;
     if clusters.is_empty() && store.read(names::CHECK).await?.is_none() {
         return Err(Failure::failed(format!(
@@ -47,12 +47,20 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
             let raw = verified.operations.to_string();
             records.record(&mut output, &verified, &[], raw.as_bytes())?;
         }
+        if !verified.restorable {
+            unrestorable.get_or_insert(verified.cluster);
+        }
         problems.extend(verified.problems);
     }
     output.flush()?;
-    match problems.first() {
-        None => Ok(()),
-        Some(first) => Err(Failure::failed(format!(
+    match (problems.first(), unrestorable) {
+        (None, None) => Ok(()),
+        (None, Some(cluster)) => Err(Failure::failed(format!(
+            "cluster {cluster} in {} cannot be restored: no object is damaged, but there is no snapshot; if the archive is new, wait for \
+             its first snapshot, and otherwise run 'raftctl archive --to URL --once'",
+            store.url()
+        ))),
+        (Some(first), _) => Err(Failure::failed(format!(
             "{} has {}: {first}; restore the object from a copy of the archive",
             store.url(),
             count(problems.len() as u64, "problem")

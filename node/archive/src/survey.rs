@@ -1,0 +1,244 @@
+//! Reads the heads of all objects of a cluster, and finds the objects that are missing or damaged as far as heads and lengths tell it.
+//!
+//! Names alone do not show a missing segment: only its head says where a segment ends.
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use futures::TryStreamExt as _;
+
+use crate::{
+    ahead,
+    error::Error,
+    names::{self, SnapshotName},
+    object::{Head, Place},
+    snapshot::{self, Manifest, PART_BYTES},
+    store::{Contents, Listed, Store},
+};
+
+/// An archive that seems incomplete is listed at most this often: objects may be created or deleted during a survey.
+const LISTINGS_MAX: usize = 4;
+
+/// The objects of a cluster.
+#[derive(Debug, Default)]
+pub(crate) struct Survey {
+    /// The names, without those of damaged snapshots.
+    pub(crate) contents: Contents,
+    /// The intact heads of the log, in order.
+    pub(crate) heads: Vec<Head>,
+    /// The snapshots that have a manifest and all parts.
+    pub(crate) snapshots: BTreeMap<SnapshotName, (Head, Manifest)>,
+    /// The flaws of the log in order, and then those of snapshots.
+    pub(crate) flaws: Vec<Flaw>,
+}
+
+/// An object that is missing or damaged.
+#[derive(Debug)]
+pub(crate) struct Flaw {
+    /// The operations that it may have had, or the last operation of a snapshot. They have no end if the log ends with the flaw.
+    pub(crate) operations: RangeInclusive<u64>,
+    /// It belongs to the log, and not to a snapshot.
+    pub(crate) is_in_log: bool,
+    /// Names the object.
+    pub(crate) error: Error,
+}
+
+impl Flaw {
+    /// The error with its remedy.
+    pub(crate) fn describe(&self) -> String {
+        let remedy = if self.is_in_log {
+            "put back a copy of it"
+        } else {
+            snapshot::REMEDY
+        };
+        self.error.clone().advising(remedy).to_string()
+    }
+}
+
+impl Survey {
+    /// Sends a request for each object of the log and for each manifest. Fails only if the store does.
+    pub(crate) async fn of(store: &Store, cluster: u64) -> Result<Self, Error> {
+        let mut names = store.names(cluster).await?;
+        let mut survey = Self::default().again(store, cluster, &names).await?;
+        for _ in 1..LISTINGS_MAX {
+            if survey.flaws.is_empty() {
+                break;
+            }
+            let now = store.names(cluster).await?;
+            if now == names {
+                break;
+            }
+            names = now;
+            survey = survey.again(store, cluster, &names).await?;
+        }
+        Ok(survey)
+    }
+
+    /// Surveys these objects, without reading known heads again.
+    async fn again(self, store: &Store, cluster: u64, names: &[(String, u64)]) -> Result<Self, Error> {
+        let mut survey = Self {
+            contents: Contents::of(cluster, names),
+            ..Self::default()
+        };
+        survey.read_log(store, cluster, &self.heads).await?;
+        survey.read_snapshots(store, cluster, names).await?;
+        survey.check_end(store, cluster);
+        Ok(survey)
+    }
+
+    async fn read_log(&mut self, store: &Store, cluster: u64, known: &[Head]) -> Result<(), Error> {
+        let log = &self.contents.log;
+        let reads = log.iter().map(|&listed| {
+            let at = known.binary_search_by_key(&listed.first, Head::first);
+            let (store, known) = (store.clone(), at.ok().and_then(|at| known.get(at)).copied());
+            async move {
+                let head = match known {
+                    Some(head) => Ok(head),
+                    None => read_head(&store, cluster, listed).await,
+                };
+                Ok((listed.first, unless_temporary(head)?))
+            }
+        });
+        let mut heads = ahead::read(ahead::HEADS, reads);
+        let mut ends = log.iter().skip(1).map(|next| next.first.saturating_sub(1));
+        let mut last: Option<Place> = None;
+        let mut flaw = |operations, error| {
+            self.flaws.push(Flaw {
+                operations,
+                is_in_log: true,
+                error,
+            });
+        };
+        while let Some((first, mut read)) = heads.try_next().await? {
+            let end = ends.next().unwrap_or(u64::MAX);
+            if let Some(last) = last.take() {
+                if last.index + 1 < first {
+                    flaw(last.index + 1..=first - 1, store.missing(cluster, last.index + 1));
+                } else if let Ok(head) = read
+                    && head.before != last
+                {
+                    read = Err(store.discontinuous(last, &head));
+                }
+            }
+            match read {
+                Ok(head) => {
+                    last = Some(head.after);
+                    self.heads.push(head);
+                }
+                Err(error) => flaw(first..=end, error),
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_snapshots(
+        &mut self,
+        store: &Store,
+        cluster: u64,
+        names: &[(String, u64)],
+    ) -> Result<(), Error> {
+        let lengths: BTreeMap<&str, u64> = names
+            .iter()
+            .map(|(name, bytes)| (name.as_str(), *bytes))
+            .collect();
+        let reads = std::mem::take(&mut self.contents.snapshots)
+            .into_iter()
+            .map(|name| {
+                let store = store.clone();
+                async move {
+                    Ok((
+                        name,
+                        unless_temporary(snapshot::read_manifest(&store, cluster, name).await)?,
+                    ))
+                }
+            });
+        let mut manifests = ahead::read(ahead::HEADS, reads);
+        while let Some((name, read)) = manifests.try_next().await? {
+            let checked = read.and_then(|(head, manifest)| {
+                check_parts(store, (cluster, name), &manifest, &lengths).map(|()| (head, manifest))
+            });
+            match checked {
+                Ok(found) => {
+                    self.contents.snapshots.push(name);
+                    self.snapshots.insert(name, found);
+                }
+                Err(error) => self.flaws.push(Flaw {
+                    operations: name.index..=name.index,
+                    is_in_log: false,
+                    error,
+                }),
+            }
+        }
+        Ok(())
+    }
+
+    /// A snapshot may show that the log was longer.
+    fn check_end(&mut self, store: &Store, cluster: u64) {
+        let end = self.end();
+        let mut snapshots = self.snapshots.iter();
+        let was_longer = snapshots.any(|(name, (_, manifest))| manifest.is_in_log && name.index > end);
+        if was_longer && self.flaw_of(u64::MAX).is_none() {
+            let flaw = Flaw {
+                operations: end + 1..=u64::MAX,
+                is_in_log: true,
+                error: store.missing(cluster, end + 1),
+            };
+            let at = self.flaws.partition_point(|flaw| flaw.is_in_log);
+            self.flaws.insert(at, flaw);
+        }
+    }
+
+    /// The last operation of the last intact head.
+    pub(crate) fn end(&self) -> u64 {
+        self.heads.last().map_or(0, |head| head.after.index)
+    }
+
+    /// The intact head of the object that has this operation.
+    pub(crate) fn head_of(&self, index: u64) -> Option<&Head> {
+        let at = self.heads.partition_point(|head| head.after.index < index);
+        self.heads.get(at).filter(|head| head.first() <= index)
+    }
+
+    /// The flaw of the log that may have had this operation.
+    pub(crate) fn flaw_of(&self, index: u64) -> Option<&Flaw> {
+        let mut flaws = self.flaws.iter();
+        flaws.find(|flaw| flaw.is_in_log && flaw.operations.contains(&index))
+    }
+}
+
+/// Separates a failure of the store from the error of a damaged object.
+fn unless_temporary<T>(read: Result<T, Error>) -> Result<Result<T, Error>, Error> {
+    match read {
+        Err(error) if error.is_temporary() => Err(error),
+        read => Ok(read),
+    }
+}
+
+async fn read_head(store: &Store, cluster: u64, listed: Listed) -> Result<Head, Error> {
+    let head = store.read_head(cluster, listed.first).await?;
+    if head.object_bytes() != listed.bytes {
+        let why = format!("it has {} bytes instead of {}", listed.bytes, head.object_bytes());
+        return Err(store.damaged(&names::log(cluster, listed.first), &why));
+    }
+    Ok(head)
+}
+
+/// Checks that all parts of a snapshot are listed with their lengths.
+fn check_parts(
+    store: &Store,
+    (cluster, name): (u64, SnapshotName),
+    manifest: &Manifest,
+    lengths: &BTreeMap<&str, u64>,
+) -> Result<(), Error> {
+    for offset in (0..manifest.bytes).step_by(PART_BYTES) {
+        let part = names::data(cluster, name, offset);
+        let expected = (manifest.bytes - offset).min(PART_BYTES as u64);
+        match lengths.get(part.as_str()) {
+            None => return Err(store.damaged(&part, "it is missing")),
+            Some(bytes) if *bytes != expected => {
+                return Err(store.damaged(&part, &format!("it has {bytes} bytes instead of {expected}")));
+            }
+            Some(_) => {}
+        }
+    }
+    Ok(())
+}
