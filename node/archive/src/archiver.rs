@@ -4,7 +4,10 @@
 //! of the archive.
 
 mod copying;
+mod gap;
 mod maintenance;
+mod presence;
+mod set_back;
 
 use std::{
     cell::{Cell, RefCell},
@@ -14,12 +17,13 @@ use std::{
 
 use futures::{FutureExt as _, future::FusedFuture};
 use tokio::{
-    sync::Notify,
+    sync::{Notify, watch},
     time::{Instant, sleep, timeout},
 };
 
 use crate::{error::Error, object::Place, source::Source, store::Store};
 use copying::Copying;
+use gap::Patience;
 
 /// The first and the longest delay after a failure.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
@@ -54,9 +58,9 @@ pub enum Event {
     Snapshot(Place),
     /// There is no new snapshot for this reason. It will be tried again.
     NoSnapshot(Error),
-    /// This number of objects was deleted, because no restore within the retention period needs them.
+    /// This number of objects was deleted, because no restore within the retention period needs them. It may be 0.
     Deleted(u64),
-    /// Old objects were not deleted for this reason. It will be tried again after the next snapshot.
+    /// Old objects were not deleted for this reason. It will be tried again.
     NotDeleted(Error),
     /// Nothing is archived for this reason. It will be tried again.
     Failing(Error),
@@ -111,6 +115,13 @@ struct Session<'a, S> {
     bytes: Cell<u64>,
     /// Notified when operations arrive. A cluster without any has no snapshot.
     arrived: Notify,
+    /// The last archived operation.
+    archived: watch::Sender<u64>,
+    /// A snapshot waits for the operations up to this index. They are written without regard to the flush interval.
+    awaited: watch::Sender<u64>,
+    /// Whether the session has archived a snapshot.
+    has_snapshot: Cell<bool>,
+    patience: &'a Patience,
 }
 
 impl<S> Session<'_, S> {
@@ -135,10 +146,10 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             () = &mut stop => return self.stopped(),
             checked = self.store.check_create_only() => checked?,
         }
-        let mut backoff = Backoff::new();
+        let (mut backoff, patience) = (Backoff::new(), Patience::default());
         loop {
             let begun = Instant::now();
-            let ended = self.session(&mut stop, started, &report).await;
+            let ended = self.session(&mut stop, started, &patience, &report).await;
             if stop.is_terminated() {
                 return ended.and_then(|_| self.stopped());
             }
@@ -177,12 +188,15 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
         &self,
         stop: &mut (impl Future<Output = ()> + Unpin),
         started: (Instant, i64),
+        patience: &Patience,
         report: &dyn Fn(Event),
     ) -> Result<Ended, Error> {
         let find = async {
-            let cluster = self.source.cluster().await?;
+            let (cluster, committed) = self.source.cluster().await?;
             let contents = self.store.contents(cluster).await?;
-            Ok::<_, Error>((cluster, self.store.end(cluster, &contents).await?, contents))
+            let end = self.store.end(cluster, &contents).await?;
+            set_back::check(self.source, self.store, (cluster, committed), end).await?;
+            Ok::<_, Error>((cluster, end, contents))
         };
         let (cluster, end, contents) = tokio::select! {
             () = &mut *stop => return Ok(Ended::Complete),
@@ -198,6 +212,10 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             cluster,
             bytes: Cell::new(0),
             arrived: Notify::new(),
+            archived: watch::Sender::new(end.index),
+            awaited: watch::Sender::new(0),
+            has_snapshot: Cell::new(false),
+            patience,
         };
         report(Event::Begun(cluster, end));
         session.set_size(contents.bytes);
@@ -205,7 +223,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
         let copy = async {
             let ended = copying.run().await?;
             if self.settings.once && matches!(ended, Ended::Complete) && copying.end().index > 0 {
-                session.maintain_once(&contents).await?;
+                session.maintain_once(&contents, &mut copying).await?;
             }
             Ok(ended)
         };
@@ -213,6 +231,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
         tokio::select! {
             ended = copy => return ended,
             never = session.maintain_regularly(&contents), if !self.settings.once => match never {},
+            error = session.watch_presence(&contents), if !self.settings.once => return Err(error),
             () = stop => {}
         }
         let written = timeout(LAST_WRITE_MAX, copying.write()).await;

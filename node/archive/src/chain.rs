@@ -125,12 +125,12 @@ impl Chain {
         Some(self.object(bytes))
     }
 
-    /// The gap up to a snapshot, after the log has lost operations that are not in the archive. `None` if the snapshot is not after the end
-    /// of the archive.
-    pub fn gap(&self, snapshot: Place, wall: i64) -> Option<Object> {
-        let places = (self.end, snapshot);
+    /// The gap up to the operation `last`, after the log has lost operations that are not in the archive. `None` if that is not after the
+    /// end of the archive.
+    pub fn gap(&self, last: Place, wall: i64) -> Option<Object> {
+        let places = (self.end, last);
         let head = Head::new(Kind::Gap, self.cluster, places, Times::at(wall), &[]);
-        (snapshot.index > self.end.index).then(|| self.object(head.encode(&[])))
+        (last.index > self.end.index).then(|| self.object(head.encode(&[])))
     }
 
     fn object(&self, bytes: Vec<u8>) -> Object {
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn gap_needs_a_later_snapshot() {
+    fn gap_ends_after_the_archive() {
         let log = operations(Place::default(), 4, 0);
         let chain = chain(log[2].place, &[]);
         assert_eq!(chain.gap(log[2].place, 0), None);

@@ -1,11 +1,15 @@
 //! A real cluster as a [`Source`], through the public API.
 
 mod log_reader;
+mod replicators;
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use bytes::Bytes;
-use raftlog_client::{Client, Endpoint, Error as ClientError, OperationLog};
+use raftlog_client::{Client, Endpoint, Error as ClientError};
 use raftlog_proto::{
     error::reason_of,
     reason,
@@ -16,9 +20,10 @@ use tonic::{Status, Streaming};
 use crate::{
     error::Error,
     object::Place,
-    source::{Data, Source, Taken},
+    source::{Data, Dropped, Source, Taken},
 };
-use log_reader::{LogReader, Replicators};
+use log_reader::{LogReader, Reading};
+pub use replicators::{Finder, Replicators};
 
 /// Time limit for each pause of a download.
 const PAUSE_MAX: Duration = Duration::from_mins(1);
@@ -33,24 +38,32 @@ const INTERRUPTIONS_MAX: u32 = 20;
 #[derive(Debug)]
 pub struct ClusterSource {
     client: Client,
-    replicators: Replicators,
+    finder: Arc<dyn Finder>,
+    /// Those that were found last.
+    replicators: Mutex<Replicators>,
 }
 
 impl ClusterSource {
-    /// `log` reads from these replicators.
-    pub fn new(client: Client, log: OperationLog, replicators: Vec<Endpoint>) -> Self {
+    /// The source keeps these replicators until `finder` finds others.
+    pub fn new(client: Client, replicators: Replicators, finder: Arc<dyn Finder>) -> Self {
         Self {
             client,
-            replicators: Replicators {
-                log,
-                endpoints: replicators,
-            },
+            finder,
+            replicators: Mutex::new(replicators),
         }
     }
 
     /// The last operation that a replicator knows to be committed.
     pub async fn committed(&self) -> Result<u64, Error> {
-        Ok(self.replicators.any_status().await?.commit_index)
+        Ok(self.replicators().any_status().await?.commit_index)
+    }
+
+    fn replicators(&self) -> Replicators {
+        self.lock().clone()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Replicators> {
+        self.replicators.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -62,12 +75,30 @@ impl Source for ClusterSource {
     type Operations = LogReader;
     type Data = Download;
 
-    async fn cluster(&self) -> Result<u64, Error> {
-        Ok(self.replicators.any_status().await?.cluster_id)
+    async fn cluster(&self) -> Result<(u64, Place), Error> {
+        // Without any node, the known replicators may still serve the log.
+        if let Ok(found) = self.finder.find().await {
+            *self.lock() = found;
+        }
+        let status = self.replicators().any_status().await?;
+        let committed = Place {
+            index: status.commit_index,
+            running_hash: status.commit_hash,
+        };
+        Ok((status.cluster_id, committed))
+    }
+
+    async fn dropped(&self, cluster: u64, next: u64) -> Dropped {
+        self.replicators().dropped(cluster, next).await
     }
 
     fn operations(&self, cluster: u64, from: u64, until_current: bool) -> LogReader {
-        LogReader::start(self.replicators.clone(), cluster, from, until_current)
+        let reading = Reading {
+            replicators: self.replicators(),
+            finder: Arc::clone(&self.finder),
+            cluster,
+        };
+        LogReader::start(reading, from, until_current)
     }
 
     async fn snapshot(&self) -> Result<(Taken, Download), Error> {

@@ -21,7 +21,8 @@
 //!
 //! The successor of operation `n` is the object with the name `n + 1`, and objects are created and never replaced. So there is one
 //! successor, whichever archiver writes it. If the cluster has dropped operations that were not archived, the successor is a **gap**: it
-//! names the missing operations, and a snapshot that exists at the last of them. There, a new chain of operations begins.
+//! names the missing operations. After it, a new chain of operations begins, which can be restored from a snapshot on. That snapshot is
+//! written before the gap. Any other snapshot is written after the operations up to it, and only if it has their running hash.
 //!
 //! [`chain::Chain`] decides, without any I/O, which object comes next. The archiver has no state besides the archive:
 //!
@@ -34,7 +35,9 @@
 //! | the cluster fails | the operations that were read are written, and another session begins after a delay |
 //! | the clock jumps | the times in objects jump too. Retention ignores a jump ahead |
 //! | the cluster is recovered as another cluster | after each read, the archiver asks the replicator for its cluster, and changes folders |
-//! | the cluster has lost archived operations and kept its ID | the running hashes differ, and the archiver ends with an error |
+//! | the cluster has lost archived operations and kept its ID | its log is shorter or the running hashes differ, and the archiver ends with an error |
+//! | a replicator that may hold the next operation does not answer | the gap waits for it, for five minutes at most |
+//! | the archive is emptied | the archiver notices it within a minute, and begins again |
 //!
 //! [`retention`] deletes the oldest objects of the log, and the snapshots that end before the rest. An archiver that has not seen the end of
 //! the archive for an hour looks again before it writes, so that it does not fill a name that was deleted.
@@ -69,7 +72,7 @@ mod tests;
 pub mod verify;
 
 pub use archiver::{Archiver, Event, Settings};
-pub use client_source::ClusterSource;
+pub use client_source::{ClusterSource, Finder, Replicators};
 pub use error::Error;
 pub use location::{BucketLocation, Location, OpenBucket, open_folder};
 pub use store::Store;

@@ -30,7 +30,7 @@ const VERSION: u8 = 1;
 pub enum Kind {
     /// Consecutive operations.
     Segment,
-    /// The operations from the first to the last are missing. A snapshot exists at the last.
+    /// The operations from the first to the last are missing. A snapshot exists at the last, or after it.
     Gap,
     /// The description of a snapshot.
     Snapshot,

@@ -24,7 +24,9 @@ pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error>
     let deletable = deletable(cluster, &names, &contents, base);
     if !deletable.is_empty() {
         // Without an intact base, the older objects are the only way to the operations after it.
-        snapshot::check(store, (cluster, base), &manifest, &mut |_| {}).await?;
+        snapshot::check(store, (cluster, base), &manifest, &mut |_| {})
+            .await
+            .map_err(|error| error.advising(snapshot::REMEDY))?;
     }
     for name in &deletable {
         store.delete(name).await?;

@@ -1,22 +1,23 @@
 //! Snapshots in an archive: their data in parts, and a manifest, which is written last. A snapshot without a manifest does not exist.
 
-use std::{fmt::Write as _, sync::Arc};
+mod upload;
+
+use std::sync::Arc;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use futures::{Stream, TryStreamExt as _};
-use raftlog_proto::v1::SnapshotManifest;
-use raftlog_raft::replicated_state::{Decoder, Parent};
+use raftlog_raft::replicated_state::Parent;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     ahead,
     error::Error,
     names::{self, SnapshotName},
-    object::{Head, Kind, Place, Times},
+    object::{Head, Kind, Place},
     operations::place_at,
-    source::{Data, Source, Taken},
     store::{Contents, Store},
 };
+pub(crate) use upload::Pending;
 
 /// Length of all parts but the last.
 pub const PART_BYTES: usize = 8 << 20;
@@ -121,149 +122,6 @@ impl Metadata {
     }
 }
 
-/// Has a node take a snapshot, and copies it to the archive. Returns the last operation in it.
-pub async fn archive(source: &impl Source, store: &Store, cluster: u64, now: i64) -> Result<Place, Error> {
-    let (taken, mut data) = source.snapshot().await?;
-    let metadata = Metadata::decode(&taken.manifest.metadata)
-        .ok_or_else(|| Error::lasting("the node takes snapshots of another version: use its raftctl"))?;
-    if metadata.cluster != cluster || metadata.place != taken.place {
-        return Err(Error::temporary(format!(
-            "the node took a snapshot of cluster {:016x} instead of {cluster:016x}: check --endpoints",
-            metadata.cluster
-        )));
-    }
-    if taken.place.index == 0 {
-        return Err(Error::temporary(
-            "the node's replicator has executed no operation yet: see 'raftctl status'",
-        ));
-    }
-    let name = SnapshotName {
-        index: taken.place.index,
-        crc: taken.manifest.crc,
-    };
-    if store.read(&names::manifest(cluster, name)).await?.is_some() {
-        return Ok(taken.place);
-    }
-    let mut upload = Upload::new(store, (cluster, name), &taken.manifest, metadata.state_bytes);
-    while let Some(piece) = data.next().await? {
-        upload.push(piece).await?;
-    }
-    let (parts, parent) = upload.finish(taken.manifest.bytes).await?;
-    let manifest = manifest(&taken, parts, parent);
-    let body = serde_json::to_vec(&manifest)
-        .map_err(|error| Error::lasting(format!("cannot write a manifest: {error}")))?;
-    let before = Place {
-        index: taken.place.index.saturating_sub(1),
-        running_hash: 0,
-    };
-    let times = Times::at(now);
-    let head = Head::new(Kind::Snapshot, cluster, (before, taken.place), times, &body);
-    let object = head.encode(&body).into();
-    store.create(&names::manifest(cluster, name), object).await?;
-    Ok(taken.place)
-}
-
-fn manifest(taken: &Taken, parts: Vec<u32>, parent: Option<ParentView>) -> Manifest {
-    let SnapshotManifest {
-        last_log_index,
-        last_log_term,
-        ref metadata,
-        bytes,
-        crc,
-    } = taken.manifest;
-    Manifest {
-        last_log_index,
-        last_log_term,
-        metadata: hex(metadata),
-        bytes,
-        crc,
-        parts,
-        executor: taken.executor.clone(),
-        parent,
-        is_in_log: false,
-    }
-}
-
-/// Writes the data of a snapshot in parts, and reads its replicated state on the way.
-struct Upload<'a> {
-    store: &'a Store,
-    cluster: u64,
-    name: SnapshotName,
-    part: BytesMut,
-    parts: Vec<u32>,
-    received: u64,
-    state_bytes: u64,
-    whole: crc32fast::Hasher,
-    replicated_state: Decoder,
-}
-
-impl<'a> Upload<'a> {
-    fn new(
-        store: &'a Store,
-        (cluster, name): (u64, SnapshotName),
-        manifest: &SnapshotManifest,
-        state_bytes: u64,
-    ) -> Self {
-        Self {
-            store,
-            cluster,
-            name,
-            part: BytesMut::new(),
-            parts: Vec::new(),
-            received: 0,
-            state_bytes,
-            whole: crc32fast::Hasher::new(),
-            replicated_state: Decoder::new(manifest.last_log_index),
-        }
-    }
-
-    async fn push(&mut self, mut piece: Bytes) -> Result<(), Error> {
-        self.whole.update(&piece);
-        let state = self.state_bytes.saturating_sub(self.received);
-        self.received += piece.len() as u64;
-        if let Ok(state) = usize::try_from(state)
-            && state < piece.len()
-        {
-            self.replicated_state.push(piece.slice(state..));
-        }
-        while !piece.is_empty() {
-            let room = PART_BYTES - self.part.len();
-            self.part
-                .extend_from_slice(&piece.split_to(room.min(piece.len())));
-            if self.part.len() == PART_BYTES {
-                self.write_part().await?;
-            }
-        }
-        Ok(())
-    }
-
-    async fn write_part(&mut self) -> Result<(), Error> {
-        let part = self.part.split().freeze();
-        let offset = (self.parts.len() * PART_BYTES) as u64;
-        self.parts.push(crc32fast::hash(&part));
-        let name = names::data(self.cluster, self.name, offset);
-        // A part may exist after an interrupted upload of the same data.
-        self.store.create(&name, part).await.map(drop)
-    }
-
-    async fn finish(mut self, bytes: u64) -> Result<(Vec<u32>, Option<ParentView>), Error> {
-        if !self.part.is_empty() {
-            self.write_part().await?;
-        }
-        if (self.received, self.whole.finalize()) != (bytes, self.name.crc) {
-            return Err(Error::temporary(
-                "a downloaded snapshot does not match its checksum: check the network and the node's disk",
-            ));
-        }
-        let replicated_state = self.replicated_state.finish().map_err(|error| {
-            Error::lasting(format!(
-                "the replicated state of a snapshot is {error}: use the raftctl of the node's version"
-            ))
-        })?;
-        Ok((self.parts, replicated_state.parent.map(ParentView::from)))
-    }
-}
-
 /// Whether a snapshot up to `place` belongs to the archived operations: they have the same running hash there. A node whose volume was set
 /// back may have sent another. Damaged objects decide nothing.
 pub async fn matches_log(
@@ -352,13 +210,6 @@ pub async fn read_part(
         return Err(store.damaged(&path, "its checksum does not match"));
     }
     Ok(part)
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }
 
 /// Decodes the metadata in a manifest. `None` if they are damaged or of another version.

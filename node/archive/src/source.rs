@@ -14,8 +14,11 @@ pub trait Source: Sync {
     /// See [`Data`].
     type Data: Data;
 
-    /// The ID of the cluster.
-    fn cluster(&self) -> impl Future<Output = Result<u64, Error>> + Send;
+    /// Begins a session: finds the cluster. Returns its ID, and the last operation that a replicator knows to be committed, which may lag.
+    fn cluster(&self) -> impl Future<Output = Result<(u64, Place), Error>> + Send;
+
+    /// Asks each replicator which operations it has dropped, after [`Next::NoLongerHeld`] instead of the operation `next`.
+    fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = Dropped> + Send;
 
     /// Reads the committed operations of this cluster from this index on. With `until_current`, up to those that are committed now.
     fn operations(&self, cluster: u64, from: u64, until_current: bool) -> Self::Operations;
@@ -37,10 +40,19 @@ pub enum Next {
     Operations(Vec<LoggedOperation>),
     /// All operations that were committed at the start were read.
     End,
-    /// The cluster no longer holds the next operation.
+    /// No replicator that answers holds the next operation.
     NoLongerHeld,
-    /// The replicators belong to another cluster by now.
+    /// The replicators belong to another cluster by now, have lost operations, or are others.
     OtherHistory,
+}
+
+/// The operations that all replicators have dropped.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Dropped {
+    /// The last of them. Replicators of earlier versions do not name it.
+    pub last: Option<Place>,
+    /// Why a replicator may still hold the next operation.
+    pub doubt: Option<String>,
 }
 
 /// The data of a snapshot.

@@ -111,6 +111,11 @@ impl Store {
         )))
     }
 
+    /// Whether an object exists.
+    pub async fn has(&self, name: &str) -> Result<bool, Error> {
+        Ok(self.objects.read(name, 1).await?.is_some())
+    }
+
     /// Reads an object. `None` if there is no such object.
     pub async fn read(&self, name: &str) -> Result<Option<Bytes>, Error> {
         let object = self.objects.read(name, OBJECT_BYTES_MAX + 1).await?;

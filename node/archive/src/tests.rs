@@ -2,6 +2,8 @@
 
 mod damage;
 mod faults;
+mod gaps;
+mod histories;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,8 +28,8 @@ use crate::{
     objects::{Answer, Created, Objects},
     restore::{Restore, Target},
     segment::{self, Operation},
-    snapshot::Metadata,
-    source::{Data, Next, Operations, Source, Taken},
+    snapshot::{Metadata, Pending},
+    source::{Data, Dropped, Next, Operations, Source, Taken},
     verify,
 };
 
@@ -41,6 +43,14 @@ struct Cluster {
     executor: &'static str,
     /// Readers wait for more operations after the last.
     is_live: bool,
+    /// Readers fail after the last operation.
+    is_lost: bool,
+    /// A replicator does not answer.
+    has_silent_replicator: bool,
+    /// The replicators say that they have dropped the operations up to this index, if they name any.
+    dropped: Option<u64>,
+    /// The last operation in a snapshot, if that is not the last of the log.
+    snapshot: Option<Operation>,
 }
 
 impl Cluster {
@@ -50,6 +60,10 @@ impl Cluster {
             first,
             executor,
             is_live: false,
+            is_lost: false,
+            has_silent_replicator: false,
+            dropped: None,
+            snapshot: None,
         }
     }
 
@@ -58,7 +72,7 @@ impl Cluster {
     }
 }
 
-struct Reader(Mutex<Vec<Next>>);
+struct Reader(Mutex<Vec<Result<Next, Error>>>);
 
 impl Operations for Reader {
     async fn next(&mut self) -> Result<Next, Error> {
@@ -66,7 +80,7 @@ impl Operations for Reader {
         tokio::task::yield_now().await;
         let next = self.0.lock().unwrap().pop();
         match next {
-            Some(next) => Ok(next),
+            Some(next) => next,
             None => pending().await,
         }
     }
@@ -84,13 +98,23 @@ impl Source for Cluster {
     type Operations = Reader;
     type Data = Pieces;
 
-    async fn cluster(&self) -> Result<u64, Error> {
-        Ok(CLUSTER)
+    async fn cluster(&self) -> Result<(u64, Place), Error> {
+        Ok((CLUSTER, self.last().place))
     }
 
-    fn operations(&self, _cluster: u64, from: u64, _until_current: bool) -> Reader {
+    async fn dropped(&self, _cluster: u64, _next: u64) -> Dropped {
+        let mut places = self.log.iter().map(|operation| operation.place);
+        Dropped {
+            last: places.find(|place| Some(place.index) == self.dropped),
+            doubt: self
+                .has_silent_replicator
+                .then(|| "a replicator does not answer".to_owned()),
+        }
+    }
+
+    fn operations(&self, _cluster: u64, from: u64, until_current: bool) -> Reader {
         if from < self.first {
-            return Reader(Mutex::new(vec![Next::NoLongerHeld]));
+            return Reader(Mutex::new(vec![Ok(Next::NoLongerHeld)]));
         }
         let later: Vec<_> = self
             .log
@@ -104,16 +128,20 @@ impl Source for Cluster {
                 running_hash: operation.place.running_hash,
                 data: operation.data.clone(),
             });
-            Next::Operations(logged.collect())
+            Ok(Next::Operations(logged.collect()))
         });
-        let end = (!self.is_live).then_some(Next::End);
+        let end = if self.is_lost {
+            Some(Err(Error::temporary("no replicator answers")))
+        } else {
+            (until_current || !self.is_live).then_some(Ok(Next::End))
+        };
         let mut next: Vec<_> = batches.chain(end).collect();
         next.reverse();
         Reader(Mutex::new(next))
     }
 
     async fn snapshot(&self) -> Result<(Taken, Pieces), Error> {
-        let last = self.last();
+        let last = self.snapshot.as_ref().unwrap_or(self.last());
         let mut data = if self.executor == "state-machine" {
             STATE.to_vec()
         } else {
@@ -290,9 +318,8 @@ async fn failure(cluster: &Cluster, store: &Store) -> String {
 
 /// Archives a snapshot without regard to the log.
 async fn store_snapshot(cluster: &Cluster, store: &Store) {
-    crate::snapshot::archive(cluster, store, CLUSTER, 1000)
-        .await
-        .unwrap();
+    let pending = Pending::take(cluster, CLUSTER).await.unwrap();
+    pending.archive(store, 1000, false).await.unwrap();
 }
 
 /// The operations and problems that `verify` finds.
@@ -345,6 +372,8 @@ async fn archive_is_complete_although_every_first_response_is_lost() {
 async fn operations_are_archived_after_long_flush_intervals_and_at_a_stop() {
     for stop_hours in [4, 2] {
         let (_, store) = store();
+        // A snapshot would have the operations written at once.
+        archive(&Cluster::new(10, 1, "log"), &store).await;
         let cluster = Cluster {
             is_live: true,
             ..Cluster::new(20, 1, "log")
@@ -355,9 +384,10 @@ async fn operations_are_archived_after_long_flush_intervals_and_at_a_stop() {
             store: &store,
             settings: Settings {
                 flush_interval: Duration::from_hours(3),
+                snapshot_every: Duration::from_hours(100),
                 ..settings(false)
             },
-            wall: || i64::try_from(start.elapsed().as_millis()).unwrap(),
+            wall: || 1000 + i64::try_from(start.elapsed().as_millis()).unwrap(),
         };
         let stop = async { sleep(Duration::from_hours(stop_hours)).await };
         archiver.run(stop, &mut |_| {}).await.unwrap();

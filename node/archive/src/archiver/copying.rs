@@ -13,7 +13,6 @@ use crate::{
     object::{Head, Kind, Place},
     objects::Created,
     segment::Operation,
-    snapshot,
     source::{Next, Operations as _, Source},
 };
 
@@ -31,6 +30,8 @@ pub(super) struct Copying<'a, S> {
     backoff: Backoff,
     /// No write is tried before this time.
     retry_at: Instant,
+    /// The last operation in the snapshot of the latest gap.
+    gap_snapshot: u64,
 }
 
 impl<'a, S: Source> Copying<'a, S> {
@@ -45,6 +46,7 @@ impl<'a, S: Source> Copying<'a, S> {
             ),
             backoff: Backoff::new(),
             retry_at: Instant::now(),
+            gap_snapshot: 0,
         }
     }
 
@@ -55,12 +57,11 @@ impl<'a, S: Source> Copying<'a, S> {
 
     pub(super) async fn run(&mut self) -> Result<Ended, Error> {
         let mut operations = self.read();
+        let mut awaited = self.session.awaited.subscribe();
         loop {
-            let due = self
-                .chain
-                .due()
-                .map(|due| self.retry_at.max(self.session.started.0 + due));
+            let due = self.due(*awaited.borrow_and_update());
             let ended = tokio::select! {
+                _ = awaited.changed() => None,
                 () = sleep_until(due.unwrap_or(self.retry_at)), if due.is_some() => self.try_write().await?,
                 next = operations.next() => match next {
                     Ok(Next::Operations(read)) => self.take(read).await?,
@@ -82,6 +83,15 @@ impl<'a, S: Source> Copying<'a, S> {
                 return Ok(ended);
             }
         }
+    }
+
+    /// When the next segment is written. A snapshot waits for the operations up to `awaited`.
+    fn due(&self, awaited: u64) -> Option<Instant> {
+        let due = self.chain.due()?;
+        if self.end().index < awaited && awaited <= self.chain.last().index {
+            return Some(self.retry_at);
+        }
+        Some(self.retry_at.max(self.session.started.0 + due))
     }
 
     fn read(&self) -> S::Operations {
@@ -153,43 +163,47 @@ impl<'a, S: Source> Copying<'a, S> {
         Ok(None)
     }
 
-    /// Continues after a new snapshot, because the next operation is lost.
+    /// Writes a gap, because the next operation is lost, and continues with the operations that replicators hold.
     async fn skip(&mut self) -> Step {
         if let Some(ended) = self.flush().await? {
             return Ok(Some(ended));
         }
-        let Session {
-            source,
-            store,
-            cluster,
-            wall,
-            ..
-        } = *self.session;
-        let place = snapshot::archive(source, store, cluster, wall()).await?;
-        let gap = self.chain.gap(place, wall()).ok_or_else(|| {
-            Error::temporary(format!(
-                "no replicator holds operation {}, and the node's snapshot ends with operation {}: waiting for a newer snapshot",
-                self.end().index + 1,
-                place.index
-            ))
-        })?;
-        self.create(gap).await
+        // Another archiver may have archived the operation.
+        if !self.is_at_end().await? {
+            return Ok(Some(Ended::Outdated));
+        }
+        let next = self.end().index + 1;
+        let gap = self.session.prepare_gap(next).await?;
+        // If the replicators drop operations faster than they are read, only a snapshot makes the cluster restorable again.
+        let is_overtaken = next <= self.gap_snapshot;
+        let last = gap.dropped.filter(|_| !is_overtaken).unwrap_or(gap.snapshot);
+        self.gap_snapshot = gap.snapshot.index;
+        self.session.arrived.notify_one();
+        match self.chain.gap(last, (self.session.wall)()) {
+            Some(object) => self.create(object).await,
+            None => unreachable!("a gap ends with operation {next} or later"),
+        }
     }
 
     /// Whether the next name is still the right place to write to. Looks again if the end of the archive was seen long ago.
     async fn may_continue(&mut self) -> Result<bool, Error> {
-        let Session {
-            store,
-            cluster,
-            settings,
-            wall,
-            ..
-        } = *self.session;
-        let known = settings.keep.map_or(END_KNOWN, |keep| END_KNOWN.min(keep / 2));
-        let now = wall();
-        if !self.chain.is_outdated(now, known) {
+        let known = self
+            .session
+            .settings
+            .keep
+            .map_or(END_KNOWN, |keep| END_KNOWN.min(keep / 2));
+        if !self.chain.is_outdated((self.session.wall)(), known) {
             return Ok(true);
         }
+        self.is_at_end().await
+    }
+
+    /// Looks whether the archive still ends with the last operation that is known to be archived.
+    async fn is_at_end(&mut self) -> Result<bool, Error> {
+        let Session {
+            store, cluster, wall, ..
+        } = *self.session;
+        let now = wall();
         let contents = store.contents(cluster).await?;
         let still = store.end(cluster, &contents).await? == self.end();
         if still {
@@ -221,6 +235,7 @@ impl<'a, S: Source> Copying<'a, S> {
             .map_err(|why| store.damaged(&name, &why))?;
         self.session
             .set_size(self.session.bytes.get().saturating_add(head.object_bytes()));
+        self.session.archived.send_replace(head.after.index);
         report(match head.kind {
             Kind::Gap => Event::Missed(first, head.after.index),
             _ => Event::Archived(head.after),

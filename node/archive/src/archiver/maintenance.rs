@@ -2,13 +2,24 @@
 
 use std::{convert::Infallible, time::Duration};
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, timeout};
 
-use super::{Backoff, Event, Session};
-use crate::{error::Error, retention, snapshot, source::Source, store::Contents};
+use super::{Backoff, Copying, Event, Session, presence};
+use crate::{
+    error::Error,
+    object::Place,
+    retention,
+    snapshot::{self, Pending},
+    source::Source,
+    store::Contents,
+};
 
 /// The longest delay before a failed snapshot is tried again.
 const RETRY_DELAY_MAX: Duration = Duration::from_mins(1);
+/// A snapshot is given up if the log before it does not grow for this time.
+const STANDSTILL_MAX: Duration = Duration::from_mins(1);
+/// The delay before old objects are deleted after a failure. Each attempt may read a whole snapshot.
+const RETENTION_RETRY_DELAY: Duration = Duration::from_hours(1);
 
 impl<S: Source> Session<'_, S> {
     /// `contents` are those at the start of the session.
@@ -19,19 +30,47 @@ impl<S: Source> Session<'_, S> {
         sleep(self.until_next_snapshot(contents).await).await;
         loop {
             let mut backoff = Backoff::new();
-            while let Err(error) = self.maintain().await {
+            let mut is_tidy = loop {
+                let taken = self
+                    .archive_snapshot(async |index| self.wait_for_log(index).await)
+                    .await;
+                // Also after a failed snapshot, because the store may be full.
+                let is_tidy = self.tidy().await;
+                let Err(error) = taken else { break is_tidy };
                 (self.report)(Event::NoSnapshot(error));
                 sleep(backoff.next(RETRY_DELAY_MAX)).await;
+            };
+            let taken = Instant::now();
+            let rest = || self.settings.snapshot_every.saturating_sub(taken.elapsed());
+            while !is_tidy && rest() > RETENTION_RETRY_DELAY {
+                sleep(RETENTION_RETRY_DELAY).await;
+                is_tidy = self.tidy().await;
             }
-            sleep(self.settings.snapshot_every).await;
+            sleep(rest()).await;
         }
     }
 
     /// Fails if the archive remains without any snapshot, because nothing could be restored from it.
-    pub(super) async fn maintain_once(&self, contents: &Contents) -> Result<(), Error> {
-        if self.until_next_snapshot(contents).await.is_zero()
-            && let Err(error) = self.maintain().await
-        {
+    pub(super) async fn maintain_once(
+        &self,
+        contents: &Contents,
+        copying: &mut Copying<'_, S>,
+    ) -> Result<(), Error> {
+        if !self.until_next_snapshot(contents).await.is_zero() {
+            return Ok(());
+        }
+        let reach = async |index| {
+            if copying.end().index < index {
+                copying.run().await?;
+            }
+            if copying.end().index < index {
+                return Err(log_is_behind(index));
+            }
+            Ok(())
+        };
+        let taken = self.archive_snapshot(reach).await;
+        self.tidy().await;
+        if let Err(error) = taken {
             if contents.snapshots.is_empty() {
                 return Err(Error::temporary(format!(
                     "the operations are archived, but cannot be restored without a first snapshot: {error}"
@@ -42,22 +81,57 @@ impl<S: Source> Session<'_, S> {
         Ok(())
     }
 
-    /// Deletes old objects also after a failed snapshot, because the store may be full.
-    async fn maintain(&self) -> Result<(), Error> {
-        let taken = snapshot::archive(self.source, self.store, self.cluster, (self.wall)()).await;
-        let taken = taken.map(|place| (self.report)(Event::Snapshot(place)));
-        if let Some(keep) = self.settings.keep {
-            match retention::apply(self.store, self.cluster, self.time_before(keep)).await {
-                Ok(0) => {}
-                Ok(deleted) => (self.report)(Event::Deleted(deleted)),
-                Err(error) => (self.report)(Event::NotDeleted(error)),
+    /// Archives a snapshot, once `reach` has brought the archived log up to it, and if it belongs to that log.
+    async fn archive_snapshot(&self, reach: impl AsyncFnOnce(u64) -> Result<(), Error>) -> Result<(), Error> {
+        let now = (self.wall)();
+        let pending = Pending::take(self.source, self.cluster).await?;
+        let place = pending.place();
+        reach(place.index).await?;
+        self.check_history(place).await?;
+        pending.archive(self.store, now, true).await?;
+        self.has_snapshot.set(true);
+        (self.report)(Event::Snapshot(place));
+        Ok(())
+    }
+
+    /// Has the operations up to this index written as soon as they are read, and waits for them.
+    async fn wait_for_log(&self, index: u64) -> Result<(), Error> {
+        self.awaited.send_replace(index);
+        let mut archived = self.archived.subscribe();
+        while *archived.borrow_and_update() < index {
+            if timeout(STANDSTILL_MAX, archived.changed()).await.is_err() {
+                return Err(log_is_behind(index));
             }
+        }
+        Ok(())
+    }
+
+    async fn check_history(&self, snapshot: Place) -> Result<(), Error> {
+        let contents = self.store.contents(self.cluster).await?;
+        if snapshot::matches_log(self.store, self.cluster, &contents, snapshot).await? {
+            return Ok(());
+        }
+        Err(Error::lasting(format!(
+            "a node's snapshot after operation {} has other operations than {}: run 'raftctl verify', and if the whole cluster was set \
+             back, archive it to another URL",
+            snapshot.index,
+            self.store.url()
+        )))
+    }
+
+    /// Deletes old objects, and measures the rest. Returns false if old objects remain.
+    async fn tidy(&self) -> bool {
+        let mut is_tidy = true;
+        if let Some(keep) = self.settings.keep {
+            let deleted = retention::apply(self.store, self.cluster, self.time_before(keep)).await;
+            is_tidy = deleted.is_ok();
+            (self.report)(deleted.map_or_else(Event::NotDeleted, Event::Deleted));
         }
         // Its failure will show soon, at the next write.
         if let Ok(contents) = self.store.contents(self.cluster).await {
             self.set_size(contents.bytes);
         }
-        taken
+        is_tidy
     }
 
     /// The start of the retention period. A wall clock that jumps ahead does not make objects older.
@@ -68,9 +142,10 @@ impl<S: Source> Session<'_, S> {
         now.min((self.wall)()).saturating_sub(milliseconds(keep))
     }
 
-    /// A snapshot is due at once if the newest cannot be read, or if the clock was set back.
+    /// A snapshot is due at once if the newest cannot be read, if the log after it is gone, or if the clock was set back.
     async fn until_next_snapshot(&self, contents: &Contents) -> Duration {
-        let Some(newest) = contents.snapshots.last() else {
+        let has_base = presence::base(self.cluster, contents).is_some();
+        let Some(newest) = contents.snapshots.last().filter(|_| has_base) else {
             return Duration::ZERO;
         };
         let Ok((head, _)) = snapshot::read_manifest(self.store, self.cluster, *newest).await else {
@@ -81,4 +156,10 @@ impl<S: Source> Session<'_, S> {
             .snapshot_every
             .saturating_sub(Duration::from_millis(age))
     }
+}
+
+fn log_is_behind(index: u64) -> Error {
+    Error::temporary(format!(
+        "the operations up to the snapshot after operation {index} are not archived yet: see 'raftctl status', and check the store"
+    ))
 }

@@ -6,18 +6,18 @@
 //! An open watch costs the replicator a message for each commit. While the cluster is busy, the reader closes its watch for a moment, and
 //! then gets many operations in a few messages.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use prost::Message as _;
-use raftlog_client::{Endpoint, Error as ClientError, OperationLog, Watch};
-use raftlog_proto::v1::{GetLogStatusResponse, LoggedOperation};
+use raftlog_client::{Endpoint, Error as ClientError, Watch};
+use raftlog_proto::v1::LoggedOperation;
 use tokio::{
     sync::mpsc,
     task::JoinHandle,
     time::{Instant, sleep},
 };
 
-use super::{STATUS_TIMEOUT, temporary};
+use super::{Finder, Replicators, temporary};
 use crate::{
     error::Error,
     source::{Next, Operations},
@@ -33,69 +33,69 @@ const PAUSE: Duration = Duration::from_millis(200);
 const BUSY_OPERATIONS: usize = 16;
 /// While nothing arrives, the cluster is checked at this interval: a restored cluster may have a shorter log.
 const QUIET_MAX: Duration = Duration::from_secs(3);
+/// A quiet reader looks for new replicators after this number of checks.
+const CHECKS_UNTIL_SEARCH: u32 = 5;
 
-/// The replicators of a cluster.
-#[derive(Debug, Clone)]
-pub(super) struct Replicators {
-    pub(super) log: OperationLog,
-    pub(super) endpoints: Vec<Endpoint>,
+/// The log that is read.
+pub(super) struct Reading {
+    pub(super) replicators: Replicators,
+    pub(super) finder: Arc<dyn Finder>,
+    pub(super) cluster: u64,
 }
 
-impl Replicators {
-    /// Prefers a replicator whose node runs: others may be left from the cluster before a recovery.
-    pub(super) async fn any_status(&self) -> Result<GetLogStatusResponse, Error> {
-        let mut result = Err(Error::lasting("no replicators: give --replicators HOST:PORT,..."));
-        for replicator in &self.endpoints {
-            match self.status(replicator).await {
-                Ok(status) if status.disconnected_milliseconds == 0 => return Ok(status),
-                other => result = result.or(other),
-            }
-        }
-        result
-    }
-
-    async fn status(&self, replicator: &Endpoint) -> Result<GetLogStatusResponse, Error> {
-        match self.log.status_of(replicator, STATUS_TIMEOUT).await {
-            Ok(status) if status.cluster_id == 0 => Err(Error::temporary(format!(
-                "the replicator at {replicator} has never been connected to a node: start its node"
-            ))),
-            status => status.map_err(|error| temporary(&error)),
-        }
-    }
-
-    /// Waits until they belong to another cluster.
-    async fn leave(&self, cluster: u64) {
+impl Reading {
+    /// Waits until the operation `next` cannot be expected from these replicators: they belong to another cluster, the cluster has lost the
+    /// operation before it, or it has new replicators.
+    async fn leave(&self, next: u64) {
         loop {
-            sleep(QUIET_MAX).await;
-            if self
-                .any_status()
-                .await
-                .is_ok_and(|found| found.cluster_id != cluster)
+            for _ in 0..CHECKS_UNTIL_SEARCH {
+                sleep(QUIET_MAX).await;
+                if let Ok(found) = self.replicators.any_status().await
+                    && (found.cluster_id != self.cluster || self.is_set_back(found.commit_index, next).await)
+                {
+                    return;
+                }
+            }
+            let is_new = |replicator| !self.replicators.endpoints.contains(replicator);
+            if let Ok(found) = self.finder.find().await
+                && found.endpoints.iter().any(is_new)
             {
                 return;
             }
         }
     }
 
+    /// A replicator that has `committed` less may only lag, so the leader has to confirm it.
+    async fn is_set_back(&self, committed: u64, next: u64) -> bool {
+        let last = next.saturating_sub(1);
+        committed < last
+            && matches!(
+                self.replicators.log.watch(last, true, false).next().await,
+                Ok(None)
+            )
+    }
+
     /// Sends groups of operations. Returns the reason why there are no more.
-    async fn read(&self, cluster: u64, from: u64, until_current: bool, sender: &mpsc::Sender<Read>) -> Read {
-        let mut watch = self.log.watch(from, until_current, false);
+    async fn read(&self, from: u64, until_current: bool, sender: &mpsc::Sender<Read>) -> Read {
+        let log = &self.replicators.log;
+        let mut watch = log.watch(from, until_current, false);
+        let mut next = from;
         let mut pace = Pace::new(Instant::now());
         loop {
             let mut group = Group::default();
             let end = tokio::select! {
                 end = group.fill(&mut watch) => end,
-                () = self.leave(cluster) => return Ok(Next::OtherHistory),
+                () = self.leave(next) => return Ok(Next::OtherHistory),
             };
             let is_busy = pace.is_busy(group.operations.len(), Instant::now());
-            let next = watch.next_index().unwrap_or(from);
+            next = watch.next_index().unwrap_or(from);
             let pauses = is_busy && group.is_current && !until_current;
             if pauses {
                 // The new watch connects only when it is read.
-                watch = self.log.watch(next, until_current, false);
+                watch = log.watch(next, until_current, false);
             }
             if let Some(replicator) = &group.replicator {
-                if self.status(replicator).await?.cluster_id != cluster {
+                if self.replicators.status(replicator).await?.cluster_id != self.cluster {
                     return Ok(Next::OtherHistory);
                 }
                 // This task is aborted together with the receiver.
@@ -179,10 +179,10 @@ pub struct LogReader {
 }
 
 impl LogReader {
-    pub(super) fn start(replicators: Replicators, cluster: u64, from: u64, until_current: bool) -> Self {
+    pub(super) fn start(reading: Reading, from: u64, until_current: bool) -> Self {
         let (sender, receiver) = mpsc::channel(READ_AHEAD);
         let task = tokio::spawn(async move {
-            let end = Box::pin(replicators.read(cluster, from, until_current, &sender)).await;
+            let end = Box::pin(reading.read(from, until_current, &sender)).await;
             let _ = sender.send(end).await;
         });
         Self { receiver, task }

@@ -194,3 +194,14 @@ async fn damage_before_the_snapshot_prevents_only_a_restore_with_history() {
         objects.objects().insert(name, whole);
     }
 }
+
+#[tokio::test]
+async fn received_operations_are_archived_without_their_cluster() {
+    let (_, store) = store();
+    let cluster = Cluster {
+        is_lost: true,
+        ..Cluster::new(20, 1, "log")
+    };
+    assert_eq!(failure(&cluster, &store).await, "no replicator answers");
+    assert_eq!(verified(&store).await.0, 20);
+}

@@ -9,6 +9,7 @@ mod read;
 mod restore;
 mod run;
 mod service;
+mod source;
 mod verify;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -30,6 +30,8 @@ struct State {
     gap_index: Option<u64>,
     /// Why the snapshot that is due is not archived, in one line.
     snapshot_problem: Option<String>,
+    /// Why old objects are not deleted, in one line.
+    retention_problem: Option<String>,
     /// Why nothing is archived, in one line.
     problem: Option<String>,
 }
@@ -88,7 +90,7 @@ impl Monitor {
                 self.archived(&mut state, end.index);
             }
             Event::Archived(end) => self.archived(&mut state, end.index),
-            // The archive of a cluster that is older, or was restored, begins with a snapshot.
+            // The archive of a cluster that is older, or was restored, begins with a gap.
             Event::Missed(1, last) => self.archived(&mut state, *last),
             Event::Missed(first, last) => {
                 state.gap_index = Some(*last);
@@ -109,11 +111,12 @@ impl Monitor {
                 state.snapshot_problem = Some(error.to_string());
                 self.metrics.failed_snapshots.inc();
             }
-            Event::NotDeleted(_) => {
+            Event::NotDeleted(error) => {
+                state.retention_problem = Some(error.to_string());
                 self.metrics.failed_deletions.inc();
             }
             Event::Failing(error) => self.fail(&mut state, error.to_string()),
-            Event::Deleted(_) => {}
+            Event::Deleted(_) => state.retention_problem = None,
         }
     }
 
@@ -186,5 +189,9 @@ mod tests {
         assert_eq!(monitor.status()["snapshot_problem"], "no room");
         monitor.note(&Event::Snapshot(place(20)));
         assert_eq!(monitor.status()["snapshot_problem"], Value::Null);
+        monitor.note(&Event::NotDeleted(Error::temporary("access is denied")));
+        assert_eq!(monitor.status()["retention_problem"], "access is denied");
+        monitor.note(&Event::Deleted(0));
+        assert_eq!(monitor.status()["retention_problem"], Value::Null);
     }
 }

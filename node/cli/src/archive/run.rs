@@ -1,24 +1,19 @@
 //! `archive --to`: copies operations until it is stopped.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use indicatif::ProgressBar;
-use raftlog_archive::{Archiver, ClusterSource, Event, Settings, Store};
-use raftlog_client::Options;
+use raftlog_archive::{Archiver, Event, Settings, Store};
 use raftlog_telemetry::signals::Signals;
 use serde::Serialize;
 
-use super::{ArchiveArgs, milliseconds, progress_bar};
+use super::{ArchiveArgs, milliseconds, progress_bar, source};
 use crate::{
     args::Common,
     failure::Failure,
     output::{Format, Output, Records},
-    replicators,
     text::{self, count},
 };
-
-/// Time limit for finding the replicators.
-const FIND_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// An event for programs.
 #[derive(Serialize)]
@@ -47,14 +42,7 @@ pub(super) async fn archive(
     note: &mut dyn FnMut(&Event),
 ) -> Result<(), Failure> {
     raftlog_telemetry::heap::reuse_blocks(2 * raftlog_archive::chain::SEGMENT_BYTES);
-    let replicators = replicators::find(common, FIND_TIMEOUT).await?.endpoints;
-    let options = Options {
-        timeout: arguments.snapshot_timeout,
-        ..Options::default()
-    };
-    let client = common.client(options)?;
-    let log = common.log_of(replicators.clone(), Options::default())?;
-    let source = ClusterSource::new(client, log, replicators);
+    let source = source::open(common, arguments.snapshot_timeout).await?;
     let bar = if arguments.once
         && let Ok(committed) = source.committed().await
     {
@@ -87,7 +75,7 @@ pub(super) async fn archive(
             printed = bar.suspend(|| print(common.output, &mut output, &mut records, &view));
         }
     };
-    let ended = archiver.run(stop, &mut report).await;
+    let ended = Box::pin(archiver.run(stop, &mut report)).await;
     bar.finish_and_clear();
     ended?;
     printed
@@ -111,7 +99,7 @@ fn print(
 fn describe(store: &Store, event: Event) -> Option<EventView> {
     let url = store.url();
     let (event, index, message) = match event {
-        Event::Size(_) => return None,
+        Event::Size(_) | Event::Deleted(0) => return None,
         Event::Begun(cluster, end) => {
             let from = end.index + 1;
             let message = format!(
@@ -129,7 +117,7 @@ fn describe(store: &Store, event: Event) -> Option<EventView> {
             "missed",
             Some(last),
             format!(
-                "the archive begins with a snapshot after operation {last}: the replicators do not have all earlier operations"
+                "the archive begins after operation {last}: the replicators do not have all earlier operations"
             ),
         ),
         Event::Missed(first, last) => {

@@ -1,5 +1,7 @@
 //! Operations are copied to a local folder, and clusters are restored from it.
 
+mod changes;
+
 use processes::cluster::{Cluster, Options};
 use processes::machines::{Kind, Machines};
 use processes::process::Finished;
@@ -253,9 +255,9 @@ async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
     archive(&cluster, &["verify"]).await.expect(0, &[]);
 }
 
-/// Operations wait for the flush interval when the whole cluster is lost.
+/// The operations up to a snapshot do not wait for the flush interval.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn received_operations_are_archived_without_their_cluster() {
+async fn archive_is_restorable_after_a_kill_at_its_first_snapshot() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
     cluster.wait_until_executed(5).await;
@@ -267,12 +269,18 @@ async fn received_operations_are_archived_without_their_cluster() {
         .wait_for_line("archived a snapshot after operation 5")
         .await;
     cluster.kill_all().await;
-    archiver.signal(rustix::process::Signal::TERM);
-    assert!(archiver.wait().await.success(), "{:?}", archiver.stderr());
+    archiver.kill().await;
+    let listed = json(&archive(&cluster, &["list", "-o", "json"]).await);
     assert_eq!(
-        json(&archive(&cluster, &["list", "-o", "json"]).await)["restorable_to"],
-        5
+        (&listed["restorable_from"], &listed["restorable_to"]),
+        (&1.into(), &5.into())
     );
+
+    let id = listed["cluster"].as_str().expect("an ID");
+    let snapshots = cluster.folder().join("archive").join(id).join("snapshots");
+    std::fs::remove_dir_all(snapshots).expect("it can be deleted");
+    let verified = archive(&cluster, &["verify"]).await;
+    verified.expect(1, &["cannot be restored", "no object is damaged"]);
 }
 
 /// The replicator keeps its folder, so the log of the recovered cluster continues at the same address.

@@ -1,0 +1,74 @@
+//! Decides whether operations are lost, and where their gap ends. A gap is permanent.
+
+use std::{cell::Cell, time::Duration};
+
+use tokio::time::Instant;
+
+use super::Session;
+use crate::{error::Error, object::Place, snapshot::Pending, source::Source};
+
+/// How long a gap waits for a replicator that may hold its operations. Nothing is archived meanwhile.
+const GRACE: Duration = Duration::from_mins(5);
+
+/// The cluster and the operation that the archiver waits for, and since when. It outlasts sessions.
+#[derive(Default)]
+pub(super) struct Patience(Cell<Option<((u64, u64), Instant)>>);
+
+impl Patience {
+    fn is_over(&self, awaited: (u64, u64)) -> bool {
+        let known = self.0.get().filter(|(known, _)| *known == awaited);
+        let since = known.map_or_else(Instant::now, |(_, since)| since);
+        self.0.set(Some((awaited, since)));
+        since.elapsed() >= GRACE
+    }
+}
+
+/// A gap that may be written.
+pub(super) struct Gap {
+    /// The last operation that all replicators have dropped, if that is known and before the snapshot.
+    pub(super) dropped: Option<Place>,
+    /// The snapshot in the archive from which the cluster can be restored again.
+    pub(super) snapshot: Place,
+}
+
+impl<S: Source> Session<'_, S> {
+    /// Makes sure that the operation `next` is lost, and archives a snapshot after it.
+    pub(super) async fn prepare_gap(&self, next: u64) -> Result<Gap, Error> {
+        self.last_dropped(next).await?;
+        let now = (self.wall)();
+        let pending = Pending::take(self.source, self.cluster).await?;
+        let snapshot = pending.place();
+        if snapshot.index < next {
+            return Err(Error::temporary(format!(
+                "no replicator holds operation {next}, and the node's snapshot ends with operation {}: waiting for a newer snapshot",
+                snapshot.index
+            )));
+        }
+        pending.archive(self.store, now, false).await?;
+        // The replicators may have dropped more during the upload.
+        let dropped = self.last_dropped(next).await?;
+        let dropped = dropped.filter(|last| (next..snapshot.index).contains(&last.index));
+        Ok(Gap { dropped, snapshot })
+    }
+
+    /// Fails while a replicator may hold the operation `next`.
+    async fn last_dropped(&self, next: u64) -> Result<Option<Place>, Error> {
+        let dropped = self.source.dropped(self.cluster, next).await;
+        let Some(doubt) = dropped.doubt else {
+            return Ok(dropped.last);
+        };
+        let advice = if self.settings.once {
+            "start it, or name only the other replicators in --replicators to accept a gap".to_owned()
+        } else if self.patience.is_over((self.cluster, next)) {
+            return Ok(dropped.last);
+        } else {
+            format!(
+                "start it; after {} minutes the archive gets a gap",
+                GRACE.as_secs() / 60
+            )
+        };
+        Err(Error::temporary(format!(
+            "no replicator has sent operation {next}, and {doubt}: {advice}"
+        )))
+    }
+}

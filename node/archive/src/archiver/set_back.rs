@@ -1,0 +1,34 @@
+//! Notices a cluster that was started with old copies of its data, and so has lost archived operations while it kept its ID.
+
+use std::cmp::Ordering;
+
+use crate::{
+    error::Error,
+    object::Place,
+    source::{Next, Operations as _, Source},
+    store::Store,
+};
+
+/// Fails if the cluster does not have the `end` of its archive. If it has `committed` more, the next operation shows another history.
+pub(super) async fn check(
+    source: &impl Source,
+    store: &Store,
+    (cluster, committed): (u64, Place),
+    end: Place,
+) -> Result<(), Error> {
+    let is_set_back = match committed.index.cmp(&end.index) {
+        Ordering::Greater => false,
+        Ordering::Equal => end.index > 0 && committed != end,
+        // The replicator may lag, so the leader has to confirm it. Without a leader, the reader of the log asks again later.
+        Ordering::Less => source.operations(cluster, end.index, true).next().await == Ok(Next::End),
+    };
+    if !is_set_back {
+        return Ok(());
+    }
+    Err(Error::lasting(format!(
+        "cluster {cluster:016x} does not have operation {} as it is in {}: the cluster has lost operations that were archived; restore \
+         it from the archive, or archive it to another URL",
+        end.index,
+        store.url()
+    )))
+}
