@@ -1,4 +1,4 @@
-# Restores a backup into the volume of the first pod after the loss of all volumes: see "Restore" in docs/kubernetes.md.
+# Restores a backup into the volume of the first pod after the loss of all volumes: see "Restore a backup on Kubernetes" in docs/backup.md.
 # Set claimName and the images, and the user if the RaftCluster has a runAsUser.
 apiVersion: v1
 kind: Pod

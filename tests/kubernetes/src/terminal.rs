@@ -10,8 +10,6 @@ use test_support::cargo;
 use crate::command::{root, run};
 use crate::installation::Installation;
 
-/// The page with the commands.
-const PAGE: &str = "docs/kubernetes.md";
 /// The part of the checkout that the commands use.
 const MANIFESTS: &str = "deploy";
 /// The beginning and the end of commands in a page.
@@ -44,14 +42,14 @@ impl Terminal {
         Self { folder, path }
     }
 
-    /// Runs the commands in a section of the page, up to the first that fails, and returns their output.
+    /// Runs the commands in a section of a page, up to the first that fails, and returns their output.
     ///
     /// # Panics
     /// When a command fails, with all output.
-    pub fn paste(&self, heading: &str) -> String {
-        let page = fs::read_to_string(root().join(PAGE)).expect("the page");
+    pub fn paste(&self, path: &str, heading: &str) -> String {
+        let page = fs::read_to_string(root().join(path)).expect("the page");
         let commands = commands(&page, heading);
-        assert!(!commands.is_empty(), "{PAGE} has no commands below '{heading}'");
+        assert!(!commands.is_empty(), "{path} has no commands below '{heading}'");
         let output = Command::new("timeout")
             .args(["15m", "bash", "-euxo", "pipefail", "-c"])
             .arg(format!("exec 2>&1\n{commands}"))

@@ -1,4 +1,4 @@
-//! Backup and restore by the commands in docs/kubernetes.md.
+//! Backup and restore by the commands in docs/kubernetes.md and docs/backup.md.
 
 use kubernetes_tests::installation::Installation;
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
@@ -32,12 +32,12 @@ pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(i
     );
 
     execute(&toolbox, "put greeting saved");
-    let saved = terminal.paste("## Backup");
+    let saved = terminal.paste("docs/kubernetes.md", "## Backup");
     assert!(saved.contains("operations      1 to 1,"), "{saved}");
     execute(&toolbox, "put greeting lost");
     lose_all_volumes(&installed, &cluster);
 
-    let restored = terminal.paste("### Restore");
+    let restored = terminal.paste("docs/backup.md", "### Restore a backup on Kubernetes");
     assert!(
         restored.contains("Lost: every operation after index 1,"),
         "{restored}"
