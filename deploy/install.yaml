@@ -1298,6 +1298,10 @@ spec:
                     maxLength: 9
                     pattern: ^([1-9][0-9]{0,6}(ms|s|m)|[1-9][0-9]{0,4}h)$
                     type: string
+                    x-kubernetes-validations:
+                    - message: archive.flushInterval must be at most 8784h, which
+                        are 366 days
+                      rule: duration(self) <= duration('8784h')
                   keep:
                     default: 30d
                     description: The cluster can be restored as it was at any time
@@ -1321,6 +1325,10 @@ spec:
                     maxLength: 9
                     pattern: ^([1-9][0-9]{0,6}(ms|s|m)|[1-9][0-9]{0,4}h)$
                     type: string
+                    x-kubernetes-validations:
+                    - message: archive.snapshotEvery must be at most 8784h, which
+                        are 366 days
+                      rule: duration(self) <= duration('8784h')
                   url:
                     description: The bucket and a folder in it, such as `s3://backups/raftlog`.
                       Several clusters can share it.
@@ -1330,6 +1338,8 @@ spec:
                     - message: archive.url must be s3://BUCKET/FOLDER with letters,
                         digits and - . _ =
                       rule: self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')
+                    - message: 'archive.url must have no folder . or ..: remove it'
+                      rule: '!self.matches(''/[.][.]?(/|$)'')'
                 required:
                 - url
                 type: object
@@ -1370,13 +1380,13 @@ spec:
                         type: integer
                       targetTime:
                         description: The time up to which operations are restored,
-                          such as 2026-01-31T12:00:00Z.
-                        maxLength: 30
+                          such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00.
+                        maxLength: 35
                         type: string
                         x-kubernetes-validations:
-                        - message: bootstrap.archive.targetTime must be a time in
-                            UTC, such as 2026-01-31T12:00:00Z
-                          rule: self.matches('^([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]+)?Z)?$')
+                        - message: bootstrap.archive.targetTime must be a time such
+                            as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00
+                          rule: self.matches('^([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]{1,9})?(Z|[-+]([01][0-9]|2[0-3]):[0-5][0-9]))?$')
                       url:
                         default: ""
                         description: The bucket and the folder of the archive, such
@@ -1387,6 +1397,9 @@ spec:
                         - message: bootstrap.archive.url must be s3://BUCKET/FOLDER
                             with letters, digits and - . _ =
                           rule: self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')
+                        - message: 'bootstrap.archive.url must have no folder . or
+                            ..: remove it'
+                          rule: '!self.matches(''/[.][.]?(/|$)'')'
                     type: object
                     x-kubernetes-validations:
                     - message: 'bootstrap.archive may have either targetIndex or targetTime:

@@ -29,8 +29,8 @@ fn generated_tables_are_up_to_date() {
 /// The generated tables contain only the variables of flags.
 #[test]
 fn every_environment_variable_is_documented() {
-    /// `raftctl demo` and the operator set these for the processes that they start.
-    const INTERNAL: [&str; 2] = ["RAFTCTL_DEMO_PARENT", "RAFTCTL_FORMED"];
+    /// `raftctl demo` sets this for the processes that it starts.
+    const INTERNAL: &str = "RAFTCTL_DEMO_PARENT";
     let variable =
         Regex::new(r#""((?:AWS|KUBERNETES|OTEL|RAFT|RAFTCTL|RAFTLOG|REPLICATOR|XDG)_[A-Z_]+)""#).unwrap();
     let pages = pages::all(&root()).unwrap();
@@ -48,13 +48,10 @@ fn every_environment_variable_is_documented() {
         .captures_iter(&code)
         .map(|found| found.get(1).unwrap().as_str())
         .collect();
-    assert!(
-        INTERNAL.iter().all(|name| names.contains(name)),
-        "the sources were not read: {names:?}"
-    );
+    assert!(names.contains(INTERNAL), "the sources were not read: {names:?}");
     let missing: Vec<_> = names
         .difference(&words)
-        .filter(|name| !INTERNAL.contains(name))
+        .filter(|name| **name != INTERNAL)
         .collect();
     assert!(missing.is_empty(), "no page in docs/ names {missing:?}");
 }
