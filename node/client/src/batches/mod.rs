@@ -15,7 +15,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicUsize, Ordering},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use bytes::Bytes;
@@ -48,6 +48,8 @@ struct State {
     session: Option<Arc<SharedSession>>,
     /// Until then, submissions are sent by themselves.
     alone_until: Option<Instant>,
+    /// The time that the last answered message took.
+    round_trip: Duration,
 }
 
 type Caller = oneshot::Sender<Answer>;

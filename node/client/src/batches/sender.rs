@@ -22,6 +22,8 @@ use crate::{
 const MESSAGES_MAX: usize = 4;
 /// Beyond this number, only full messages are sent: each message costs every member a sync.
 const PARTIAL_MESSAGES_MAX: usize = 2;
+/// That limit ends at this round trip, as between regions: waiting for an earlier message would cost far more than a sync.
+const LONG_ROUND_TRIP: Duration = Duration::from_millis(25);
 /// A message waits for at most this many turns of the runtime's other tasks.
 const GATHERING_TURNS_MAX: usize = 16;
 /// Time limit for opening the session.
@@ -41,12 +43,7 @@ pub(super) struct Sender {
 impl Sender {
     /// The task for another message, if that is needed and allowed. Start it after releasing the state.
     pub(super) fn if_needed(client: &Client, state: &mut State) -> Option<Self> {
-        let senders_max = if state.queue.fills_message() {
-            MESSAGES_MAX
-        } else {
-            PARTIAL_MESSAGES_MAX
-        };
-        if state.is_gathering || state.senders >= senders_max || state.queue.next_message_len() == 0 {
+        if state.is_gathering || state.senders >= messages_max(state) || state.queue.next_message_len() == 0 {
             return None;
         }
         state.is_gathering = true;
@@ -110,6 +107,15 @@ impl Drop for Sender {
             self.leave(&mut client.batches().lock());
             give_back(&client);
         }
+    }
+}
+
+/// The number of messages that may be in progress, including the next message.
+fn messages_max(state: &State) -> usize {
+    if state.queue.fills_message() || state.round_trip >= LONG_ROUND_TRIP {
+        MESSAGES_MAX
+    } else {
+        PARTIAL_MESSAGES_MAX
     }
 }
 
@@ -218,9 +224,11 @@ async fn call(
     let mut request = Request::new(message);
     request.set_timeout(timeout);
     let identity = channel.identity().clone();
+    let sent = Instant::now();
     let answer = tokio::time::timeout(timeout, operations(channel).submit_many(request)).await;
     let status = match answer {
         Ok(Ok(response)) => {
+            client.batches().lock().round_trip = sent.elapsed();
             let response = response.into_inner();
             client.consider_leader(target, &response.leader_address);
             return Ok(response);
@@ -283,5 +291,21 @@ fn refused(client: &Client, sequence: PendingSequence, response: &SubmitManyResp
     Answer::Repeat {
         sequence,
         maybe_appended,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partial_messages_wait_only_for_short_round_trips() {
+        for (milliseconds, expected) in [(0, 2), (4, 2), (87, 4)] {
+            let state = State {
+                round_trip: Duration::from_millis(milliseconds),
+                ..State::default()
+            };
+            assert_eq!(messages_max(&state), expected, "{milliseconds} ms");
+        }
     }
 }
