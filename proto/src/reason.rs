@@ -1,5 +1,5 @@
-//! The reasons in `google.rpc.ErrorInfo`, and whether to retry. They are the names of the enum [`ErrorReason`], which lists them for
-//! other languages.
+//! The reasons in `google.rpc.ErrorInfo`, and whether to retry. They are the names of the enum
+//! [`ErrorReason`](crate::v1::ErrorReason), which lists them for other languages.
 
 use crate::v1::ErrorReason as Reason;
 
