@@ -43,6 +43,7 @@ pub fn kill(process: u32) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
+    use std::io::{Read as _, Write as _};
     use std::process::{Command, Stdio};
 
     use super::*;
@@ -50,18 +51,22 @@ mod tests {
     #[test]
     fn a_process_is_found_by_its_environment_variables_and_killed() {
         let unique = format!("{}", std::process::id());
-        let mut child = Command::new("sleep")
-            .arg("60")
+        let mut child = Command::new("cat")
             .env("CONTAINERS_TEST_A", &unique)
             .env("CONTAINERS_TEST_B", "b")
-            .stdin(Stdio::null())
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped())
             .spawn()
             .unwrap();
+        // The kernel shows name and environment of a new program only after `spawn` has returned. An echo proves that it runs.
+        let mut input = child.stdin.take().unwrap();
+        input.write_all(b"x").unwrap();
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
         let ours = format!("CONTAINERS_TEST_A={unique}");
         assert_eq!(processes(&[&ours, "CONTAINERS_TEST_B=b"]), [child.id()]);
         assert!(processes(&[&ours, "CONTAINERS_TEST_B=c"]).is_empty());
-        assert!(beside(std::process::id(), "sleep").contains(&child.id()));
-        assert!(!beside(std::process::id(), "sleeps").contains(&child.id()));
+        assert!(beside(std::process::id(), "cat").contains(&child.id()));
+        assert!(!beside(std::process::id(), "cats").contains(&child.id()));
         kill(child.id()).unwrap();
         assert!(!child.wait().unwrap().success());
     }
