@@ -14,7 +14,7 @@ use crate::failure::Failure;
 #[derive(Debug)]
 pub(crate) struct Checked {
     pub(crate) provider: AwsCredentialProvider,
-    /// Where the credentials come from, for messages.
+    /// The source of the credentials, for messages.
     pub(crate) origin: String,
 }
 

@@ -58,7 +58,7 @@ impl fmt::Debug for Credentials {
 }
 
 impl Credentials {
-    /// Where the credentials come from, for messages.
+    /// The source of the credentials, for messages.
     pub(crate) fn origin(&self) -> String {
         match self {
             Self::Keys { .. } => "the variables AWS_*".to_owned(),
