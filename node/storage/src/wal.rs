@@ -6,6 +6,7 @@ mod compaction;
 pub(crate) mod format;
 mod log_start;
 mod options;
+mod pending;
 mod queue;
 mod reads;
 mod recovery;

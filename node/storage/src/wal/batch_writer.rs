@@ -2,7 +2,7 @@
 
 use super::api::{OpId, Ticket, WalEvent};
 use super::compaction::Synced;
-use super::format::{self, STATE_HEADER_BYTES, SegmentId, encoded_bytes, payload_capacity};
+use super::format::{self, SegmentId, encoded_bytes, payload_capacity};
 use super::queue::{Change, Encoded};
 use super::sparse_index::Position;
 use super::{DiskSpace, Purpose, Wal};
@@ -80,7 +80,7 @@ impl<R: Record> Wal<R> {
             .items
             .iter()
             .filter(|item| matches!(item.change, Change::Record(_)));
-        let in_records: usize = records.map(|item| item.bytes.len()).sum();
+        let in_records: usize = records.map(|item| item.bytes).sum();
         self.bytes_besides += (encoded.bytes.len() - in_records) as u64;
         let file = FileName::segment(slot.segment);
         Some(BatchWrite {
@@ -101,13 +101,7 @@ impl<R: Record> Wal<R> {
         self.sparse_index.batch(bytes);
         for item in items {
             match item.change {
-                Change::State => {
-                    let state = item
-                        .bytes
-                        .get(STATE_HEADER_BYTES..)
-                        .expect("a state follows its header");
-                    self.compaction.summaries.state(state);
-                }
+                Change::State(ref state) => self.compaction.summaries.state(state),
                 Change::Truncate(from) => self.sparse_index.truncate(from),
                 Change::Record(index) => {
                     self.sparse_index.record(index, at);

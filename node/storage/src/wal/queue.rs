@@ -5,23 +5,25 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 
 use super::api::{Append, Ticket};
-use super::format::{RECORD_HEADER_BYTES, put_record, put_state, put_truncate};
+use super::format::{put_record, put_state, put_truncate};
 use super::options::{RECORD_BYTES_MAX, STATE_BYTES_MAX};
+use super::pending::Pending;
 use crate::record::Record;
 
 /// The change that an encoded item makes to the log.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Change {
-    State,
+    State(Bytes),
     Truncate(u64),
     Record(u64),
 }
 
-/// An item, encoded for the disk.
+/// An item that is encoded for the disk.
 #[derive(Debug, Clone)]
 pub(crate) struct Encoded {
     pub(crate) change: Change,
-    pub(crate) bytes: Bytes,
+    /// The length of its encoding.
+    pub(crate) bytes: usize,
 }
 
 /// The items of a batch.
@@ -45,25 +47,13 @@ struct QueuedAppend {
     bytes: Bytes,
 }
 
-/// A record that is not on disk yet, kept for reads.
-#[derive(Debug)]
-struct PendingRecord {
-    index: u64,
-    /// Records are numbered in the order of appends, regardless of truncations.
-    number: u64,
-    body: Bytes,
-}
-
 /// The appends in order, and their records by index.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     waiting: VecDeque<QueuedAppend>,
     waiting_bytes: usize,
     flight_bytes: usize,
-    /// Ascending by both index and number.
-    pending: VecDeque<PendingRecord>,
-    /// The number of the newest record.
-    newest: u64,
+    pending: Pending,
     /// The number of the newest record in a batch.
     batched: u64,
 }
@@ -71,18 +61,25 @@ pub(crate) struct Queue {
 impl Queue {
     pub(crate) fn push<R: Record>(&mut self, ticket: Ticket, append: &Append<R>) {
         let mut buffer = Vec::with_capacity(append.records.iter().map(R::bytes_hint).sum());
-        let mut ends = Vec::with_capacity(append.records.len() + 2);
+        let mut items = VecDeque::with_capacity(append.records.len() + 2);
+        let mut end = 0;
+        let mut added = |change, buffer: &[u8]| {
+            let bytes = buffer.len() - std::mem::replace(&mut end, buffer.len());
+            items.push_back(Encoded { change, bytes });
+        };
         if let Some(from) = append.truncate_from {
             put_truncate(from, &mut buffer);
-            ends.push((Change::Truncate(from), buffer.len()));
+            added(Change::Truncate(from), &buffer);
+            self.pending.truncate(from);
         }
+        let records_start = buffer.len();
         for record in &append.records {
             let length = put_record(record.index(), &mut buffer, |out| record.encode(out));
             assert!(
                 length <= RECORD_BYTES_MAX,
                 "a record has at most {RECORD_BYTES_MAX} bytes"
             );
-            ends.push((Change::Record(record.index()), buffer.len()));
+            added(Change::Record(record.index()), &buffer);
         }
         if let Some(state) = &append.state {
             assert!(
@@ -90,18 +87,13 @@ impl Queue {
                 "a state has at most {STATE_BYTES_MAX} bytes"
             );
             put_state(state, &mut buffer);
-            ends.push((Change::State, buffer.len()));
+            added(Change::State(state.clone()), &buffer);
         }
         let buffer = Bytes::from(buffer);
-        let mut start = 0;
-        let items = ends.into_iter().map(|(change, end)| {
-            let bytes = buffer.slice(start..end);
-            start = end;
-            Encoded { change, bytes }
-        });
-        let items: VecDeque<Encoded> = items.collect();
-        for item in &items {
-            self.track_record(item);
+        if let Some(first) = append.records.first() {
+            let count = append.records.len() as u64;
+            self.pending
+                .push(first.index(), count, buffer.slice(records_start..));
         }
         self.waiting_bytes += buffer.len();
         self.waiting.push_back(QueuedAppend {
@@ -109,24 +101,6 @@ impl Queue {
             items,
             bytes: buffer,
         });
-    }
-
-    fn track_record(&mut self, item: &Encoded) {
-        match item.change {
-            Change::State => {}
-            Change::Truncate(from) => {
-                while self.pending.pop_back_if(|record| record.index >= from).is_some() {}
-            }
-            Change::Record(index) => {
-                self.newest += 1;
-                let body = item.bytes.slice(RECORD_HEADER_BYTES..);
-                self.pending.push_back(PendingRecord {
-                    index,
-                    number: self.newest,
-                    body,
-                });
-            }
-        }
     }
 
     /// The minimum payload of the next batch, which has at most `batch_bytes`; `None` if nothing is queued.
@@ -137,10 +111,10 @@ impl Queue {
         }
         let mut bytes = 0;
         for item in &first.items {
-            if bytes + item.bytes.len() > batch_bytes {
+            if bytes + item.bytes > batch_bytes {
                 break;
             }
-            bytes += item.bytes.len();
+            bytes += item.bytes;
         }
         Some(bytes)
     }
@@ -161,11 +135,8 @@ impl Queue {
                 continue;
             }
             if first.bytes.len() > batch_bytes && bytes == 0 {
-                while let Some(item) = first
-                    .items
-                    .pop_front_if(|item| bytes + item.bytes.len() <= capacity)
-                {
-                    bytes += item.bytes.len();
+                while let Some(item) = first.items.pop_front_if(|item| bytes + item.bytes <= capacity) {
+                    bytes += item.bytes;
                     taken.items.push(item);
                 }
                 taken.payload.push(first.bytes.split_to(bytes));
@@ -186,35 +157,26 @@ impl Queue {
 
     /// The batch with the records up to this number is on disk.
     pub(crate) fn persisted(&mut self, through: u64) {
-        while self
-            .pending
-            .pop_front_if(|record| record.number <= through)
-            .is_some()
-        {}
+        self.pending.persisted(through);
         self.flight_bytes = 0;
     }
 
     /// The index of the first record that is not on disk yet.
     pub(crate) fn first_pending(&self) -> Option<u64> {
-        self.pending.front().map(|record| record.index)
+        self.pending.first_index()
     }
 
     /// The encoded records from `first` to `last`, up to `max_bytes` but at least one. The first record must be in the
     /// queue.
     pub(crate) fn bodies(&self, first: u64, last: u64, max_bytes: usize) -> Vec<Bytes> {
-        let start = self.pending.partition_point(|record| record.index < first);
         let mut bytes = 0;
         let mut bodies = Vec::new();
-        for record in self
-            .pending
-            .range(start..)
-            .take_while(|record| record.index <= last)
-        {
-            if !bodies.is_empty() && bytes + record.body.len() > max_bytes {
+        for body in self.pending.bodies(first, last) {
+            if !bodies.is_empty() && bytes + body.len() > max_bytes {
                 break;
             }
-            bytes += record.body.len();
-            bodies.push(record.body.clone());
+            bytes += body.len();
+            bodies.push(body);
         }
         bodies
     }

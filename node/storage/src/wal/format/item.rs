@@ -18,11 +18,6 @@ pub(crate) enum Item {
     Record { index: u64, body: Bytes },
 }
 
-/// The length of a record's header.
-pub(crate) const RECORD_HEADER_BYTES: usize = 13;
-/// The length of a state's header.
-pub(crate) const STATE_HEADER_BYTES: usize = 5;
-
 pub(crate) fn put_state(state: &[u8], out: &mut Vec<u8>) {
     out.put_u8(ITEM_STATE);
     out.put_u32_le(u32::try_from(state.len()).expect("a state is bounded"));
