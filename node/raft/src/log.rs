@@ -291,12 +291,14 @@ impl Log {
     /// Advances the commit index.
     pub fn commit_to(&mut self, through: LogIndex) {
         assert!(through <= self.last.index, "the commit index is within the log");
+        let mut count = 0;
         while self.committed < through {
-            self.undo.pop_front();
+            count += 1;
             let weight = self.recent_at(self.committed + 1).map_or(0, Entry::weight);
             self.uncommitted_bytes -= weight;
             self.committed += 1;
         }
+        self.undo.drain(..count);
         while let Some(client_id) = self.replicated_state.sessions.forget_answers(through) {
             self.older_answers.remove(&client_id);
             self.session_answers_forgotten += 1;
@@ -462,6 +464,16 @@ impl Log {
     /// Entries from `first` through `last`: at least one, then as many as weigh at most `bytes_max`. `None` if the
     /// first is no longer in memory.
     pub fn entries(&self, first: LogIndex, last: LogIndex, bytes_max: usize) -> Option<Vec<Entry>> {
+        Some(self.cached(first, last, bytes_max)?.cloned().collect())
+    }
+
+    /// Like [`Log::entries`], without copies.
+    pub fn cached(
+        &self,
+        first: LogIndex,
+        last: LogIndex,
+        bytes_max: usize,
+    ) -> Option<impl ExactSizeIterator<Item = &Entry>> {
         let from = usize::try_from(first.checked_sub(self.recent.front()?.log_index)?).ok()?;
         let mut bytes = 0;
         let fitting = self
@@ -472,7 +484,7 @@ impl Log {
                 entry.log_index <= last && (bytes <= bytes_max || entry.log_index == first)
             });
         let count = fitting.count();
-        (count > 0).then(|| self.recent.range(from..from + count).cloned().collect())
+        (count > 0).then(|| self.recent.range(from..from + count))
     }
 }
 

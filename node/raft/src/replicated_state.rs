@@ -9,7 +9,7 @@ mod tests;
 use std::sync::Arc;
 
 use thiserror::Error;
-use xxhash_rust::xxh3::Xxh3;
+use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use crate::entry::{Entry, Payload};
 use crate::feature::FeatureLevel;
@@ -18,12 +18,22 @@ use crate::membership::Configuration;
 use crate::session::{self, Sessions};
 pub use encoding::{Decoder, EncodeProgress};
 
+/// Up to this length, a copy of the input costs less than the state of an incremental hash.
+const COPIED_BYTES_MAX: usize = 512;
+
 /// The running hash after one more operation: XXH3-64 over `index u64, term u64` (little-endian) and the data, seeded
 /// with the previous hash; 0 before the first operation.
 pub fn running_hash(previous: u64, index: OperationIndex, term: Term, data: &[u8]) -> u64 {
+    let prefix = [index.to_le_bytes(), term.to_le_bytes()];
+    let prefix = prefix.as_flattened();
+    if let Some(input) = [0; COPIED_BYTES_MAX].get_mut(..prefix.len() + data.len()) {
+        let (start, rest) = input.split_at_mut(prefix.len());
+        start.copy_from_slice(prefix);
+        rest.copy_from_slice(data);
+        return xxh3_64_with_seed(input, previous);
+    }
     let mut hash = Xxh3::with_seed(previous);
-    hash.update(&index.to_le_bytes());
-    hash.update(&term.to_le_bytes());
+    hash.update(prefix);
     hash.update(data);
     hash.digest()
 }

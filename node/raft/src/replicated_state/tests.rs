@@ -431,3 +431,18 @@ fn check_names_the_mismatch() {
         })
     ));
 }
+
+#[test]
+fn running_hash_of_any_length_equals_the_incremental_hash() {
+    let data: Vec<u8> = (0..=u8::MAX).cycle().take(2 * COPIED_BYTES_MAX).collect();
+    for previous in [0, 1, u64::MAX] {
+        for length in 0..=data.len() {
+            let mut expected = Xxh3::with_seed(previous);
+            for part in [&7u64.to_le_bytes(), &3u64.to_le_bytes(), &data[..length]] {
+                expected.update(part);
+            }
+            let hash = running_hash(previous, 7, 3, &data[..length]);
+            assert_eq!(hash, expected.digest(), "{length} bytes after {previous}");
+        }
+    }
+}

@@ -1,6 +1,6 @@
 //! The state of the replicator, and the dispatch of events.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
@@ -411,15 +411,15 @@ fn operations(records: Vec<OperationRecord>) -> Vec<Operation> {
 }
 
 /// The first of `operations` that fit into `bytes`, at least one.
-pub(super) fn fitting<'a>(operations: impl Iterator<Item = &'a Operation>, bytes: usize) -> Vec<Operation> {
+pub(super) fn fitting<'a>(
+    operations: impl Iterator<Item = &'a Operation> + Clone,
+    bytes: usize,
+) -> Vec<Operation> {
     let mut total = 0;
-    let mut run = VecDeque::new();
-    for operation in operations {
+    let fitting = operations.clone().take_while(|operation| {
         total += operation.weight();
-        if total > bytes && !run.is_empty() {
-            break;
-        }
-        run.push_back(operation.clone());
-    }
-    run.into()
+        total <= bytes
+    });
+    let count = fitting.count().max(1);
+    operations.take(count).cloned().collect()
 }

@@ -72,6 +72,7 @@ pub(super) fn decode(
     entries: &mut Vec<Entry>,
 ) -> Result<(), Malformed> {
     let mut from = &packed[..];
+    entries.reserve(count(from));
     // Most entries share the session of the entry before them.
     let mut last_id: Option<Arc<str>> = None;
     while !from.is_empty() {
@@ -106,6 +107,15 @@ pub(super) fn decode(
         });
     }
     Ok(())
+}
+
+/// The number of whole entries.
+fn count(mut from: &[u8]) -> usize {
+    let skip = || {
+        let (_, id_bytes, data_bytes) = header(&mut from).ok()?;
+        from.split_off(..id_bytes.checked_add(data_bytes)?)
+    };
+    std::iter::from_fn(skip).count()
 }
 
 fn header(from: &mut &[u8]) -> Result<([u64; 5], usize, usize), TryGetError> {

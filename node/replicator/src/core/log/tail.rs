@@ -104,7 +104,7 @@ impl LogTail {
         &self,
         first: OperationIndex,
         last: OperationIndex,
-    ) -> Option<impl Iterator<Item = &Operation>> {
+    ) -> Option<impl Iterator<Item = &Operation> + Clone> {
         let from = position(self.recent.front()?.index, first)?;
         let to = position(self.recent.front()?.index, last)?;
         (from <= to && to < self.recent.len()).then(|| self.recent.range(from..=to))

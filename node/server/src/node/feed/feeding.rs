@@ -67,14 +67,15 @@ impl Feeding {
         let mut bytes = 0;
         if self.next <= view.committed() && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX {
             let first = view.log.log_index_of(self.next).ok_or(Compacted)?;
-            let in_memory = || view.log.entries(first, view.persisted, BATCH_BYTES_MAX);
-            let Some(entries) = read_back.take_from(first).or_else(in_memory) else {
+            (operations, bytes) = if let Some(entries) = read_back.take_from(first) {
+                replicated(entries.iter())
+            } else if let Some(entries) = view.log.cached(first, view.persisted, BATCH_BYTES_MAX) {
+                replicated(entries)
+            } else {
                 let last = view.log.committed().min(view.persisted);
                 steps.extend(read_back.request(first, last));
                 return Ok(false);
             };
-            bytes = entries.iter().map(Entry::weight).sum();
-            operations = entries.into_iter().filter_map(replicated).collect();
         }
         let has_operations = !operations.is_empty();
         steps.extend(self.message(operations, bytes, view.committed()).map(Step::Send));
@@ -105,22 +106,19 @@ impl Feeding {
     }
 }
 
-/// The operation of an entry, if any.
-fn replicated(entry: Entry) -> Option<Operation> {
-    let Entry {
-        term,
-        operation_index: index,
-        running_hash,
-        payload,
-        ..
-    } = entry;
-    match payload {
-        Payload::Operation(operation) => Some(Operation {
-            index,
-            term,
-            running_hash,
-            data: operation.data,
-        }),
-        _ => None,
+/// The operations among these entries, and the weight of all entries.
+fn replicated<'a>(entries: impl ExactSizeIterator<Item = &'a Entry>) -> (Vec<Operation>, usize) {
+    let (mut operations, mut bytes) = (Vec::with_capacity(entries.len()), 0);
+    for entry in entries {
+        bytes += entry.weight();
+        if let Payload::Operation(operation) = &entry.payload {
+            operations.push(Operation {
+                index: entry.operation_index,
+                term: entry.term,
+                running_hash: entry.running_hash,
+                data: operation.data.clone(),
+            });
+        }
     }
+    (operations, bytes)
 }
