@@ -62,6 +62,7 @@ pub(crate) async fn serve(
     };
     let shared = Arc::new(services.operations);
     let layers = (&services.guard, &ShortcutLayer(Arc::clone(&shared)));
+    // The shortcut passes by this interceptor, and repeats its check.
     let operations = InterceptedService::new(Traced(limited(shared)), callers::admit);
     let router = base(layers, &services.health.clients, names)?.add_service(operations.clone());
     let for_peers = |router: Router| {

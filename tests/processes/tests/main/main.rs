@@ -48,5 +48,6 @@ mod snapshots;
 mod state_machines;
 mod streams;
 mod traces;
+mod unary_paths;
 mod upgrades;
 mod verify;
