@@ -17,7 +17,7 @@ struct Run {
     items: Bytes,
 }
 
-/// Consecutive records. They are numbered from 1 in the order of appends, regardless of truncations.
+/// Records are numbered from 1 in the order of appends, regardless of truncations.
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     /// Ascending by both index and number.
@@ -93,7 +93,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn runs_behave_like_a_list_of_records(steps in prop::collection::vec((0..3, 1..6u64), 0..40)) {
+        fn runs_behave_like_a_list_of_records(steps in prop::collection::vec((0..4, 1..6u64), 0..40)) {
             // Index and number of each record. The body is the number.
             let mut list: Vec<(u64, u64)> = Vec::new();
             let (mut pending, mut next, mut newest, mut through) = (Pending::default(), 1, 0, 0);
@@ -112,6 +112,9 @@ mod tests {
                     next = next.saturating_sub(count).max(1);
                     list.retain(|&(index, _)| index < next);
                     pending.truncate(next);
+                } else if step == 2 {
+                    // A compaction beyond the last record leaves a gap.
+                    next += count;
                 } else {
                     through = newest.min(through + count);
                     list.retain(|&(_, number)| number > through);
