@@ -215,6 +215,9 @@ pub(crate) struct Selection {
     /// Number of operations between snapshots; only for raftlog [default: the default of raft-node]
     #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) snapshot_every: Vec<u64>,
+    /// Repeat a measurement during which other processes used a tenth of the processors, up to this many in all; the quietest counts
+    #[arg(long, conflicts_with_all = ["sweep", "log_length", "executors", "tls"], value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub(crate) attempts: u16,
     /// Number of rounds
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) rounds: u16,
@@ -392,6 +395,7 @@ mod tests {
             &["--duration", "0s"],
             &["--duration", "2h"],
             &["--rounds", "0"],
+            &["--attempts", "0"],
             &["--rates", "5", "--no-rates"],
             &["--systems", "none"],
             &["--log-length", "0"],

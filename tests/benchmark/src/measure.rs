@@ -18,6 +18,8 @@ use crate::{
 
 /// Some clients are fastest with a single connection, others with several.
 const SEVERAL_CONNECTIONS: u16 = 8;
+/// Maximum share of the processor time of other processes before the report contains a warning.
+pub(crate) const OTHERS_SHARE_MAX: f64 = 0.1;
 
 /// The result of a measurement.
 #[derive(Clone, Debug, Serialize, PartialEq)]
@@ -51,8 +53,9 @@ pub(crate) async fn measure_best(
     cluster: &mut dyn Cluster,
     point: Point,
     settings: &Settings,
+    attempts: u16,
 ) -> Result<Sample, Failure> {
-    let single = measure(cluster, point, settings).await?;
+    let single = quietest(attempts, async || measure(cluster, point, settings).await).await?;
     if settings.connections.is_some() || !matches!(point.load, Load::Clients(SEVERAL_CONNECTIONS..)) {
         return Ok(single);
     }
@@ -60,10 +63,29 @@ pub(crate) async fn measure_best(
         connections: Some(SEVERAL_CONNECTIONS),
         ..settings.clone()
     };
-    let several = measure(cluster, point, &settings).await?;
+    let several = quietest(attempts, async || measure(cluster, point, &settings).await).await?;
     Ok(std::cmp::max_by(single, several, |a, b| {
         a.operations_per_second.total_cmp(&b.operations_per_second)
     }))
+}
+
+/// The first sample that is quiet or has errors, or else the quietest. The rate plays no part in the choice.
+async fn quietest(
+    attempts: u16,
+    mut attempt: impl AsyncFnMut() -> Result<Sample, Failure>,
+) -> Result<Sample, Failure> {
+    let mut disturbed = Vec::new();
+    for _ in 0..attempts {
+        let sample = attempt().await?;
+        if sample.others_share <= OTHERS_SHARE_MAX || sample.errors + sample.unanswered > 0 {
+            return Ok(sample);
+        }
+        disturbed.push(sample);
+    }
+    let quietest = disturbed
+        .into_iter()
+        .min_by(|a, b| a.others_share.total_cmp(&b.others_share));
+    Ok(quietest.expect("there is at least one attempt"))
 }
 
 /// Runs a measurement.
@@ -279,6 +301,31 @@ mod tests {
         assert!((sample.generator_cpu_microseconds - 100.0).abs() < 1e-9);
         assert!((sample.others_share - 0.25).abs() < 1e-9);
         assert_eq!((sample.peak_bytes_largest, sample.peak_bytes_all), (5, 7));
+    }
+
+    #[tokio::test]
+    async fn disturbed_measurements_are_repeated() {
+        let span = Span::from_now(Duration::ZERO, Duration::from_secs(1));
+        for (attempts, shares, chosen) in [
+            (1, &[0.3][..], 0.3),
+            (3, &[0.05], 0.05),
+            (3, &[0.3, 0.08], 0.08),
+            (3, &[0.3, 0.2, 0.4], 0.2),
+        ] {
+            let mut shares = shares.iter();
+            let attempt = async || {
+                Ok(Sample {
+                    others_share: *shares.next().unwrap(),
+                    ..sample(outcome(1, None), &span, &usage_of_ten_seconds())?
+                })
+            };
+            let sample = quietest(attempts, attempt).await.unwrap();
+            assert!((sample.others_share - chosen).abs() < 1e-9, "{sample:?}");
+            assert_eq!(shares.len(), 0);
+        }
+        let mut outcomes = [outcome(1, None), outcome(1, Some("refused"))].into_iter();
+        let attempt = async || sample(outcomes.next().unwrap(), &span, &usage_of_ten_seconds());
+        assert_eq!(quietest(3, attempt).await.unwrap().errors, 1);
     }
 
     #[test]

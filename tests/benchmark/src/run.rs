@@ -132,7 +132,8 @@ impl<'a> Run<'a> {
                 snapshot_every: setup.snapshot_every,
                 point,
             };
-            let sample = measure_best(cluster.as_mut(), point, settings).await?;
+            let attempts = self.arguments.selection.attempts;
+            let sample = measure_best(cluster.as_mut(), point, settings, attempts).await?;
             eprintln!("{progress}: {}", summary(&key, &sample));
             self.samples.taken.push((key, sample));
         }

@@ -5,6 +5,7 @@ use std::fmt::Write as _;
 use raftlog_load::floor;
 
 use crate::{
+    measure::OTHERS_SHARE_MAX,
     plan::counted,
     report::{FloorRow, Key, Report, Row},
     statistics::Spread,
@@ -13,9 +14,6 @@ use crate::{
 
 /// A column: its title, and the text of a cell.
 type Column = (&'static str, fn(&Row) -> String);
-
-/// Maximum share of the processor time of other processes before the report contains a warning.
-const OTHERS_SHARE_MAX: f64 = 0.1;
 
 const COLUMNS: [Column; 13] = [
     ("system", |row| row.key.system.name().to_owned()),
