@@ -14,12 +14,21 @@ const SEEDS_MAX: u64 = 1_500;
 /// Planted bugs that the simulation does not find yet.
 const KNOWN_GAPS: &[Bug] = &[];
 
+/// For each bug, its name and the seed that found it last. A change of the simulator outdates them, which only makes the test slower.
+const LAST_SEEDS: &str = include_str!("planted-seeds.txt");
+
+fn last_seed(bug: Bug) -> Option<u64> {
+    let mut lines = LAST_SEEDS.lines().filter_map(|line| line.split_once(' '));
+    let (_, seed) = lines.find(|(name, _)| *name == bug.name())?;
+    seed.parse().ok()
+}
+
 /// Finds a seed that detects a bug, and describes it.
 fn find(bug: Bug) -> Option<String> {
     let started = Instant::now();
     let mut variation = Variation::default();
     variation.plant(bug).expect("this build can plant bugs");
-    (0..SEEDS_MAX).find_map(|seed| {
+    last_seed(bug).into_iter().chain(0..SEEDS_MAX).find_map(|seed| {
         let result = run_seed(&variation.options(seed), false);
         let violation = result.map_or_else(Some, |outcome| outcome.violation)?;
         let elapsed = started.elapsed();
