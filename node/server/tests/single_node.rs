@@ -2,7 +2,6 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::io::{BufRead as _, BufReader, Read as _};
-use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
@@ -17,6 +16,7 @@ use raftlog_proto::v1::{
     SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest, WaitFor, WatchStatusRequest,
 };
 use raftlog_proto::{QUERY_BYTES_MAX, error, reason};
+use test_support::port;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tonic::Code;
 use tonic::transport::Channel;
@@ -26,15 +26,6 @@ use tonic_health::pb::health_client::HealthClient;
 
 /// Longest time to wait for a condition.
 const PATIENCE: Duration = Duration::from_secs(30);
-
-/// A port that was free a moment ago.
-fn port() -> u16 {
-    TcpListener::bind("127.0.0.1:0")
-        .unwrap()
-        .local_addr()
-        .unwrap()
-        .port()
-}
 
 struct Node {
     process: Child,
@@ -77,7 +68,7 @@ fn command(folder: &Path, client_port: u16, http_port: u16) -> Command {
             "--http-listen",
             &format!("127.0.0.1:{http_port}"),
             "--replicator",
-            &format!("http://127.0.0.1:{}", port()),
+            &format!("http://127.0.0.1:{}", port::reserve()),
         ])
         .arg("--data-dir")
         .arg(folder)
@@ -89,7 +80,7 @@ fn command(folder: &Path, client_port: u16, http_port: u16) -> Command {
 
 impl Node {
     fn start(folder: &Path) -> Self {
-        let (client_port, http_port) = (port(), port());
+        let (client_port, http_port) = (port::reserve(), port::reserve());
         let mut process = command(folder, client_port, http_port).spawn().unwrap();
         let stdout = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = channel();
@@ -469,14 +460,14 @@ async fn failed_start_prints_the_reason_in_one_line() {
     node.connect().await;
 
     let other = tempfile::tempdir().unwrap();
-    let (code, stderr) = fails(command(other.path(), node.client_port, port()));
+    let (code, stderr) = fails(command(other.path(), node.client_port, port::reserve()));
     assert_eq!(code, Some(1));
     assert!(
         stderr.contains(&node.client_port.to_string()) && stderr.contains("--listen"),
         "{stderr}"
     );
 
-    let (code, stderr) = fails(command(folder.path(), port(), port()));
+    let (code, stderr) = fails(command(folder.path(), port::reserve(), port::reserve()));
     assert_eq!(code, Some(1));
     assert!(
         stderr.contains(&node.process.id().to_string()),
@@ -485,17 +476,17 @@ async fn failed_start_prints_the_reason_in_one_line() {
 
     let file = other.path().join("file");
     std::fs::write(&file, "").unwrap();
-    let (code, stderr) = fails(command(&file, port(), port()));
+    let (code, stderr) = fails(command(&file, port::reserve(), port::reserve()));
     assert_eq!(code, Some(1));
     assert!(stderr.contains("file"), "{stderr}");
 
-    let mut unknown = command(other.path(), port(), port());
+    let mut unknown = command(other.path(), port::reserve(), port::reserve());
     unknown.arg("--nonsense");
     let (code, stderr) = fails(unknown);
     assert_eq!(code, Some(2));
     assert!(stderr.contains("--nonsense"), "{stderr}");
 
-    let mut bad = command(other.path(), port(), port());
+    let mut bad = command(other.path(), port::reserve(), port::reserve());
     bad.args(["--tls-cert", "x"]);
     let (code, stderr) = fails(bad);
     assert_eq!(code, Some(2));

@@ -1,6 +1,5 @@
 //! Reserves TCP ports for a test, so that neither parallel tests nor outgoing connections use them.
 
-use std::net::{Ipv4Addr, TcpListener};
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener};
 
@@ -71,7 +70,7 @@ impl Ports {
 fn claim_block(base: u16) -> Option<UnixListener> {
     let name = SocketAddr::from_abstract_name(format!("raftlog-test-ports-{base}")).ok()?;
     let claim = UnixListener::bind_addr(&name).ok()?;
-    let free = (base..base + BLOCK).all(|port| TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).is_ok());
+    let free = (base..base + BLOCK).all(test_support::port::is_free);
     free.then_some(claim)
 }
 

@@ -8,6 +8,7 @@ use std::path::Path;
 use std::process::{ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use test_support::process::is_stopped;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWriteExt, BufReader};
 use tokio::process::{Child, Command};
 use tokio::task::JoinHandle;
@@ -133,7 +134,7 @@ impl Process {
             kill_process(self.group, signal).expect("a running child can be signalled");
         }
         let since = Instant::now();
-        while signal == Signal::STOP && self.is_running() && !is_stopped(self.group) {
+        while signal == Signal::STOP && self.is_running() && !is_stopped(self.id()) {
             assert!(since.elapsed() < PATIENCE, "{} does not stop", self.name);
             std::thread::sleep(Duration::from_millis(1));
         }
@@ -237,19 +238,6 @@ impl Process {
             }
         }
     }
-}
-
-/// Whether all threads of a process are stopped, according to the state after their names in `/proc` (proc(5)).
-fn is_stopped(process: Pid) -> bool {
-    let threads = std::fs::read_dir(format!("/proc/{}/task", process.as_raw_nonzero()));
-    let stats = threads
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|thread| std::fs::read_to_string(thread.path().join("stat")).ok());
-    stats
-        .filter_map(|stat| Some(stat.rsplit_once(") ")?.1.starts_with('T')))
-        .all(|stopped| stopped)
 }
 
 fn is_heartbeat(line: &str) -> bool {

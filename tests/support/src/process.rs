@@ -23,6 +23,16 @@ pub fn is_running(id: impl Into<u64>) -> bool {
     state(id).is_some_and(|state| state != 'Z')
 }
 
+/// Whether all threads of a process are stopped. They keep running for a moment after SIGSTOP was sent.
+pub fn is_stopped(id: u32) -> bool {
+    let threads = fs::read_dir(format!("/proc/{id}/task"))
+        .into_iter()
+        .flatten()
+        .flatten();
+    let mut states = threads.filter_map(|thread| state(thread.file_name().to_str()?.parse::<u32>().ok()?));
+    states.all(|state| state == 'T')
+}
+
 fn state_and_parent(id: u64) -> Option<(char, u32)> {
     let stat = fs::read_to_string(format!("/proc/{id}/stat")).ok()?;
     // The name before the state may contain spaces and parentheses.

@@ -333,7 +333,12 @@ async fn old_objects_in_s3_are_deleted() {
 async fn missing_program_for_s3_is_named() {
     let folder = tempfile::tempdir().expect("a folder");
     let alone = folder.path().join("raftctl");
-    fs::copy(binaries::path("raftctl"), &alone).expect("programs can be copied");
+    // A file that this process writes can still be open in the new child of a parallel test, and then it cannot be executed.
+    let copied = std::process::Command::new("cp")
+        .arg(binaries::path("raftctl"))
+        .arg(&alone)
+        .status();
+    assert!(copied.expect("cp runs").success());
     let listed = process::run(&alone, &["archive", "list", URL], &[]).await;
     listed.expect(1, &["raftctl-archive", "cargo install"]);
 }

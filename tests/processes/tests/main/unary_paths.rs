@@ -8,7 +8,7 @@ use tonic::metadata::MetadataValue;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shortcut_and_router_give_the_same_answers() {
-    let mut cluster = Cluster::start(Options::quick().of(1)).await;
+    let cluster = Cluster::start(Options::quick().of(1)).await;
     let leader = cluster.leader().await;
     let mut node = api::operations(cluster.address(leader));
     let message =

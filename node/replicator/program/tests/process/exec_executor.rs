@@ -11,7 +11,7 @@ use raftlog_proto::v1::ExecutorStatus;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tempfile::TempDir;
-use test_support::process::{children, is_running};
+use test_support::process::{children, is_running, is_stopped};
 use test_support::requirements;
 use test_support::variables::{self, SEED};
 use test_support::wait::eventually_within;
@@ -461,6 +461,7 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
             let id = pod.program().id();
             let stopped = Command::new("kill").args(["-STOP", &id.to_string()]).status();
             assert!(stopped.unwrap().success());
+            wait("the replicator to stop", || is_stopped(id));
             let guards = children(id);
             pod.program.take().unwrap().kill();
             // Remaining processes must not write into the file of the next run.

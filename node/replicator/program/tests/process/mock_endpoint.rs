@@ -147,7 +147,7 @@ impl Endpoint {
 
     fn serve_with(&self, at: Option<SocketAddr>, tls: Option<TlsAcceptor>) -> Serving {
         let runtime = Runtime::new().unwrap();
-        let at = at.unwrap_or_else(|| "127.0.0.1:0".parse().unwrap());
+        let at = at.unwrap_or_else(|| ([127, 0, 0, 1], test_support::port::reserve()).into());
         let listener = std::net::TcpListener::bind(at).unwrap();
         listener.set_nonblocking(true).unwrap();
         let listener = {
