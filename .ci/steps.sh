@@ -213,8 +213,13 @@ step_planted() {
   cargo test --release "${optimized[@]}" -p simulation --features planted-bugs --test planted -- --nocapture
 }
 
-step_fuzz() {
+step_fuzzers() {
   fuzz/run check
+  fuzz/run build
+}
+
+step_fuzz() {
+  step_fuzzers
   fuzz/run 20
 }
 
