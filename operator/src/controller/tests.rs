@@ -3,8 +3,11 @@
 mod api_server;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use kube::core::DynamicObject;
+use kube::runtime::watcher::Event;
 use prometheus_client::registry::Registry;
 use raftlog_telemetry::exposition::{self, Format};
 use serde_json::{Value, json};
@@ -13,12 +16,17 @@ use tokio::time::Instant;
 
 use self::api_server::ApiServer;
 use super::apply::applier::Applier;
+use super::observe::cache::Cache;
+use super::observe::dialer::Dialer;
+use super::observe::listener::Key;
 use super::observe::missing_pods::latest_warning;
 use super::observe::watches::{PATIENCE, Watches};
 use super::plan::step::Step;
 use super::report::metrics::Metrics;
+use super::view::observer::Observer;
 use super::{Options, run};
-use crate::crd::status::Images;
+use crate::crd::status::{Images, RaftClusterStatus};
+use crate::resources::record::Record;
 use crate::resources::{Kind, Resource};
 
 /// Long enough for every pause of the operator.
@@ -440,6 +448,76 @@ async fn a_stateful_set_is_deleted_only_if_it_can_be_created_again() {
             .any(|(path, _)| path.ends_with("/statefulsets/demo"));
         assert_eq!(is_deleted, part.is_empty(), "{part}: {written:?}");
     }
+}
+
+/// Observes a cluster with this object, lets the cache change, and applies a manifest that was planned on that view. Returns the writes.
+async fn writes_after_a_change_of_the_cache(
+    seen: Value,
+    change: impl FnOnce(DynamicObject) -> Event<DynamicObject>,
+    planned: &Resource,
+) -> Vec<(String, Value)> {
+    let server = ApiServer::default();
+    let (cache, mut writer) = Cache::with_writer(planned.kind);
+    let mut seen: DynamicObject = serde_json::from_value(seen).unwrap();
+    seen.metadata.namespace = Some("shop".into());
+    seen.metadata.owner_references = serde_json::from_value(json!([
+        {"apiVersion": "raftlog.io/v1alpha1", "kind": "RaftCluster", "name": "demo", "uid": "u-2", "controller": true},
+    ]))
+    .unwrap();
+    writer.apply_watcher_event(&Event::Apply(seen.clone()));
+    let key = Key {
+        namespace: "shop".into(),
+        name: "demo".into(),
+    };
+    let mut observer = Observer::new(
+        server.client(),
+        Dialer::default(),
+        cache.into(),
+        key,
+        Arc::default(),
+    );
+    observer.reset("u-2".into());
+    let spec = serde_json::from_value(json!({"replicas": 3})).unwrap();
+    assert!(
+        observer
+            .observe(&spec, &RaftClusterStatus::default())
+            .await
+            .is_ok()
+    );
+    writer.apply_watcher_event(&change(seen));
+    let mut applier = Applier::new(server.client(), "shop".into(), "u-2".into());
+    let object = observer.object(planned.kind, &planned.name);
+    applier.apply_object(planned, object.as_ref()).await.unwrap();
+    server.written()
+}
+
+/// The plan keeps the size of a StatefulSet that exists. Created from that plan, the successor would have the old size.
+#[tokio::test]
+async fn a_stateful_set_that_disappears_after_it_was_observed_is_left_to_the_next_plan() {
+    let planned = successor("2Gi");
+    let mut seen = planned.body.clone().unwrap();
+    seen["metadata"]["deletionTimestamp"] = json!("2026-01-01T00:00:00Z");
+    let written = writes_after_a_change_of_the_cache(seen, Event::Delete, &planned).await;
+    assert_eq!(written, []);
+}
+
+/// Otherwise an operator would overwrite a decision of another operator that its plan did not know.
+#[tokio::test]
+async fn the_record_is_replaced_only_at_the_version_that_was_observed() {
+    let cluster = super::fixture::World::formed(3).cluster;
+    let planned = Record::default().resource(&cluster);
+    let mut seen = planned.body.clone().unwrap();
+    seen["metadata"]["resourceVersion"] = json!("7");
+    let change = |mut record: DynamicObject| {
+        record.metadata.resource_version = Some("8".into());
+        Event::Apply(record)
+    };
+    let written = writes_after_a_change_of_the_cache(seen, change, &planned).await;
+    let versions: Vec<&Value> = written
+        .iter()
+        .map(|(_, body)| &body["metadata"]["resourceVersion"])
+        .collect();
+    assert_eq!(versions, ["7"]);
 }
 
 /// Nodes that start without their certificates would begin with plaintext.

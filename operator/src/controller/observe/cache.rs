@@ -123,6 +123,21 @@ impl Cache {
         let reference = ObjectRef::new_with(name, kind.api());
         self.objects.get(&kind)?.get(&reference.within(namespace))
     }
+
+    /// A cache without watches, and the writer of its objects of that kind.
+    #[cfg(test)]
+    pub fn with_writer(kind: Kind) -> (Self, Writer<DynamicObject>) {
+        let writer = Writer::new(kind.api());
+        let cache = Self {
+            namespace: None,
+            watches: Watches::default(),
+            clusters: Writer::new(raft_clusters()).as_reader(),
+            pods: Writer::default().as_reader(),
+            claims: Writer::default().as_reader(),
+            objects: BTreeMap::from([(kind, writer.as_reader())]),
+        };
+        (cache, writer)
+    }
 }
 
 fn dynamic(client: &Client, namespace: Option<&str>, resource: &ApiResource) -> Api<DynamicObject> {

@@ -8,6 +8,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::Pod;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::core::DynamicObject;
 use kube::{Api, Client, ResourceExt as _};
 use serde_json::{Value, json};
 use tokio::sync::Notify;
@@ -45,6 +46,8 @@ pub struct Observer {
     strays_deleted: BTreeMap<u32, u32>,
     /// UID of a StatefulSet that was deleted without its pods: they belong to its successor.
     replaced_set: Option<String>,
+    /// The objects that a plan depends on, as the last view saw them. The cache may change while the plan is made and carried out.
+    pinned: BTreeMap<(Kind, String), Option<Arc<DynamicObject>>>,
 }
 
 impl Observer {
@@ -60,6 +63,7 @@ impl Observer {
             machines: Machines::new(wake),
             strays_deleted: BTreeMap::new(),
             replaced_set: None,
+            pinned: BTreeMap::new(),
         }
     }
 
@@ -76,6 +80,7 @@ impl Observer {
         spec: &RaftClusterSpec,
         last_status: &RaftClusterStatus,
     ) -> Result<Observed, Refusal> {
+        self.pin_objects();
         let set = self.stateful_set().await;
         let set_uid = set
             .as_ref()
@@ -106,6 +111,17 @@ impl Observer {
         self.observe_machines(spec, now, &mut observed);
         observed.record = self.record()?;
         Ok(observed)
+    }
+
+    fn pin_objects(&mut self) {
+        let Key { namespace, name } = &self.key;
+        for (kind, name) in [
+            (Kind::StatefulSet, name.clone()),
+            (Kind::ConfigMap, names::record(name)),
+        ] {
+            let object = self.cache.object(kind, namespace, &name);
+            self.pinned.insert((kind, name), object);
+        }
     }
 
     fn observe_pod(&mut self, node: u32, set_uid: Option<&str>, now: Timestamp, observed: &mut Observed) {
@@ -217,9 +233,13 @@ impl Observer {
             .filter(|object| !self.is_of_predecessor(object))
     }
 
-    /// An object of the cache.
+    /// An object of the cache. The StatefulSet and the record are those of the last view, so that a manifest is compared with the
+    /// object that it was derived from.
     pub fn object(&self, kind: Kind, name: &str) -> Option<Value> {
-        let object = self.cache.object(kind, &self.key.namespace, name)?;
+        let object = match self.pinned.get(&(kind, name.to_owned())) {
+            Some(pinned) => pinned.clone(),
+            None => self.cache.object(kind, &self.key.namespace, name),
+        }?;
         Some(json!(&*object))
     }
 
