@@ -162,6 +162,12 @@ async fn help_and_version_exit_with_0() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_example_prints_its_help_instead_of_starting() {
+    let help = run("key-value", &["--help"]).await;
+    assert!(help.expect(0, &[]).text().contains("STATE_MACHINE_LISTEN"));
+}
+
 /// `--help` lists every documented flag with its environment variable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn help_lists_the_documented_flags_and_variables() {

@@ -14,7 +14,21 @@ use std::process::ExitCode;
 use state_machine::{Listen, serve};
 use store::Store;
 
+const USAGE: &str = "\
+A replicated key-value store: the state machine of a raft-replicator with --executor state-machine.
+
+Usage: key-value
+
+Environment:
+  STATE_MACHINE_LISTEN    IP:PORT or unix:///PATH, where the replicator calls it [default: 127.0.0.1:7001]
+  STATE_MACHINE_DATA_DIR  The folder of its data [default: ./data/key-value]";
+
 fn main() -> ExitCode {
+    // Other arguments are ignored, as in the first release.
+    if env::args_os().any(|argument| argument == "--help" || argument == "-h") {
+        println!("{USAGE}");
+        return ExitCode::SUCCESS;
+    }
     match run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
