@@ -65,13 +65,7 @@ mod tests {
     use std::{os::unix::process::CommandExt as _, process::Command, time::Instant};
 
     use super::*;
-
-    /// Whether `/proc/PID/stat` shows the state `T`.
-    fn is_stopped(id: u32) -> bool {
-        let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap();
-        stat.rsplit_once(") ")
-            .is_some_and(|(_, rest)| rest.starts_with('T'))
-    }
+    use test_support::process::is_stopped;
 
     #[tokio::test]
     async fn process_is_suspended_and_continues_at_the_end() {
