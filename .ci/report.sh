@@ -16,6 +16,14 @@ processor_seconds() {
   echo $(((user + system) / $(getconf CLK_TCK)))
 }
 
+# The same with the steps in the background.
+machine_seconds() {
+  local user nice system _
+  read -r _ user nice system _ </proc/stat
+  echo $(((user + nice + system) / $(getconf CLK_TCK)))
+}
+machine_seconds_at_start=$(machine_seconds)
+
 # Runs steps only while a processor is idle. Linux may divide the time between sessions first, so theirs gets the lowest weight too.
 start_in_background() { # STEP...
   echo "in the background: $*"
@@ -35,6 +43,8 @@ wait_for_background() {
   mapfile -t -O "${#rows[@]}" rows < <(sed -n 's/^=== \(.* CPU-s\), .*/\1, in the background/p' "$logs/background.log")
 }
 
+is_step() { declare -F "step_$1" >/dev/null; }
+
 run_step() { # NAME
   local name=$1 began=$SECONDS processor log status
   processor=$(processor_seconds)
@@ -50,7 +60,7 @@ run_step() { # NAME
   ) 2>&1 | tee "$log"
   status=${PIPESTATUS[0]}
   set -e
-  rows+=("$(printf '%-12s %5d s %6d CPU-s' "$name" $((SECONDS - began)) $(($(processor_seconds) - processor)))")
+  rows+=("$(printf '%-18s %5d s %6d CPU-s' "$name" $((SECONDS - began)) $(($(processor_seconds) - processor)))")
   echo "=== ${rows[-1]}, $SECONDS s since the start"
   if ((status != 0)); then
     explain "$name" "$log" "$status" >&2
@@ -68,12 +78,12 @@ explain() { # STEP LOG STATUS
   grep -E '^(error(\[|:)|test .* FAILED$|\[?FAIL)' "$2" | sort -u | tail -n 30 || true
   # shellcheck disable=SC2016
   grep -hoE 'to rerun pass `[^`]*`' "$2" | sed 's/to rerun pass `\(.*\)`/repeat: cargo test --release \1/' | sort -u || true
-  echo "repeat the step: .ci/run $1    (its output is in $2)"
+  echo "repeat the step: $(limits).ci/run $1    (its output is in $2)"
   df -h . /tmp | sed 's/^/    /'
   free -m | sed 's/^/    /'
 }
 
 summary() {
-  printf '\n=== passed in %d s\n' "$SECONDS"
+  printf '\n=== passed in %d s, %d CPU-s\n' "$SECONDS" $(($(machine_seconds) - machine_seconds_at_start))
   printf '    %s\n' "${rows[@]}"
 }

@@ -59,6 +59,9 @@ pub fn input(chunks: &[Chunk]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    // It has the functions that the coverage counters of `fuzz/run` call.
+    use libfuzzer_sys as _;
+
     use super::*;
 
     #[test]

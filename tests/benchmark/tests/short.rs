@@ -115,6 +115,7 @@ async fn failover_measures_all_kinds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_and_memory_report_operations_and_snapshots() {
+    test_support::take_turns!();
     let short = [
         "--duration",
         "500ms",

@@ -6,8 +6,10 @@ use std::process::Command;
 /// Packages that people build or run by themselves.
 const BUILT_ALONE: [&str; 3] = ["benchmark", "simulation", "processes"];
 /// Packages that people test by themselves. Those without network or HTTP have so few dependencies that it costs nothing.
-const TESTED_ALONE: [&str; 10] = [
+const TESTED_ALONE: [&str; 12] = [
     "key-value",
+    "kubernetes-tests",
+    "processes",
     "raft-node",
     "raft-operator",
     "raft-replicator",

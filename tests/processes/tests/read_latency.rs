@@ -70,6 +70,7 @@ impl Times {
 
 #[test]
 fn a_lease_saves_a_round_trip() {
+    test_support::take_turns!();
     // Builds the programs before this thread leaves the machine's network.
     binaries::path("raft-node");
     let Some(network) = Network::make(TEST, NODES, DISK_MEBIBYTES) else {

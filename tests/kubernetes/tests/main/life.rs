@@ -1,4 +1,4 @@
-//! All changes in the life of a cluster one after the other, while clients write.
+//! The changes in the life of a cluster, while clients write.
 
 use std::time::Instant;
 
@@ -17,39 +17,53 @@ const PAUSED_MS: i64 = 5_000;
 /// An image that does not exist.
 const BROKEN_IMAGE: &str = "localhost/raft-node:no-such-version";
 
-pub(crate) fn a_cluster_is_scaled_restarted_and_repaired_under_load(images: &Images) {
-    let installed = Installation::alone("life", images);
-    let cluster = RaftCluster::create(&installed, "demo", &small(1));
-    cluster.until_ready(1);
+pub(crate) fn a_cluster_is_scaled_and_repaired_under_load(images: &Images) {
+    under_load("life", images, 1, |life| {
+        for replicas in [3, 5, 3, 5] {
+            life.scale(replicas);
+        }
+        life.replace_lost_volume();
+        life.request_larger_volume();
+        life.drain_machine();
+    });
+}
+
+pub(crate) fn a_cluster_is_restarted_and_paused_under_load(images: &Images) {
+    under_load("restarts", images, 5, |life| {
+        life.change_settings();
+        life.restart_on_request();
+        life.pause();
+    });
+}
+
+pub(crate) fn a_new_image_is_rolled_out_and_a_broken_image_is_stopped(images: &Images) {
+    under_load("images", images, 5, |life| {
+        life.change_image();
+        life.stop_broken_rollout();
+    });
+}
+
+/// Changes a cluster that begins with `replicas` members and ends with five, and checks that it has every acknowledged
+/// operation.
+fn under_load(test: &str, images: &Images, replicas: u32, change: impl FnOnce(&Life)) {
+    let installed = Installation::alone(test, images);
+    let cluster = RaftCluster::create(&installed, "demo", &small(replicas));
+    cluster.until_ready(replicas);
     let toolbox = Toolbox::new(&installed, None);
     let writer = Writer::start(&toolbox, &cluster);
-    let life = Life {
+    change(&Life {
         cluster: &cluster,
+        toolbox: &toolbox,
         writer: &writer,
-    };
-    for replicas in [3, 5, 3, 5] {
-        life.step(&format!("scaled to {replicas}"), || {
-            let replicas = format!("--replicas={replicas}");
-            installed.kubectl(&["scale", "raft/demo", &replicas]);
-        });
-        cluster.until_ready(replicas);
-        toolbox.until_verified(&cluster, replicas);
-    }
-    life.change_settings();
-    life.change_image();
-    life.restart_on_request();
-    life.pause();
-    life.stop_broken_rollout();
-    life.replace_lost_volume();
-    life.request_larger_volume();
-    life.drain_machine();
-    let last = life.cluster.pod(5);
+    });
+    let last = cluster.pod(5);
     assert!(installed.object("pod", &last).is_ok(), "{last} is there");
     writer.check(&[], 5);
 }
 
 struct Life<'a> {
     cluster: &'a RaftCluster<'a>,
+    toolbox: &'a Toolbox<'a>,
     writer: &'a Writer<'a>,
 }
 
@@ -74,6 +88,16 @@ impl Life<'_> {
         replicas
             .and_then(|replicas| u32::try_from(replicas).ok())
             .unwrap_or(1)
+    }
+
+    fn scale(&self, replicas: u32) {
+        self.step(&format!("scaled to {replicas}"), || {
+            let replicas = format!("--replicas={replicas}");
+            let installed = self.cluster.installation();
+            installed.kubectl(&["scale", "raft/demo", &replicas]);
+        });
+        self.cluster.until_ready(replicas);
+        self.toolbox.until_verified(self.cluster, replicas);
     }
 
     /// Changes settings of Raft and resources. Every pod is replaced, one at a time.

@@ -182,6 +182,7 @@ async fn expect_width_to_fit(browser: &mut Browser) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn browser_shows_operations_and_the_death_of_a_leader() {
+    test_support::take_turns!();
     let Some(mut browser) = Browser::start().await else {
         // Not every distribution has a package of it.
         return eprintln!(

@@ -116,6 +116,7 @@ async fn the_demo_executes_its_operations_on_every_replicator() {
 /// The page is not worth ending the demo, so a port in use does not matter.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_demo_serves_a_page_that_shows_its_cluster() {
+    test_support::take_turns!();
     let demo = Demo::prepare();
     let usual = demo.ports.at(1) + 2_999;
     for (flags, is_busy) in [(&["--nodes", "3"][..], false), (&["--nodes", "3", "--tls"], true)] {
@@ -183,6 +184,7 @@ async fn ctrl_c_stops_all_processes_and_deletes_temporary_data() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_given_data_folder_is_kept_and_used_again() {
+    test_support::take_turns!();
     let demo = Demo::prepare();
     let folder = demo.temporary.path().join("kept");
     let folder = folder.to_str().expect("UTF-8");
@@ -223,6 +225,7 @@ async fn a_port_in_use_stops_the_demo() {
 /// The demo reports the end of a process, continues without it, and starts it again with its data.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_killed_process_is_started_again() {
+    test_support::take_turns!();
     let demo = Demo::prepare();
     let mut process = demo.start(&["--nodes", "3", "--interval", "100ms"]);
     process

@@ -154,6 +154,7 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_follower_with_a_full_disk_delays_no_commit() {
+    test_support::take_turns!();
     let test = "disk_full::a_follower_with_a_full_disk_delays_no_commit";
     let Some(volume) = Volume::mount(test, VOLUME_MEBIBYTES) else {
         return;
@@ -179,6 +180,7 @@ async fn a_follower_with_a_full_disk_delays_no_commit() {
 /// Kills everything while all disks are full and logs are compacted. The cluster elects a leader without any space.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_cluster_starts_on_full_disks() {
+    test_support::take_turns!();
     let test = "disk_full::a_cluster_starts_on_full_disks";
     for (kind, mebibytes) in [("ext4", 64), ("btrfs", 256)] {
         let mount = |node| Some((node, Volume::mount_file_system(test, kind, mebibytes)?));

@@ -65,6 +65,7 @@ fn lines(batch: usize) -> Vec<u8> {
 /// equal.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn folders_stay_small_when_more_is_written_than_a_disk_holds() {
+    test_support::take_turns!();
     let test = "disk_use::folders_stay_small_when_more_is_written_than_a_disk_holds";
     let Some(volumes) = Volume::mount_each(test, 5, VOLUME_MEBIBYTES) else {
         return;
@@ -114,6 +115,7 @@ async fn folders_stay_small_when_more_is_written_than_a_disk_holds() {
 /// the leader, and the replicator is restored from a snapshot when it continues.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stopped_replicator_does_not_fill_the_disk_of_its_node() {
+    test_support::take_turns!();
     let test = "disk_use::a_stopped_replicator_does_not_fill_the_disk_of_its_node";
     let Some(volumes) = Volume::mount_each(test, 3, VOLUME_MEBIBYTES) else {
         return;
@@ -165,6 +167,7 @@ async fn a_stopped_replicator_does_not_fill_the_disk_of_its_node() {
 /// accepts them again once the replicators continue.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operations_are_refused_while_a_full_log_cannot_be_compacted() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(3).with_node_flags(&[
         "--snapshot-every-operations",
         "1000000",

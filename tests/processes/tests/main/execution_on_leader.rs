@@ -95,6 +95,7 @@ fn check(leaderships: &[Leadership], log: &[Logged]) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn operations_are_executed_in_order_while_leaders_are_killed() {
     const KILLS: u32 = 6;
+    test_support::take_turns!();
     let (seed, _) =
         seed::announce("execution_on_leader::operations_are_executed_in_order_while_leaders_are_killed");
     let mut cluster = Cluster::start(on_leader()).await;

@@ -47,6 +47,7 @@ async fn a_cluster_forms_once_all_nodes_have_started() {
 /// acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_that_lost_its_folder_does_not_vote() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("folder", 16, 6);
     load.wait_for_acknowledgements(200).await;

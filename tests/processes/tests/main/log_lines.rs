@@ -94,6 +94,7 @@ async fn candidate_and_voters_print_the_election() {
 /// Heartbeat lines are printed once per interval for every follower. Batches under load print no lines.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn heartbeat_lines_are_printed_at_the_interval_under_load() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::with_default_timings()).await;
     let leader = cluster.leader().await;
     let followers = cluster.others(&[leader]);

@@ -54,6 +54,7 @@ async fn a_submitted_file_is_read_unchanged() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_file_is_submitted_once_while_leaders_are_killed() {
     const LINES: u64 = 30_000;
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let lines: Vec<String> = (1..=LINES).map(|line| format!("line {line}")).collect();
     let input = cluster.folder().join("input");

@@ -323,6 +323,7 @@ async fn submit_concurrently(ports: &[u16], sequences: &[u64]) -> BTreeMap<u64, 
 /// Requests that take different ways may overtake each other by more sequences than a session remembers.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_operations_of_a_session_are_appended_once() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let ports = cluster.ports(&cluster.numbers());
     let (late, early): (Vec<u64>, Vec<u64>) = (1..=2_000).partition(|sequence| sequence % 5 == 0);

@@ -8,6 +8,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn archiver_finds_the_replicators_of_new_members() {
+    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
     let endpoints = format!("--endpoints={},{}", cluster.address(1), cluster.address(2));

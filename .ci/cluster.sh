@@ -1,0 +1,122 @@
+# The cluster and the images for tests/kubernetes. Sourced by .ci/run.
+#
+# If KUBECONFIG is set, its cluster has to have the images of RAFT_TEST_IMAGES, and nothing is built or started here.
+
+# shellcheck disable=SC2154
+k8s=$shared/k8s
+# The archives of images. Each is named as its image is in RAFT_TEST_IMAGES.
+images=target/ci/images
+if [[ ! ${KUBECONFIG-} ]]; then export CI_OWN_CLUSTER=1; fi
+
+# Starts a cluster with the images that every test needs, made of the programs in target/release. It is left running.
+step_cluster() {
+  if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
+  if [ ! -x "$k8s/up" ]; then
+    echo "no cluster for tests/kubernetes: set KUBECONFIG and RAFT_TEST_IMAGES, as docs/development.md says" >&2
+    return 1
+  fi
+  start_cluster
+  # shellcheck disable=SC1091
+  . "$k8s/env"
+  local programs name
+  programs=$(stripped raft-operator raftctl-archive raft-replicator)
+  for name in operator node replicator; do build_image "$programs" "raft-$name" "$name"; done
+  rm -r "$programs"
+  load_images operator node replicator
+  export RAFT_TEST_NODE_FAULT="$PWD/.ci/node-fault"
+}
+
+# The images that only some tests need.
+build_more_images() {
+  if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
+  local programs
+  programs=$(stripped raftctl-archive key-value)
+  debian_image
+  build_image "$programs" key-value key-value
+  build_image "$programs" ledger ledger
+  # The same programs under another name: pods change to it when a test changes their image.
+  build_image "$programs" raft-node node-next
+  build_released_images "$programs"
+  rm -r "$programs"
+}
+
+load_more_images() {
+  if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
+  load_images key-value ledger node-next
+  if [ -f "$images/node-released.tar" ]; then load_images node-released replicator-released; fi
+}
+
+# Images of the first release, from which a test upgrades, where its programs are available.
+build_released_images() { # PROGRAMS
+  local released="$shared/released/5b0c534/bin"
+  if [ ! -d "$released" ]; then return; fi
+  # The Dockerfile takes the node from raftctl-archive. raftctl of that release contains the node as well.
+  xz --decompress --stdout "$released/raftctl.xz" >"$1/raftctl-archive"
+  xz --decompress --stdout "$released/raft-replicator.xz" >"$1/raft-replicator"
+  chmod +x "$1"/*
+  build_image "$1" raft-node node-released
+  build_image "$1" raft-replicator replicator-released
+}
+
+# A machine that is busy with something else can be too slow for the limits of "up", which begins anew when called again.
+start_cluster() {
+  local try state
+  # shellcheck disable=SC1091,SC2153
+  state=$(. "$k8s/env" && echo "$STATE")
+  for try in 1 2 3; do
+    if "$k8s/up"; then return; fi
+    echo "try $try of 3 to start a cluster failed; the last lines of its logs:" >&2
+    uptime >&2
+    tail --quiet --lines=3 "$state"/log/{kubelet,containerd}-*.log "$state"/log/apiserver.log 2>/dev/null | cut -c -300 >&2 || true
+    "$k8s/down"
+  done
+  return 1
+}
+
+# Prints a new folder with these programs, without their symbols.
+stripped() { # PROGRAM...
+  local folder name
+  folder=$(mktemp -d)
+  for name in "$@"; do strip -o "$folder/$name" "target/release/$name" || return; done
+  echo "$folder"
+}
+
+build_image() { # PROGRAMS TARGET NAME
+  local image=localhost/$2:ci-$3
+  buildah bud --quiet --isolation chroot --pull-never --build-context build="$1" -f deploy/Dockerfile \
+    --build-arg DEBIAN_IMAGE=localhost/debian:ci --target "$2" -t "$image" . >/dev/null
+  mkdir -p "$images"
+  rm -f "$images/$3.tar"
+  buildah push --quiet "$image" "docker-archive:$images/$3.tar:$image"
+  echo "$image" >"$images/$3.name"
+}
+
+# Copies images to the cluster's machines, and names them in RAFT_TEST_IMAGES.
+load_images() { # NAME...
+  local name
+  for name in "$@"; do
+    "$k8s/load" "$images/$name.tar"
+    RAFT_TEST_IMAGES+=${RAFT_TEST_IMAGES:+,}$name=$(<"$images/$name.name")
+  done
+  export RAFT_TEST_IMAGES
+}
+
+# The base of the ledger's image: the public Debian image, or an image of the packages in this machine's mirror.
+debian_image() {
+  local image=localhost/debian:ci sources container
+  buildah inspect --type image "$image" >/dev/null 2>&1 && return
+  if buildah pull --quiet docker.io/library/debian:bookworm-slim >/dev/null 2>&1; then
+    buildah tag docker.io/library/debian:bookworm-slim "$image"
+    return
+  fi
+  for sources in /etc/apt/sources.list.d/{debian,ubuntu}.sources /etc/apt/sources.list; do
+    if [ -s "$sources" ]; then break; fi
+  done
+  container=$(buildah from scratch)
+  # shellcheck disable=SC1091
+  mmdebstrap --quiet --variant=minbase --dpkgopt='path-exclude=/usr/share/doc/*' --dpkgopt='path-exclude=/usr/share/man/*' \
+    --dpkgopt='path-exclude=/usr/share/locale/*' "$(. /etc/os-release && echo "$VERSION_CODENAME")" target/debian.tar - <"$sources"
+  buildah add --quiet "$container" target/debian.tar / >/dev/null
+  buildah commit --quiet --rm "$container" "$image" >/dev/null
+  rm target/debian.tar
+}
