@@ -25,7 +25,7 @@ step_tools() {
   base_image
 }
 
-# No distribution has these programs, and they take minutes to compile. So only the steps that are about them install them, and their
+# No distribution has these programs, and they are slow to compile. So only the steps that are about them install them, and their
 # tests are left out elsewhere. They are compiled into a folder that is not on PATH, because tests may be running meanwhile.
 go_programs=$PWD/target/ci/go
 compile_grpcurl() { go_program grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4; }
