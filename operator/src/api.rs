@@ -1,14 +1,17 @@
 //! Calls to the Kubernetes API server, with a timeout and a count.
 
+use std::error::Error as _;
 use std::future::Future;
 use std::time::Duration;
 
 use http::{Method, Request};
-use kube::client::{Body, ClientBuilder};
+use kube::client::{Body, ClientBuilder, RustlsTlsError};
+use kube::config::KubeconfigError;
 use kube::{Client, Config};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use raftlog_tls::secrets::pem_problem;
 use thiserror::Error;
 use tower::util::MapRequestLayer;
 
@@ -74,6 +77,12 @@ fn message(error: &kube::Error) -> String {
 /// A client for the Kubernetes cluster that this pod runs in, or that KUBECONFIG names.
 pub async fn client(calls: &Calls) -> Result<Client, String> {
     let mut config = Config::infer().await.map_err(|error| {
+        let error = match error.source().and_then(|source| source.downcast_ref()) {
+            // The parsers quote the file, with its tokens and keys.
+            Some(KubeconfigError::Parse(_)) => "the kubeconfig is not valid YAML, or has fields of the wrong type".to_owned(),
+            Some(KubeconfigError::ParseCertificates(_)) => "a certificate in the kubeconfig is not valid PEM".to_owned(),
+            _ => error.to_string(),
+        };
         format!("no Kubernetes cluster is configured: {error}; run the operator in a pod with a service account, or set KUBECONFIG")
     })?;
     config.connect_timeout = Some(CONNECT_MAX);
@@ -87,8 +96,18 @@ pub async fn client(calls: &Calls) -> Result<Client, String> {
         calls.get_or_create(&label).inc();
         request
     });
-    let builder = ClientBuilder::try_from(config)
-        .map_err(|error| format!("cannot create a client for the API server: {error}; check KUBECONFIG"))?;
+    let builder = ClientBuilder::try_from(config).map_err(|error| {
+        let error = match error {
+            kube::Error::RustlsTls(RustlsTlsError::InvalidIdentityPem(error)) => {
+                format!(
+                    "the client's key or certificate is invalid: {}",
+                    pem_problem(&error)
+                )
+            }
+            other => other.to_string(),
+        };
+        format!("cannot create a client for the API server: {error}; check KUBECONFIG")
+    })?;
     Ok(builder.with_layer(&count).build())
 }
 

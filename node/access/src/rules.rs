@@ -196,8 +196,13 @@ pub(crate) enum Denied {
 impl AccessFile {
     /// Parses the file. The error says what to correct.
     pub(crate) fn parse(text: &str) -> Result<Self, String> {
-        let file: Option<Self> = serde_saphyr::from_str(text)
-            .map_err(|error| error.to_string().lines().next().unwrap_or_default().to_owned())?;
+        let file: Option<Self> = serde_saphyr::from_str(text).map_err(|error| {
+            // The parser quotes what it does not understand.
+            if raftlog_tls::secrets::contains_secret(text) {
+                return "it contains a key or token: give the file with the rules".to_owned();
+            }
+            error.to_string().lines().next().unwrap_or_default().to_owned()
+        })?;
         // The file may just be being written.
         file.ok_or_else(|| "it is empty: write {} to allow everything to everyone".to_owned())
     }

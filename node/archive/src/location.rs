@@ -54,6 +54,12 @@ pub fn open_folder(path: &Path, create: bool) -> Result<Store, Error> {
 
 /// Accepts what S3 accepts as the name of a bucket, and folders whose names need no encoding.
 fn parse_bucket(rest: &str) -> Result<Location, String> {
+    if rest.contains('@') {
+        return Err(
+            "the URL must not contain credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+                .to_owned(),
+        );
+    }
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
     let in_bucket = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
     if !(3..=63).contains(&bucket.len()) || !bucket.bytes().all(in_bucket) {

@@ -71,10 +71,11 @@ impl Authority {
 
     /// The authority whose certificate and key are stored.
     pub fn open(pair: Pair) -> Result<Self, String> {
+        // The errors of the parser can quote the key.
         let key = KeyPair::from_pem(&pair.key)
-            .map_err(|error| format!("the key of the authority is invalid: {error}"))?;
+            .map_err(|_| "the key of the authority is invalid: give an unencrypted PEM file with BEGIN PRIVATE KEY and its line breaks")?;
         let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key)
-            .map_err(|error| format!("the certificate of the authority is invalid: {error}"))?;
+            .map_err(|_| "the certificate of the authority is invalid: give a PEM file with BEGIN CERTIFICATE and its line breaks")?;
         Ok(Self { pair, issuer })
     }
 

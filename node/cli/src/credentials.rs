@@ -47,6 +47,7 @@ pub(crate) struct CredentialFlags {
         long,
         global = true,
         env = "RAFTCTL_KEY",
+        hide_env_values = true,
         value_name = "FILE",
         help_heading = "TLS"
     )]
@@ -57,6 +58,7 @@ pub(crate) struct CredentialFlags {
         long,
         global = true,
         env = "RAFTCTL_TOKEN_FILE",
+        hide_env_values = true,
         value_name = "FILE",
         help_heading = "TLS"
     )]

@@ -6,6 +6,8 @@ use clap::{
     builder::StyledStr,
     error::{ContextKind, ContextValue, ErrorKind},
 };
+use raftlog_telemetry::exit;
+use raftlog_tls::secrets::shown_value;
 
 use crate::failure::{Failure, USAGE};
 
@@ -56,14 +58,14 @@ fn missing_help(error: &clap::Error) -> Option<StyledStr> {
 /// The error message of clap as one line, without usage.
 pub(crate) fn one_line(error: &clap::Error) -> String {
     let message = match text(error, ContextKind::InvalidSubcommand) {
-        Some(word) => unknown_command(error, &word),
+        Some(word) => unknown_command(error, &shown_value(&word)),
         None => message(error),
     };
     format!("{message}; see raftctl --help")
 }
 
 fn message(error: &clap::Error) -> String {
-    let text = error.to_string();
+    let text = exit::without_secrets(&crate::command(), error);
     let lines: Vec<String> = text
         .lines()
         .map(str::trim)

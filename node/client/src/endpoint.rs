@@ -4,6 +4,8 @@ use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 
+use raftlog_tls::secrets::shown_value;
+
 /// Maximum number of endpoints in a list.
 pub const ENDPOINTS_MAX: usize = 256;
 
@@ -111,7 +113,16 @@ impl fmt::Display for Endpoint {
 
 /// Splits an address into its scheme (whether it is `https`), the host, and the text after the last colon.
 fn split(text: &str) -> Result<(bool, &str, &str), String> {
-    let invalid = || format!("{text:?} is not HOST:PORT, for example 127.0.0.1:5001");
+    let invalid = || {
+        format!(
+            "{:?} is not HOST:PORT, for example 127.0.0.1:5001",
+            shown_value(text)
+        )
+    };
+    // Later errors quote parts of the text.
+    if shown_value(text) != text {
+        return Err(invalid());
+    }
     let (is_tls, bare) = match text.trim().strip_prefix("https://") {
         Some(bare) => (true, bare),
         None => (false, text.trim().trim_start_matches("http://")),

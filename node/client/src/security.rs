@@ -10,6 +10,7 @@ use std::{
 };
 
 use http::HeaderValue;
+use raftlog_tls::secrets::shown_path;
 use raftlog_tls::{Changes, authorities, key_pair};
 use rustls::{RootCertStore, pki_types::CertificateDer};
 
@@ -205,7 +206,7 @@ fn system_authorities() -> Result<&'static [CertificateDer<'static>], String> {
 fn read_token(file: &Path) -> Result<HeaderValue, String> {
     let mut text = String::new();
     let read = File::open(file).and_then(|file| file.take(TOKEN_BYTES_MAX + 1).read_to_string(&mut text));
-    let size = read.map_err(|error| format!("cannot read the token in {}: {error}", file.display()))?;
+    let size = read.map_err(|error| format!("cannot read the token in {}: {error}", shown_path(file)))?;
     let token = text.trim();
     let is_allowed = |byte: u8| byte.is_ascii_graphic();
     if token.is_empty()

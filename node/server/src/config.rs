@@ -11,6 +11,7 @@ use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::membership::Member;
 use raftlog_telemetry::logging::LogFormat;
 use raftlog_telemetry::{address, hostname};
+use raftlog_tls::secrets::shown_value;
 use raftlog_tls::{Files, Modes};
 use raftlog_trace::OtlpEndpoint;
 
@@ -282,8 +283,12 @@ fn web_address(url: &str) -> Option<&str> {
 }
 
 fn check_replicator(url: &str) -> Result<(), String> {
-    let bad =
-        || format!("--replicator '{url}' is none of http://HOST:PORT, https://HOST:PORT and unix:///PATH");
+    let bad = || {
+        format!(
+            "--replicator '{}' is none of http://HOST:PORT, https://HOST:PORT and unix:///PATH",
+            shown_value(url)
+        )
+    };
     if let Some(path) = url.strip_prefix("unix://") {
         return if path.starts_with('/') && path.len() > 1 {
             Ok(())

@@ -125,7 +125,7 @@ pub(crate) struct Flags {
     pub(crate) tls_cert: Option<PathBuf>,
 
     /// Key of --tls-cert (PEM)
-    #[arg(long, env = "RAFT_TLS_KEY", value_name = "FILE")]
+    #[arg(long, env = "RAFT_TLS_KEY", hide_env_values = true, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
 
     /// Peer CA: the authority that signs only the certificates of this cluster's nodes and of its operator (PEM)
@@ -138,7 +138,13 @@ pub(crate) struct Flags {
     pub(crate) serving_cert: Vec<PathBuf>,
 
     /// Key of each --serving-cert
-    #[arg(long, env = "RAFT_SERVING_KEY", value_name = "FILE", value_delimiter = ',')]
+    #[arg(
+        long,
+        env = "RAFT_SERVING_KEY",
+        hide_env_values = true,
+        value_name = "FILE",
+        value_delimiter = ','
+    )]
     pub(crate) serving_key: Vec<PathBuf>,
 
     /// Authority of the certificates by which clients show their identity

@@ -3,6 +3,9 @@
 use std::io::Write as _;
 use std::process::ExitCode;
 
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+use raftlog_tls::secrets::{HIDDEN, shown_value};
+
 /// The program failed.
 pub const FAILED: u8 = 1;
 /// The command line is invalid.
@@ -28,14 +31,47 @@ fn say(program: &str, message: &str) {
 
 /// Ends a program whose command line clap did not accept: help and version go to stdout with success, errors to stderr as one line with
 /// [`USAGE`].
-pub fn refused_flags(program: &str, error: &clap::Error) -> ExitCode {
-    use clap::error::ErrorKind;
+pub fn refused_flags(command: &clap::Command, error: &clap::Error) -> ExitCode {
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
         // A closed stdout does not change the exit code.
         let _ = error.print();
         return ExitCode::SUCCESS;
     }
-    usage(program, &first_paragraph(&error.render().to_string()))
+    usage(
+        command.get_name(),
+        &first_paragraph(&without_secrets(command, error)),
+    )
+}
+
+/// The message of clap, without the secrets in the argument that it quotes. The value of a flag with `hide_env_values` is secret as a whole.
+pub fn without_secrets(command: &clap::Command, error: &clap::Error) -> String {
+    let quoted = |kind| match error.get(kind) {
+        Some(ContextValue::String(text)) if !text.is_empty() => Some(text.as_str()),
+        _ => None,
+    };
+    let flag = quoted(ContextKind::InvalidArg).and_then(|usage| usage.strip_prefix("--")?.split(' ').next());
+    let mut secret_flags = command
+        .get_arguments()
+        .filter(|flag| flag.is_hide_env_values_set());
+    let mut message = error.to_string();
+    if let Some(value) = quoted(ContextKind::InvalidValue)
+        && secret_flags.any(|secret| secret.get_long() == flag)
+    {
+        message = message.replace(&format!("'{value}'"), &format!("'{HIDDEN}'"));
+    }
+    let kinds = [
+        ContextKind::InvalidValue,
+        ContextKind::InvalidArg,
+        ContextKind::InvalidSubcommand,
+    ];
+    for text in kinds.into_iter().filter_map(quoted) {
+        let shown = shown_value(text);
+        message = message.replace(text, &shown).replace(
+            &text.escape_debug().to_string(),
+            &shown.escape_debug().to_string(),
+        );
+    }
+    message
 }
 
 /// The first paragraph of clap's message, without the usage, as one line.

@@ -10,6 +10,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 use crate::certificate::has_p521_key;
+use crate::secrets::{pem_problem, shown_path};
 
 /// The keys that this program can use, for messages.
 pub(crate) const USABLE_KEYS: &str =
@@ -72,7 +73,7 @@ pub fn key_pair(certificate: &Path, key: &Path) -> Result<CertifiedKey, String> 
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, String> {
-    let failed = |error: io::Error| format!("cannot read {}: {error}", path.display());
+    let failed = |error: io::Error| format!("cannot read {}: {error}", shown_path(path));
     let size = fs::metadata(path).map_err(failed)?.len();
     if size > FILE_BYTES_MAX {
         return Err(format!(
@@ -84,5 +85,9 @@ fn read(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 fn malformed(path: &Path, error: &pem::Error) -> String {
-    format!("{} is not a valid PEM file: {error}", path.display())
+    format!(
+        "{} is not a valid PEM file: {}",
+        path.display(),
+        pem_problem(error)
+    )
 }

@@ -17,6 +17,7 @@ mod client;
 mod files;
 mod mode;
 mod reload;
+pub mod secrets;
 mod security;
 mod server;
 mod serving;

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use raftlog_authority::{Authority, Pair, Purpose, VALIDITY};
+use raftlog_tls::secrets::pem_problem;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;
 use rustls::crypto::ring;
@@ -49,7 +50,7 @@ impl Certified {
     /// The form for connections. It fails if the key is that of another certificate.
     pub fn certified_key(&self) -> Result<CertifiedKey, String> {
         let key =
-            PrivateKeyDer::from_pem_slice(self.pair.key.as_bytes()).map_err(|error| error.to_string())?;
+            PrivateKeyDer::from_pem_slice(self.pair.key.as_bytes()).map_err(|error| pem_problem(&error))?;
         let chain = vec![der(&self.pair.certificate)?];
         let certified = CertifiedKey::from_der(chain, key, &ring::default_provider());
         certified.map_err(|error| error.to_string())
@@ -138,7 +139,7 @@ fn octets(address: IpAddr) -> Vec<u8> {
 
 /// The certificate in binary form.
 pub fn der(certificate: &str) -> Result<CertificateDer<'static>, String> {
-    CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|error| error.to_string())
+    CertificateDer::from_pem_slice(certificate.as_bytes()).map_err(|error| pem_problem(&error).to_owned())
 }
 
 fn since_1970(seconds: Seconds) -> Duration {
@@ -223,6 +224,14 @@ pub(crate) mod tests {
             (damaged, one.key()),
         ] {
             assert!(parse(certificate, key).is_err(), "{certificate}");
+        }
+        let joined = one.key().replace('\n', " ");
+        for (certificate, key) in [(one.certificate(), &joined[..]), (&joined, one.key())] {
+            let error = parse(certificate, key).unwrap_err();
+            assert!(
+                error.contains("line breaks") && !error.contains("45, 45"),
+                "{error}"
+            );
         }
         assert!(!format!("{one:?}").contains("KEY"), "logs contain no keys");
     }

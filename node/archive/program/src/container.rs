@@ -18,6 +18,7 @@ use object_store::{
     client::{CredentialProvider, HttpRequestBody},
 };
 use raftlog_archive::Error;
+use raftlog_tls::secrets::shown_path;
 use reqwest::Url;
 use serde::Deserialize;
 
@@ -79,7 +80,7 @@ impl Service {
         let token = match &self.token_file {
             Some(file) => Some(
                 credentials::read(file)
-                    .map_err(|error| format!("cannot read {}: {error}", file.display()))?,
+                    .map_err(|error| format!("cannot read {}: {error}", shown_path(file)))?,
             ),
             None => self.token.clone(),
         };

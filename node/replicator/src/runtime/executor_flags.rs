@@ -48,12 +48,22 @@ pub(super) struct ExecutorFlags {
 
     /// File with headers for each request, with --executor http: a line NAME: VALUE for each. Read again when it
     /// changes
-    #[arg(long, env = "REPLICATOR_HTTP_HEADERS", value_name = "FILE")]
+    #[arg(
+        long,
+        env = "REPLICATOR_HTTP_HEADERS",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
     pub(super) http_headers: Option<PathBuf>,
 
     /// File with a token for each request, with --executor http, sent as Authorization: Bearer. Read again when it
     /// changes
-    #[arg(long, env = "REPLICATOR_HTTP_TOKEN_FILE", value_name = "FILE")]
+    #[arg(
+        long,
+        env = "REPLICATOR_HTTP_TOKEN_FILE",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
     pub(super) http_token_file: Option<PathBuf>,
 
     /// File with the certificate authorities to trust, in PEM format, with --executor http and an https:// URL.

@@ -61,7 +61,7 @@ pub(super) fn main(args: impl IntoIterator<Item = OsString>, http: Option<HttpEx
     let matches = command.try_get_matches_from(args);
     let flags = match matches.and_then(|matches| Flags::from_arg_matches(&matches)) {
         Ok(flags) => flags,
-        Err(error) => return exit::refused_flags(PROGRAM, &error),
+        Err(error) => return exit::refused_flags(&Flags::command(), &error),
     };
     if flags.executor.executor == Executor::Http && http.is_none() {
         return exit::usage(PROGRAM, WITHOUT_HTTP);

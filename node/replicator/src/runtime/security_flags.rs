@@ -13,7 +13,7 @@ pub(super) struct SecurityFlags {
     tls_cert: Option<PathBuf>,
 
     /// Key of --tls-cert (PEM)
-    #[arg(long, env = "REPLICATOR_TLS_KEY", value_name = "FILE")]
+    #[arg(long, env = "REPLICATOR_TLS_KEY", hide_env_values = true, value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
     /// Peer CA of the cluster (PEM). The replicator then requires a certificate of it from its node, except on a unix socket
@@ -34,6 +34,7 @@ pub(super) struct SecurityFlags {
     #[arg(
         long,
         env = "REPLICATOR_SERVING_KEY",
+        hide_env_values = true,
         value_name = "FILE",
         value_delimiter = ','
     )]

@@ -40,6 +40,7 @@ mod real_input;
 mod recover;
 mod replicators;
 mod restored_replicators;
+mod secrets;
 mod security;
 mod services;
 mod serving_certificates;

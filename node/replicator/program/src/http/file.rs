@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use raftlog_tls::secrets::shown_path;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
@@ -38,7 +39,7 @@ impl<T> FromFile<T> {
     /// the last valid contents stay in use. The error is one line.
     pub(super) async fn value(&mut self) -> Result<&T, String> {
         let error = self.read().await.err().map(|error| {
-            let (flag, path) = (self.flag, self.path.display());
+            let (flag, path) = (self.flag, shown_path(&self.path));
             format!("cannot use the file of {flag}, {path}: {error}")
         });
         if error != self.error {
@@ -51,6 +52,11 @@ impl<T> FromFile<T> {
             Some((_, value)) => Ok(value),
             None => Err(error.unwrap_or_default()),
         }
+    }
+
+    /// The value that [`FromFile::value`] returned last.
+    pub(super) fn last_value(&self) -> Option<&T> {
+        self.last.as_ref().map(|(_, value)| value)
     }
 
     async fn read(&mut self) -> Result<(), String> {

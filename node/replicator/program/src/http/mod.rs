@@ -129,6 +129,17 @@ impl Http {
         }
         Ok(request)
     }
+
+    /// The first line in the body of a failure. Endpoints answer "invalid token ..." and the like, so the user's headers are hidden in it.
+    async fn reason(&self, response: Response, until: Instant) -> String {
+        let until = until.min(Instant::now() + REASON_TIME_MAX);
+        let Body::Read(text) = body(response, REASON_BYTES_MAX, until).await else {
+            return String::new();
+        };
+        let sent = self.headers.iter().filter_map(FromFile::last_value);
+        let text = sent.fold(String::from_utf8_lossy(&text).into_owned(), headers::hide);
+        printable_line(text.as_bytes())
+    }
 }
 
 impl Endpoint for Http {
@@ -157,7 +168,7 @@ impl Endpoint for Http {
         let status = response.status();
         let message = match message {
             Some(message) => message,
-            None => reason(response, until).await,
+            None => self.reason(response, until).await,
         };
         let why = match message.as_str() {
             "" => status.to_string(),
@@ -221,15 +232,6 @@ async fn body(mut response: Response, bytes_max: usize, until: Instant) -> Body 
             Ok(Ok(None)) => return Body::Read(read.into()),
             Ok(Err(_)) | Err(_) => return Body::Broken,
         }
-    }
-}
-
-/// The first line in the body of a failure.
-async fn reason(response: Response, until: Instant) -> String {
-    let until = until.min(Instant::now() + REASON_TIME_MAX);
-    match body(response, REASON_BYTES_MAX, until).await {
-        Body::Read(text) => printable_line(&text),
-        Body::Broken => String::new(),
     }
 }
 

@@ -425,6 +425,19 @@ async fn no_operation_is_skipped_while_the_token_is_missing() {
     assert_eq!(pod.endpoint.indexes(), [1, 2]);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
+    let files = TempDir::new().unwrap();
+    let token = files.path().join("token");
+    std::fs::write(&token, "correct-horse\n").unwrap();
+    let script = |_, _| Act::Answer(401, "", b"Bearer correct-horse has expired".to_vec());
+    let pod = Pod::start(script, &["--http-token-file", token.to_str().unwrap()]);
+    let mut node = pod.node(&Log::numbered(1)).await;
+    let status = node.executor(|status| status.failure.is_some()).await;
+    let why = status.failure.unwrap().message;
+    assert!(why.contains("Bearer [hidden] has expired"), "{why}");
+}
+
 /// The environment has variables for a proxy, which are ignored.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_replicator_uses_no_proxy() {

@@ -43,7 +43,14 @@ impl FromStr for CommandLine {
     /// A JSON array of strings.
     fn from_str(text: &str) -> Result<Self, String> {
         const EXAMPLE: &str = r#"give a JSON array such as ["/bin/do-it", "--now"]"#;
-        let words: Vec<String> = serde_json::from_str(text).map_err(|error| format!("{error}; {EXAMPLE}"))?;
+        let words: Vec<String> = serde_json::from_str(text).map_err(|error| {
+            // The parser's message can quote arguments, which may be secret.
+            format!(
+                "unexpected text at line {}, column {}; {EXAMPLE}",
+                error.line(),
+                error.column()
+            )
+        })?;
         Self::new(words.into_iter().map(OsString::from))
             .ok_or_else(|| format!("no program is named; {EXAMPLE}"))
     }
