@@ -1,6 +1,5 @@
-# Turns one volume into a cluster with a single voter after the permanent loss of a majority: see "Lost majority" in
-# docs/kubernetes.md. Set claimName and image, and the user if the RaftCluster has a runAsUser. Add --yes to args after
-# you have read the report.
+# The pod in which deploy/recover reads a volume, or turns it into a cluster with a single voter: see "Lost majority" in docs/kubernetes.md.
+# The script sets the name, the PVC, the image and the user.
 apiVersion: v1
 kind: Pod
 metadata:

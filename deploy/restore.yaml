@@ -1,5 +1,5 @@
-# Restores a backup into the volume of the first pod after the loss of all volumes: see "Restore a backup on Kubernetes" in docs/backup.md.
-# Set claimName and the images, and the user if the RaftCluster has a runAsUser.
+# The pod in which deploy/recover restores a backup: see "Restore a backup on Kubernetes" in docs/backup.md.
+# The script sets the name, the PVC, the image and the user.
 apiVersion: v1
 kind: Pod
 metadata:

@@ -125,6 +125,39 @@ impl<'a> RaftCluster<'a> {
         self.installed.objects("pods", &self.selector())
     }
 
+    /// The UIDs of its PVCs, which change if a PVC is deleted and created again.
+    ///
+    /// # Panics
+    /// When they cannot be listed.
+    pub fn claim_uids(&self) -> String {
+        let uids = "--output=jsonpath={.items[*].metadata.uid}";
+        self.installed
+            .kubectl(&["get", "pvc", "--selector", &self.selector(), uids])
+    }
+
+    /// Deletes the PVCs and pods of these nodes, and waits until `Degraded` has that reason.
+    ///
+    /// # Panics
+    /// When they cannot be deleted.
+    pub fn lose_volumes(&self, nodes: impl Iterator<Item = u32>, reason: &str) -> Condition {
+        let pods: Vec<String> = nodes.map(|node| self.pod(node)).collect();
+        let claims = pods.iter().map(|pod| format!("pvc/data-{pod}"));
+        let objects: Vec<String> = claims
+            .chain(pods.iter().map(|pod| format!("pod/{pod}")))
+            .collect();
+        let delete = ["delete", "--wait=false"]
+            .into_iter()
+            .chain(objects.iter().map(String::as_str));
+        self.installed.kubectl(&delete.collect::<Vec<_>>());
+        eventually(&format!("Degraded with reason {reason}"), || {
+            let degraded = self.condition("Degraded")?;
+            let is_reported = degraded.is && degraded.reason == reason;
+            is_reported
+                .then_some(degraded.clone())
+                .ok_or_else(|| format!("{degraded:?}"))
+        })
+    }
+
     /// Waits until a condition has a value, and returns the condition.
     pub fn until(&self, kind: &str, is: bool) -> Condition {
         eventually(&format!("{kind} {is} of {}", self.name), || {

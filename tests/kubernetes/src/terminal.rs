@@ -1,6 +1,7 @@
 //! Runs the commands of the manual, as users paste them into a terminal.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
@@ -10,8 +11,6 @@ use test_support::cargo;
 use crate::command::{root, run};
 use crate::installation::Installation;
 
-/// The part of the checkout that the commands use.
-const MANIFESTS: &str = "deploy";
 /// The beginning and the end of commands in a page.
 const FENCES: (&str, &str) = ("```shell", "```");
 
@@ -19,15 +18,15 @@ const FENCES: (&str, &str) = ("```shell", "```");
 #[derive(Debug)]
 pub struct Terminal {
     folder: TempDir,
-    path: String,
+    variables: Vec<(&'static str, String)>,
 }
 
 impl Terminal {
-    /// Opens a terminal in a folder with the manifests of the checkout, in which `images` are replaced by others.
+    /// Opens a terminal in a directory with `deploy` of the checkout, and with these environment variables.
     ///
     /// # Panics
     /// When the folder or raftctl cannot be made.
-    pub fn open(installed: &Installation, images: &[(&str, &str)]) -> Self {
+    pub fn open(installed: &Installation, variables: &[(&'static str, &str)]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let config = folder.path().join("config");
         let access = run("kubectl", &["config", "view", "--raw", "--flatten"]);
@@ -36,52 +35,52 @@ impl Terminal {
         let namespace = installed.namespace();
         let set = ["config", "set-context", "--current", "--kubeconfig", &config];
         run("kubectl", &[&set[..], &["--namespace", namespace]].concat());
-        copy_manifests(&root().join(MANIFESTS), &folder.path().join(MANIFESTS), images);
-        let path = std::env::var("PATH").unwrap_or_default();
-        let path = format!("{}:{path}", programs());
-        Self { folder, path }
+        symlink(root().join("deploy"), folder.path().join("deploy")).expect("a new link");
+        let path = format!("{}:{}", programs(), std::env::var("PATH").unwrap_or_default());
+        let own = [("KUBECONFIG", config), ("PATH", path)];
+        let given = variables.iter().map(|(name, value)| (*name, (*value).to_owned()));
+        let variables = given.chain(own).collect();
+        Self { folder, variables }
     }
 
-    /// Runs the commands in a section of a page, up to the first that fails, and returns their output.
+    /// Pastes the commands in a section of a page, and returns their output.
     ///
     /// # Panics
-    /// When a command fails, with all output.
+    /// When the last command fails, with all output.
     pub fn paste(&self, path: &str, heading: &str) -> String {
-        let page = fs::read_to_string(root().join(path)).expect("the page");
-        let commands = commands(&page, heading);
-        assert!(!commands.is_empty(), "{path} has no commands below '{heading}'");
+        self.run(&blocks(path, heading).concat())
+            .unwrap_or_else(|said| panic!("'{heading}' fails:\n{said}"))
+    }
+
+    /// Runs commands, and returns their output: as an error if the last fails. As in a terminal, a failure does not stop later commands.
+    ///
+    /// # Panics
+    /// When there is no bash.
+    pub fn run(&self, commands: &str) -> Result<String, String> {
         let output = Command::new("timeout")
-            .args(["15m", "bash", "-euxo", "pipefail", "-c"])
-            .arg(format!("exec 2>&1\n{commands}"))
+            .args(["15m", "bash", "-c", &format!("exec 2>&1\n{commands}")])
             .current_dir(self.folder.path())
-            .env("KUBECONFIG", self.folder.path().join("config"))
-            .env("PATH", &self.path)
+            .envs(self.variables.iter().cloned())
             .stdin(Stdio::null())
             .output()
             .expect("bash can be run");
         let said = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(
-            output.status.success(),
-            "'{heading}' fails: {}\n{said}",
-            output.status
-        );
-        said
+        if output.status.success() {
+            Ok(said)
+        } else {
+            Err(said)
+        }
     }
 }
 
-fn copy_manifests(from: &Path, to: &Path, images: &[(&str, &str)]) {
-    fs::create_dir(to).expect("a folder");
-    for entry in fs::read_dir(from).expect("the manifests") {
-        let file = entry.expect("a manifest").path();
-        if file.extension().is_some_and(|extension| extension == "yaml") {
-            let text = fs::read_to_string(&file).expect("a manifest");
-            let text = images
-                .iter()
-                .fold(text, |text, (named, given)| text.replace(named, given));
-            let name = file.file_name().expect("its name");
-            fs::write(to.join(name), text).expect("a copy");
-        }
-    }
+/// The blocks of commands in a section of a page.
+///
+/// # Panics
+/// When there are none.
+pub fn blocks(path: &str, heading: &str) -> Vec<String> {
+    let blocks = commands(&fs::read_to_string(root().join(path)).expect("the page"), heading);
+    assert!(!blocks.is_empty(), "{path} has no commands below '{heading}'");
+    blocks
 }
 
 /// Builds raftctl for the profile of this test, unless that is done, and returns its folder.
@@ -106,14 +105,15 @@ pub fn programs() -> String {
     folder.display().to_string()
 }
 
-/// The commands below a heading, up to the next heading.
-fn commands(page: &str, heading: &str) -> String {
+/// The blocks of commands below a heading, up to the next heading.
+fn commands(page: &str, heading: &str) -> Vec<String> {
     let (begin, end) = FENCES;
     let (mut in_section, mut in_commands, mut in_other) = (false, false, false);
-    let mut commands = String::new();
+    let (mut blocks, mut commands) = (Vec::new(), String::new());
     for line in page.lines() {
         if in_commands || in_other {
             if line == end {
+                blocks.extend(in_commands.then(|| std::mem::take(&mut commands)));
                 (in_commands, in_other) = (false, false);
             } else if in_commands {
                 commands.push_str(line);
@@ -126,7 +126,7 @@ fn commands(page: &str, heading: &str) -> String {
             in_section = line == heading;
         }
     }
-    commands
+    blocks
 }
 
 #[cfg(test)]
@@ -136,8 +136,8 @@ mod tests {
     #[test]
     fn only_the_commands_of_a_section_are_read() {
         let page = "# A\n```shell\na\n```\n## B\ntext\n```shell\nb # 1\n```\n```yaml\n# C\n```\n```shell\nb 2\n```\n## C\n```shell\nc\n```\n";
-        assert_eq!(commands(page, "## B"), "b # 1\nb 2\n");
-        assert_eq!(commands(page, "## C"), "c\n");
-        assert_eq!(commands(page, "## D"), "");
+        assert_eq!(commands(page, "## B"), ["b # 1\n", "b 2\n"]);
+        assert_eq!(commands(page, "## C"), ["c\n"]);
+        assert!(commands(page, "## D").is_empty());
     }
 }

@@ -3,12 +3,12 @@
 use kubernetes_tests::installation::Installation;
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::requirements::{self, Images};
-use kubernetes_tests::terminal::Terminal;
+use kubernetes_tests::terminal::{Terminal, blocks};
 use kubernetes_tests::toolbox::Toolbox;
 use kubernetes_tests::wait::eventually;
 use serde_json::json;
 
-const REPLICAS: u32 = 3;
+const REPLICAS: u32 = 5;
 
 pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(images: &Images) {
     let test = "a_cluster_without_volumes_is_restored_by_the_documented_commands";
@@ -26,18 +26,32 @@ pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(i
     cluster.until_ready(REPLICAS);
     let toolbox = Toolbox::new(&installed, None);
     let before = cluster.text("/status/clusterId").unwrap();
-    let terminal = Terminal::open(
-        &installed,
-        &[("busybox:1.37", shell), ("raft-node:0.1.0", &images.node)],
-    );
+    let terminal = Terminal::open(&installed, &[("RECOVER_SHELL_IMAGE", shell)]);
 
     execute(&toolbox, "put greeting saved");
     let saved = terminal.paste("docs/kubernetes.md", "## Backup");
     assert!(saved.contains("operations      1 to 1,"), "{saved}");
     execute(&toolbox, "put greeting lost");
-    lose_all_volumes(&installed, &cluster);
+    let restore = blocks("docs/backup.md", "### Restore a backup on Kubernetes").concat();
+    eventually("both operations in the status", || {
+        let status = cluster.object()?["status"].clone();
+        (status["commitIndex"] == 2)
+            .then_some(())
+            .ok_or_else(|| status.to_string())
+    });
+    let refused = terminal.run(&restore).unwrap_err();
+    assert!(refused.contains("may hold operations"), "{refused}");
+    cluster.lose_volumes(1..=REPLICAS, "DataLost");
 
-    let restored = terminal.paste("docs/backup.md", "### Restore a backup on Kubernetes");
+    let claims = cluster.claim_uids();
+    let truncated = format!(
+        "head --bytes=-1 backup.snapshot >part && {}",
+        restore.replace("backup.snapshot", "part")
+    );
+    let failed = terminal.run(&truncated).unwrap_err();
+    assert!(failed.contains("no PVC was deleted"), "{failed}");
+    assert_eq!(cluster.claim_uids(), claims);
+    let restored = terminal.run(&restore).unwrap();
     assert!(
         restored.contains("Lost: every operation after index 1,"),
         "{restored}"
@@ -68,16 +82,4 @@ fn execute(toolbox: &Toolbox<'_>, operation: &str) -> String {
     toolbox
         .raftctl(&[&submit[..], &executed].concat())
         .unwrap_or_else(|why| panic!("{why}"))
-}
-
-/// Deletes all volumes, and waits until the operator reports it.
-fn lose_all_volumes(installed: &Installation, cluster: &RaftCluster<'_>) {
-    let claims = ["data-demo-0", "data-demo-1", "data-demo-2"];
-    installed.kubectl(&[&["delete", "pvc", "--wait=false"][..], &claims].concat());
-    installed.kubectl(&["delete", "pod", "demo-0", "demo-1", "demo-2", "--wait=false"]);
-    eventually("a report of the loss", || {
-        let degraded = cluster.condition("Degraded")?;
-        let is_lost = degraded.is && degraded.reason == "DataLost";
-        is_lost.then_some(()).ok_or_else(|| format!("{degraded:?}"))
-    });
 }

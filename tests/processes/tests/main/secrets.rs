@@ -115,7 +115,10 @@ async fn no_parser_quotes_a_broken_or_misplaced_key() {
                 .concat(),
             ),
             ("raftctl", [&client[..], &["--cacert", &bad_ca]].concat()),
-            ("raftctl", vec!["cert", "issue", "--member", "a", "--folder", &root]),
+            (
+                "raftctl",
+                vec!["cert", "issue", "--member", "a", "--folder", &root],
+            ),
         ] {
             let said = refusal(program, &arguments, &[]).await;
             assert!(!said.contains("--help"), "the file is read: {said}");
