@@ -19,7 +19,7 @@ step_cluster() {
   # shellcheck disable=SC1091
   . "$k8s/env"
   local programs name
-  programs=$(stripped raft-operator raftctl-archive raft-replicator)
+  programs=$(stripped raft-operator raftctl raft-replicator)
   for name in operator node replicator; do build_image "$programs" "raft-$name" "$name"; done
   rm -r "$programs"
   load_images operator node replicator
@@ -30,7 +30,7 @@ step_cluster() {
 build_more_images() {
   if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
   local programs
-  programs=$(stripped raftctl-archive key-value)
+  programs=$(stripped raftctl key-value)
   debian_image
   build_image "$programs" key-value key-value
   build_image "$programs" ledger ledger
@@ -50,8 +50,7 @@ load_more_images() {
 build_released_images() { # PROGRAMS
   local released="$shared/released/5b0c534/bin"
   if [ ! -d "$released" ]; then return; fi
-  # The Dockerfile takes the node from raftctl-archive. raftctl of that release contains the node as well.
-  xz --decompress --stdout "$released/raftctl.xz" >"$1/raftctl-archive"
+  xz --decompress --stdout "$released/raftctl.xz" >"$1/raftctl"
   xz --decompress --stdout "$released/raft-replicator.xz" >"$1/raft-replicator"
   chmod +x "$1"/*
   build_image "$1" raft-node node-released

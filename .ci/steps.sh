@@ -89,7 +89,7 @@ step_go_peers() {
 # need hundreds of seeds: optimized, the test takes a third of the time.
 step_planted() {
   local crate optimized=()
-  for crate in raft-node raftlog-raft raftlog-replicator raftlog-storage simulation; do
+  for crate in raft-node raftlog-raft raft-replicator raftlog-storage simulation; do
     optimized+=(--config "profile.release.package.$crate.opt-level=3")
   done
   cargo test --release "${optimized[@]}" -p simulation --features planted-bugs --test planted -- --nocapture

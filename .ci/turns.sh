@@ -16,7 +16,7 @@ turns=(
 # As many as tests/kubernetes/tests/main/main.rs has parts. With fewer, a turn would run several.
 kubernetes_parts=10
 # The programs of images.
-dist_programs=(raftctl-archive raft-replicator raft-operator key-value)
+dist_programs=(raftctl raft-replicator raft-operator key-value)
 
 steps_by_turns() { printf '%s\n' "${turns[@]%% *}"; }
 

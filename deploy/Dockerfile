@@ -28,8 +28,8 @@ COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
     CARGO_PROFILE_DIST_STRIP=symbols cargo build --locked --profile dist \
-        --package raft-replicator --package raftctl-archive --package raft-operator --package key-value \
-    && cd target/dist && cp raft-replicator raftctl-archive raft-operator key-value /
+        --package raft-replicator --package raftctl --package raft-operator --package key-value \
+    && cd target/dist && cp raft-replicator raftctl raft-operator key-value /
 
 # A Raft server with raftctl.
 FROM ${BASE_IMAGE} AS raft-node
@@ -38,8 +38,8 @@ LABEL org.opencontainers.image.title="raft-node" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.description="One server of the Raft Log Replicator, with raftctl" \
       org.opencontainers.image.licenses="Apache-2.0"
-# raftctl contains the node, and runs it when it is called by that name. raftctl-archive is raftctl with archives in S3.
-COPY --from=build /raftctl-archive /raftctl
+# raftctl contains the node, and runs it when it is called by that name.
+COPY --from=build /raftctl /
 COPY deploy/links /
 # The folder belongs to the program's user; a named volume that is mounted there inherits its owner.
 COPY --chown=65532:65532 deploy/volume /var/lib

@@ -5,11 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::{error::Error, folder::Folder, objects::Objects, store::Store};
-
-/// Opens a bucket. The argument after the location is the URL of the S3 store, if it is neither that of AWS nor named by environment
-/// variables.
-pub type OpenBucket = fn(&BucketLocation, Option<&str>) -> Result<Arc<dyn Objects>, Error>;
+use crate::{error::Error, folder::Folder, s3::Bucket, store::Store};
 
 /// The location of an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -50,6 +46,11 @@ impl Location {
 /// Opens the archive in a local folder. With `create`, a missing folder is created.
 pub fn open_folder(path: &Path, create: bool) -> Result<Store, Error> {
     Ok(Store::new(Arc::new(Folder::open(path, create)?)))
+}
+
+/// Opens the archive in a bucket. `endpoint` is the URL of the S3 store, if it is neither that of AWS nor named by environment variables.
+pub fn open_bucket(location: &BucketLocation, endpoint: Option<&str>) -> Result<Store, Error> {
+    Ok(Store::new(Arc::new(Bucket::open(location, endpoint)?)))
 }
 
 /// Accepts what S3 accepts as the name of a bucket, and folders whose names need no encoding.

@@ -1,6 +1,6 @@
 //! `raftctl`: the command line of the Raft Log Replicator.
 //!
-//! The binary also contains `raft-node` and `raft-replicator`, the latter without its executor `http`, and runs as either
+//! The binary also contains `raft-node` and `raft-replicator`, and runs as either
 //! when it is called by that name. So `raftctl demo` starts a whole cluster of real processes from a single file.
 
 mod archive;
@@ -39,22 +39,11 @@ mod watch;
 
 use std::process::ExitCode;
 
-use raftlog_archive::OpenBucket;
-
-/// Runs the program that the process is called as. For archives in S3, it starts `raftctl-archive`.
+/// Runs the program that the process is called as.
 pub fn main() -> ExitCode {
-    run_program(None)
-}
-
-/// Like [`main`], with archives in S3.
-pub fn main_with(s3: OpenBucket) -> ExitCode {
-    run_program(Some(s3))
-}
-
-fn run_program(s3: Option<OpenBucket>) -> ExitCode {
     let mut arguments = std::env::args_os();
     let called_as = arguments.next().unwrap_or_default();
-    program::Program::called_as(&called_as).main(called_as, arguments, s3)
+    program::Program::called_as(&called_as).main(called_as, arguments)
 }
 
 /// The command line of `raftctl`, for generated documentation.

@@ -6,8 +6,6 @@ use std::{
     process::ExitCode,
 };
 
-use raftlog_archive::OpenBucket;
-
 /// The process ID of the demo, set for its child processes. The kernel kills them when the demo ends, even if it is killed.
 pub(crate) const PARENT_VARIABLE: &str = "RAFTCTL_DEMO_PARENT";
 
@@ -49,12 +47,7 @@ impl Program {
     }
 
     /// Runs the program.
-    pub(crate) fn main(
-        self,
-        called_as: OsString,
-        arguments: impl Iterator<Item = OsString>,
-        s3: Option<OpenBucket>,
-    ) -> ExitCode {
+    pub(crate) fn main(self, called_as: OsString, arguments: impl Iterator<Item = OsString>) -> ExitCode {
         if let Err(message) = end_with_parent() {
             return raftlog_telemetry::exit::failed(self.name(), &message);
         }
@@ -63,7 +56,7 @@ impl Program {
         }
         let all = std::iter::once(called_as).chain(arguments);
         match self {
-            Self::Raftctl | Self::KubectlRaft => crate::run::main(all, s3),
+            Self::Raftctl | Self::KubectlRaft => crate::run::main(all, None),
             Self::RaftNode => raftlog_server::main(all),
             Self::RaftReplicator => raftlog_replicator::main(all),
         }

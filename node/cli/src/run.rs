@@ -3,7 +3,6 @@
 use std::{ffi::OsString, process::ExitCode};
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, parser::ValueSource};
-use raftlog_archive::OpenBucket;
 
 use crate::{
     archive,
@@ -14,17 +13,8 @@ use crate::{
     version, watch,
 };
 
-/// Runs raftctl. `s3` opens archives in S3, if this program can.
-pub(crate) fn main(arguments: impl Iterator<Item = OsString>, s3: Option<OpenBucket>) -> ExitCode {
-    main_with(arguments, s3, None)
-}
-
 /// Runs raftctl. `origin` is that of `--endpoints`, if the user has not chosen them.
-pub(crate) fn main_with(
-    arguments: impl Iterator<Item = OsString>,
-    s3: Option<OpenBucket>,
-    origin: Option<Origin>,
-) -> ExitCode {
+pub(crate) fn main(arguments: impl Iterator<Item = OsString>, origin: Option<Origin>) -> ExitCode {
     let parsed = Arguments::command()
         .try_get_matches_from(arguments)
         .and_then(|matches| {
@@ -54,11 +44,11 @@ pub(crate) fn main_with(
         Command::Completions { shell } => completions::print(shell),
         Command::Version => version::print(common.output),
         Command::Demo(_) => {
-            context::this_machine(common.output).and_then(|common| run_with_threads(&common, command, s3))
+            context::this_machine(common.output).and_then(|common| run_with_threads(&common, command))
         }
         command => context::resolve(common, chosen).and_then(|common| {
             let origin = origin.unwrap_or(common.origin);
-            run_with_threads(&Common { origin, ..common }, command, s3)
+            run_with_threads(&Common { origin, ..common }, command)
         }),
     };
     match result {
@@ -76,7 +66,7 @@ fn is_on_command_line(matches: &ArgMatches, flag: &str) -> bool {
             .is_some_and(|(_, matches)| is_on_command_line(matches, flag))
 }
 
-fn run_with_threads(common: &Common, command: Command, s3: Option<OpenBucket>) -> Result<(), Failure> {
+fn run_with_threads(common: &Common, command: Command) -> Result<(), Failure> {
     let runtime = match tokio::runtime::Builder::new_multi_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -87,13 +77,13 @@ fn run_with_threads(common: &Common, command: Command, s3: Option<OpenBucket>) -
     };
     let wait = listening::Wait::of(common, &command);
     // On this thread, because the kernel kills the processes of a demo when the thread that started them ends.
-    let result = runtime.block_on(listening::report(wait, run(common, command, s3)));
+    let result = runtime.block_on(listening::report(wait, run(common, command)));
     // Does not wait for a thread that is blocked on standard input.
     runtime.shutdown_background();
     result
 }
 
-async fn run(common: &Common, command: Command, s3: Option<OpenBucket>) -> Result<(), Failure> {
+async fn run(common: &Common, command: Command) -> Result<(), Failure> {
     match command {
         Command::Demo(demo) => demo::run(&demo).await,
         Command::Client(client) => test_client::run(common, &client).await,
@@ -111,7 +101,7 @@ async fn run(common: &Common, command: Command, s3: Option<OpenBucket>) -> Resul
         }
         Command::Member(command) => member::run(common, command).await,
         Command::Snapshot(command) => snapshot::run(common, command).await,
-        Command::Archive(archive) => archive::run(common, archive, s3).await,
+        Command::Archive(archive) => archive::run(common, archive).await,
         Command::Bench(bench) => bench::run(common, &bench).await,
         Command::Context(_) | Command::Cert(_) | Command::Completions { .. } | Command::Version => Ok(()),
     }

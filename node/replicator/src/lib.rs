@@ -8,20 +8,14 @@ mod runtime;
 
 #[cfg(feature = "fuzzing")]
 pub use runtime::fuzzing;
-pub use runtime::{HttpConfig, HttpExecutor, KeyFormat, calling};
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 /// Runs the program with these arguments, of which the first is the program's name, until a signal stops it.
-/// Returns the exit code. This is for raftctl: it refuses the executor `http`.
+/// Returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    runtime::main(args, None)
-}
-
-/// Like [`main`], with the executor `http`.
-pub fn main_with(args: impl IntoIterator<Item = OsString>, http: HttpExecutor) -> ExitCode {
-    runtime::main(args, Some(http))
+    runtime::main(args)
 }
 
 /// The command line of `raft-replicator`, for generated documentation.

@@ -6,7 +6,7 @@ use std::process::Command;
 /// Packages that people build or run by themselves.
 const BUILT_ALONE: [&str; 3] = ["benchmark", "simulation", "processes"];
 /// Packages that people test by themselves. Those without network or HTTP have so few dependencies that it costs nothing.
-const TESTED_ALONE: [&str; 12] = [
+const TESTED_ALONE: [&str; 11] = [
     "key-value",
     "kubernetes-tests",
     "processes",
@@ -16,7 +16,6 @@ const TESTED_ALONE: [&str; 12] = [
     "raftctl",
     "raftlog-client",
     "raftlog-load",
-    "raftlog-replicator",
     "replicate-log",
     "state-machine",
 ];
@@ -93,17 +92,4 @@ fn packages_that_release_optimizes_less_are_fully_optimized_by_dist() {
         packages("dist"),
         "dist inherits the levels of release"
     );
-}
-
-/// `cargo run -- demo` is the first build of most users. Each of these would make it longer by an eighth or more.
-#[test]
-fn raftctl_does_not_depend_on_an_http_client() {
-    let packages = features(&["--package", "raftctl", "--edges", "normal"]);
-    for absent in ["object_store", "reqwest", "url"] {
-        let prefix = format!("{absent} v");
-        assert!(
-            !packages.keys().any(|package| package.starts_with(&prefix)),
-            "{absent}"
-        );
-    }
 }

@@ -244,7 +244,7 @@ impl Tools {
 
 fn place_programs(stage: &Path) {
     fs::create_dir_all(stage).expect("the temporary folder can be written");
-    for program in ["raft-replicator", "raftctl-archive"] {
+    for program in ["raft-replicator", "raftctl"] {
         let (from, to) = (binaries::path(program), stage.join(program));
         if !to.exists() {
             fs::copy(from, to).expect("programs can be copied");

@@ -4,7 +4,6 @@ mod args;
 mod first_start;
 mod list;
 mod monitor;
-mod program;
 mod read;
 mod restore;
 mod run;
@@ -15,7 +14,7 @@ mod verify;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use raftlog_archive::{Error, Location, OpenBucket, Store, open_folder};
+use raftlog_archive::{Error, Location, Store, open_bucket, open_folder};
 
 pub(crate) use args::ArchiveArgs;
 use args::ArchiveCommand;
@@ -25,14 +24,10 @@ use crate::{args::Common, failure::Failure, text};
 /// Maximum number of damaged objects of a cluster that `list` and `restore` name.
 const WARNINGS_MAX: usize = 10;
 
-/// Runs an `archive` command. `s3` opens archives in S3, if this program can.
-pub(crate) async fn run(
-    common: &Common,
-    arguments: ArchiveArgs,
-    s3: Option<OpenBucket>,
-) -> Result<(), Failure> {
+/// Runs an `archive` command.
+pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), Failure> {
     let (url, endpoint) = (arguments.url.clone(), arguments.endpoint.clone());
-    let open = |location, create| open(location, create, endpoint.as_deref(), s3);
+    let open = |location, create| open(location, create, endpoint.as_deref());
     match arguments.command.clone() {
         None if arguments.http_listen.is_some() => {
             service::run(common, || open(url.clone(), true), &arguments).await
@@ -55,21 +50,15 @@ pub(crate) async fn run(
     }
 }
 
-fn open(
-    location: Option<Location>,
-    create: bool,
-    endpoint: Option<&str>,
-    s3: Option<OpenBucket>,
-) -> Result<Store, Failure> {
+fn open(location: Option<Location>, create: bool, endpoint: Option<&str>) -> Result<Store, Failure> {
     let location = location.ok_or_else(|| {
         Failure::usage(
             "no archive is given: name its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/FOLDER",
         )
     })?;
-    match (location, s3) {
-        (Location::Folder(path), _) => Ok(open_folder(&path, create)?),
-        (Location::Bucket(location), Some(open)) => Ok(Store::new(open(&location, endpoint)?)),
-        (Location::Bucket(_), None) => Err(program::start()),
+    match location {
+        Location::Folder(path) => Ok(open_folder(&path, create)?),
+        Location::Bucket(location) => Ok(open_bucket(&location, endpoint)?),
     }
 }
 

@@ -77,7 +77,7 @@ fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Fail
     call.extend(certificates.flags());
     call.push(arguments.command.clone().into());
     call.extend(arguments.rest.iter().cloned());
-    Ok(run::main_with(call.into_iter(), None, Some(Origin::Forwarded)))
+    Ok(run::main(call.into_iter(), Some(Origin::Forwarded)))
 }
 
 fn ports(forwards: Vec<Forward>) -> Result<Vec<Port>, Failure> {

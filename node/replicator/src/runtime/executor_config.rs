@@ -39,19 +39,19 @@ pub(super) enum ExecutorConfig {
 
 /// The requests of the executor `http`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct HttpConfig {
+pub(super) struct HttpConfig {
     /// The value of `--http-url`.
-    pub url: String,
+    pub(super) url: String,
     /// The format of the header `Idempotency-Key`.
-    pub key_format: KeyFormat,
+    pub(super) key_format: KeyFormat,
     /// The header `Content-Type`.
-    pub content_type: String,
+    pub(super) content_type: String,
     /// A file with a line `NAME: VALUE` for each additional header.
-    pub headers: Option<PathBuf>,
+    pub(super) headers: Option<PathBuf>,
     /// A file with a bearer token.
-    pub token_file: Option<PathBuf>,
+    pub(super) token_file: Option<PathBuf>,
     /// A file with the authorities to trust, instead of those that the system trusts.
-    pub ca: Option<PathBuf>,
+    pub(super) ca: Option<PathBuf>,
 }
 
 /// How an endpoint or command is called for each operation.

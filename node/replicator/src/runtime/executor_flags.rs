@@ -9,6 +9,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use raftlog_telemetry::quantity;
 
+use super::executor::http::{headers, url};
 use super::executor::{CommandLine, DEAD_LETTERS_MIN, OnFailure};
 use crate::core::ExecutorKind;
 
@@ -35,7 +36,7 @@ pub(super) struct ExecutorFlags {
     pub(super) state_machine: Option<StateMachineUrl>,
 
     /// URL that operations are posted to, with --executor http: http:// or https://
-    #[arg(long, env = "REPLICATOR_HTTP_URL", value_name = "URL", hide_env_values = true)]
+    #[arg(long, env = "REPLICATOR_HTTP_URL", value_name = "URL", hide_env_values = true, value_parser = url::checked)]
     pub(super) http_url: Option<String>,
 
     /// Format of the header Idempotency-Key, with --executor http [default: plain]
@@ -43,7 +44,7 @@ pub(super) struct ExecutorFlags {
     pub(super) http_idempotency_key: Option<KeyFormat>,
 
     /// Content-Type of operations, with --executor http [default: application/octet-stream]
-    #[arg(long, env = "REPLICATOR_HTTP_CONTENT_TYPE", value_name = "TYPE")]
+    #[arg(long, env = "REPLICATOR_HTTP_CONTENT_TYPE", value_name = "TYPE", value_parser = headers::content_type)]
     pub(super) http_content_type: Option<String>,
 
     /// File with headers for each request, with --executor http: a line NAME: VALUE for each. Read again when it
@@ -150,7 +151,7 @@ pub(super) enum ExecMode {
 
 /// The format of the header `Idempotency-Key`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
-pub enum KeyFormat {
+pub(super) enum KeyFormat {
     /// CLUSTER/INDEX
     #[default]
     Plain,

@@ -26,7 +26,7 @@ use super::config::Config;
 use super::driver::disk_thread::DiskThread;
 use super::driver::{Driver, Stories};
 use super::executor::{
-    self, ByLines, CallMetrics, DeadLetters, Executor, Means, OnFailure, PerOperation, StateMachine,
+    self, ByLines, CallMetrics, DeadLetters, Executor, Http, Means, OnFailure, PerOperation, StateMachine,
 };
 use super::executor_config::{CallingConfig, ExecutorConfig};
 use super::executor_flags::ExecMode;
@@ -37,7 +37,6 @@ use super::handle::{self, Handle};
 use super::listen::{self, ListenAddress, Listener};
 use super::telemetry::metrics::Metrics;
 use super::telemetry::probe::ReplicatorProbe;
-use super::{HttpExecutor, WITHOUT_HTTP};
 use crate::core::{self, Replicator};
 
 /// The file in the data folder with the latest keys for tokens of clients.
@@ -46,7 +45,7 @@ const TOKEN_KEYS: &str = "token-keys.json";
 const SERVERS_END_MAX: Duration = Duration::from_secs(1);
 
 /// Runs until a signal or an error. The error is one line.
-pub(super) async fn run(config: Config, logging: &Logging, http: Option<HttpExecutor>) -> Result<(), String> {
+pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String> {
     let guard = open_guard(&config)?;
     // Signals end the process directly until it has locked the folder.
     let mut disk = open_folder(&config).await?;
@@ -87,7 +86,7 @@ pub(super) async fn run(config: Config, logging: &Logging, http: Option<HttpExec
         .announce(&config, &core.status())
         .map_err(|error| format!("cannot determine the listening addresses: {error}"))?;
     let executed = core.status().executed.index;
-    let executor = start_executor(&config, logging, http, &handle, &mut registry, runs_max, executed)?;
+    let executor = start_executor(&config, logging, &handle, &mut registry, runs_max, executed)?;
     let (executor_status, hashes) = (executor.status.clone(), executor.hashes.clone());
     let volume = Volume::of(&config.data_dir).map_err(|error| {
         format!(
@@ -264,7 +263,6 @@ impl Listeners {
 fn start_executor(
     config: &Config,
     logging: &Logging,
-    http: Option<HttpExecutor>,
     handle: &Handle,
     registry: &mut Registry,
     runs_max: usize,
@@ -284,10 +282,7 @@ fn start_executor(
         ExecutorConfig::Http {
             http: config,
             calling,
-        } => {
-            let endpoint = (http.ok_or(WITHOUT_HTTP)?.connect)(config)?;
-            endpoint.start(link, means(calling));
-        }
+        } => executor::start_calling(Http::new(config)?, link, means(calling)),
         ExecutorConfig::Exec {
             mode,
             command,

@@ -328,19 +328,17 @@ async fn old_objects_in_s3_are_deleted() {
     }
 }
 
-/// Without `raftctl-archive`, the error says how to install it.
+/// Both reach the point at which they need credentials, without the other on PATH.
 #[tokio::test]
-async fn missing_program_for_s3_is_named() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let alone = folder.path().join("raftctl");
-    // A file that this process writes can still be open in the new child of a parallel test, and then it cannot be executed.
-    let copied = std::process::Command::new("cp")
-        .arg(binaries::path("raftctl"))
-        .arg(&alone)
-        .status();
-    assert!(copied.expect("cp runs").success());
-    let listed = process::run(&alone, &["archive", "list", URL], &[]).await;
-    listed.expect(1, &["raftctl-archive", "cargo install"]);
+async fn raftctl_and_its_alias_contain_the_client_for_s3() {
+    for name in ["raftctl", "raftctl-archive"] {
+        let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+        let alone = directory.path().join(name);
+        std::fs::hard_link(binaries::path(name), &alone).expect("a new link");
+        let half = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "")];
+        let listed = process::run_with(&alone, &["archive", "list", URL], &half, &[]).await;
+        listed.expect(1, &["AWS_SECRET_ACCESS_KEY is not"]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

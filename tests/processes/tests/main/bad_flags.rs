@@ -2,8 +2,9 @@
 
 use processes::binaries;
 use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished};
+use processes::process::{self, Finished, Process};
 use processes::volume::Volume;
+use rustix::process::Signal;
 use std::fs;
 use std::net::TcpListener;
 
@@ -131,22 +132,25 @@ async fn wrong_usage_exits_with_2() {
     }
 }
 
-/// Called by the name of the replicator, `raftctl` runs it without an HTTP client.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn raftctl_refuses_the_executor_http() {
-    let folder = tempfile::tempdir().expect("the temporary folder can be written");
-    let link = folder.path().join("raft-replicator");
+async fn the_replicator_in_raftctl_has_the_executor_http() {
+    let directory = tempfile::tempdir().expect("the temporary directory can be written");
+    let link = directory.path().join("raft-replicator");
     std::os::unix::fs::symlink(binaries::path("raftctl"), &link).expect("nothing has the name");
-    let arguments = [
-        "--id",
-        "1",
-        "--executor",
-        "http",
-        "--http-url",
-        "http://127.0.0.1:1",
+    let data = format!("--data-dir={}", directory.path().join("data").display());
+    let ports = [
+        "--id=1",
+        "--listen=127.0.0.1:0",
+        "--http-listen=127.0.0.1:0",
+        &data,
     ];
-    let finished = process::run(&link, &arguments, b"").await;
-    finished.expect(2, &["--executor http", "run the program raft-replicator"]);
+    let arguments = [&ports[..], &["--executor=http", "--http-url=http://127.0.0.1:1"]].concat();
+    let mut replicator = Process::spawn("replicator", &link, &arguments);
+    replicator
+        .wait_for_line_after(0, "its ports", |line| line.contains("127.0.0.1:"))
+        .await;
+    replicator.signal(Signal::TERM);
+    assert!(replicator.wait().await.success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

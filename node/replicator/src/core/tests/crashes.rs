@@ -347,7 +347,7 @@ fn crash_repeats_only_operations_after_the_durable_executed_index() {
     let seeds = given.map_or(1..=30_u64, |seed| seed..=seed);
     let mut paths = [0; 3];
     for seed in seeds {
-        eprintln!("seed {seed}; again: {SEED}={seed} cargo test -p raftlog-replicator crash_repeats_only");
+        eprintln!("seed {seed}; again: {SEED}={seed} cargo test -p raft-replicator crash_repeats_only");
         let (dropped, restored, taken) = run(seed);
         for (path, happened) in paths.iter_mut().zip([dropped, restored, taken]) {
             *path += u32::from(happened);

@@ -1,9 +1,10 @@
 //! Executors: each kind is a task that executes the operations that the core hands out, in order, and reports
 //! its progress. Results bypass the core: they go straight to the node's stream that waits for them.
 
-pub mod calling;
+mod calling;
 mod exec;
 mod held_runs;
+pub(super) mod http;
 mod log;
 mod log_query;
 mod results;
@@ -20,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 pub(super) use calling::{CallMetrics, DEAD_LETTERS_MIN, DeadLetters, Means, OnFailure, Policy};
 pub(super) use exec::{ByLines, CommandLine, PerOperation, guard};
 pub(super) use held_runs::{HeldRuns, Run};
+pub(super) use http::Http;
 pub(super) use results::{Results, Wanted};
 pub(super) use state_machine::{FromMachine, Machine, Restore, Spool, StateMachine, ToMachine};
 

@@ -19,14 +19,14 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use super::{Link, Run, start_calling};
+use super::{Link, Run};
 use crate::core::Operation;
 use crate::runtime::query::{Answer, Query, Refused};
 use crate::runtime::telemetry::spans;
 pub(in crate::runtime) use dead_letters::{BYTES_MIN as DEAD_LETTERS_MIN, DeadLetters};
 pub(in crate::runtime) use metrics::CallMetrics;
 use policy::Next;
-pub use policy::{Executed, Failed, Kind, Outcome, RETRY_AFTER_MAX};
+pub(in crate::runtime) use policy::{Executed, Failed, Kind, Outcome, RETRY_AFTER_MAX};
 pub(in crate::runtime) use policy::{OnFailure, Policy};
 
 /// How long the current attempt may take when the process stops: an attempt that succeeds is not repeated
@@ -36,7 +36,7 @@ const STOP_GRACE: Duration = Duration::from_secs(2);
 const LINE_CHARS_MAX: usize = 500;
 
 /// A URL or a command that executes operations.
-pub trait Endpoint: fmt::Display + Send + 'static {
+pub(in crate::runtime) trait Endpoint: fmt::Display + Send + 'static {
     /// Makes a single attempt. No part of it runs on after its end, except on the other side of a connection.
     fn attempt(&mut self, call: &Call<'_>) -> impl Future<Output = Outcome> + Send;
 
@@ -44,41 +44,26 @@ pub trait Endpoint: fmt::Display + Send + 'static {
     fn end(&mut self) -> impl Future<Output = ()> + Send;
 }
 
-/// An endpoint of any type.
-pub struct AnyEndpoint(Box<dyn FnOnce(Link, Means)>);
-
-impl AnyEndpoint {
-    /// Wraps an endpoint.
-    pub fn new(endpoint: impl Endpoint) -> Self {
-        Self(Box::new(|link, means| start_calling(endpoint, link, means)))
-    }
-
-    /// Starts an executor that calls the endpoint.
-    pub(in crate::runtime) fn start(self, link: Link, means: Means) {
-        (self.0)(link, means);
-    }
-}
-
 /// An operation to be executed.
 #[derive(Debug)]
-pub struct Call<'a> {
+pub(in crate::runtime) struct Call<'a> {
     pub(super) node: NodeNumber,
     /// The cluster that committed the operation.
-    pub cluster: ClusterId,
+    pub(in crate::runtime) cluster: ClusterId,
     /// The operation.
-    pub operation: &'a Operation,
+    pub(in crate::runtime) operation: &'a Operation,
     /// The term in which the node leads, with `--execute-on leader`: an endpoint that has seen a higher term
     /// may refuse the call.
-    pub leader_term: Option<Term>,
+    pub(in crate::runtime) leader_term: Option<Term>,
     /// Timeout of an attempt.
-    pub timeout: Duration,
+    pub(in crate::runtime) timeout: Duration,
     /// The context of this attempt's span, if the operation is traced.
-    pub trace: Option<TraceContext>,
+    pub(in crate::runtime) trace: Option<TraceContext>,
 }
 
 impl Call<'_> {
     /// The idempotency key: the same in every attempt and from every replicator, and unique to the operation.
-    pub fn key(&self) -> String {
+    pub(in crate::runtime) fn key(&self) -> String {
         format!("{}/{}", self.cluster, self.operation.index)
     }
 }
@@ -382,7 +367,7 @@ async fn refuse(mut queries: mpsc::Receiver<Query>, kind: String) {
 }
 
 /// The first line that is not blank, without control characters, and truncated.
-pub fn printable_line(text: &[u8]) -> String {
+pub(in crate::runtime) fn printable_line(text: &[u8]) -> String {
     let text = String::from_utf8_lossy(text);
     let line = text.lines().map(str::trim).find(|line| !line.is_empty());
     let chars = line.unwrap_or_default().chars();

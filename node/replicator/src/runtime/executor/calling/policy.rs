@@ -5,30 +5,30 @@ use std::time::Duration;
 use bytes::Bytes;
 
 /// The longest wait that an endpoint can ask for.
-pub const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
+pub(in crate::runtime) const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
 
 /// The result of an attempt.
-pub type Outcome = Result<Executed, Failed>;
+pub(in crate::runtime) type Outcome = Result<Executed, Failed>;
 
 /// The operation is executed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct Executed {
+pub(in crate::runtime) struct Executed {
     /// Absent where it is not known.
-    pub result: Option<Bytes>,
+    pub(in crate::runtime) result: Option<Bytes>,
 }
 
 /// The operation is not executed, as far as is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Failed {
+pub(in crate::runtime) struct Failed {
     /// One line, for users.
-    pub why: String,
+    pub(in crate::runtime) why: String,
     /// Whether another attempt can succeed.
-    pub kind: Kind,
+    pub(in crate::runtime) kind: Kind,
 }
 
 /// Whether another attempt can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Kind {
+pub(in crate::runtime) enum Kind {
     /// The attempt was not made, because local configuration is missing or invalid: the operation is tried again
     /// until that is fixed.
     Unsent,
@@ -52,13 +52,13 @@ impl Kind {
 
 impl Failed {
     /// Local configuration is missing or invalid.
-    pub fn unsent(why: impl Into<String>) -> Self {
+    pub(in crate::runtime) fn unsent(why: impl Into<String>) -> Self {
         let (why, kind) = (why.into(), Kind::Unsent);
         Self { why, kind }
     }
 
     /// No endpoint or command has answered.
-    pub fn unreached(why: impl Into<String>) -> Self {
+    pub(in crate::runtime) fn unreached(why: impl Into<String>) -> Self {
         let why = why.into();
         Self {
             why,

@@ -2,8 +2,8 @@
 
 mod answer;
 mod file;
-pub(crate) mod headers;
-pub(crate) mod url;
+pub(in crate::runtime) mod headers;
+pub(in crate::runtime) mod url;
 
 use std::error::Error;
 use std::fmt;
@@ -11,12 +11,13 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
-use raftlog_replicator::calling::{Call, Endpoint, Executed, Failed, Outcome, printable_line};
-use raftlog_replicator::{HttpConfig, KeyFormat};
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, Client, ClientBuilder, RequestBuilder, Response, Url, redirect, retry};
 use tokio::time::{Instant, timeout_at};
 
+use super::calling::{Call, Endpoint, Executed, Failed, Outcome, printable_line};
+use crate::runtime::executor_config::HttpConfig;
+use crate::runtime::executor_flags::KeyFormat;
 use answer::{Head, Meaning, meaning};
 use file::FromFile;
 
@@ -29,7 +30,7 @@ const USER_AGENT: &str = concat!("raft-replicator/", env!("CARGO_PKG_VERSION"));
 const CLOUD_EVENT_TYPE: &str = "io.raftlog.operation";
 
 /// One URL, and at most one connection to it.
-pub(crate) struct Http {
+pub(in crate::runtime) struct Http {
     client: HttpClient,
     url: Url,
     content_type: String,
@@ -63,7 +64,7 @@ enum Body {
 
 impl Http {
     /// The error is one line.
-    pub(crate) fn new(config: &HttpConfig) -> Result<Self, String> {
+    pub(in crate::runtime) fn new(config: &HttpConfig) -> Result<Self, String> {
         let url = url::parse(&config.url)?;
         // Without a crypto provider in the process, building a client panics. This fails only where there already
         // is a provider.

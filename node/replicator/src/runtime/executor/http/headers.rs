@@ -77,7 +77,7 @@ fn is_own(name: &str) -> bool {
 }
 
 /// Returns the text if it is a valid value of `--http-content-type`.
-pub(crate) fn content_type(text: &str) -> Result<String, String> {
+pub(in crate::runtime) fn content_type(text: &str) -> Result<String, String> {
     let (kind, rest) = text.split_once('/').unwrap_or_default();
     if kind.is_empty() || rest.is_empty() || HeaderValue::from_str(text).is_err() {
         return Err("give a media type such as application/json".to_owned());

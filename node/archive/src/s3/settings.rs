@@ -2,9 +2,9 @@
 
 use std::path::PathBuf;
 
-use raftlog_archive::Error;
+use crate::Error;
 
-use crate::{address, credentials::Credentials};
+use super::{address, credentials::Credentials};
 
 /// The region of stores that have none, and the default of S3.
 const DEFAULT_REGION: &str = "us-east-1";

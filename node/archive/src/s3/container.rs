@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant, SystemTime},
 };
 
+use crate::Error;
 use async_trait::async_trait;
 use futures::lock::Mutex;
 use http::{Request, header::AUTHORIZATION};
@@ -17,12 +18,11 @@ use object_store::{
     aws::AwsCredential,
     client::{CredentialProvider, HttpRequestBody},
 };
-use raftlog_archive::Error;
 use raftlog_tls::secrets::shown_path;
 use reqwest::Url;
 use serde::Deserialize;
 
-use crate::{
+use super::{
     client::Http,
     credentials::{self, Variable},
     failure::Failure,

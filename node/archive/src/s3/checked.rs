@@ -8,7 +8,7 @@ use object_store::{
     client::CredentialProvider,
 };
 
-use crate::failure::Failure;
+use super::failure::Failure;
 
 /// The credentials of another provider, without white space around them.
 #[derive(Debug)]

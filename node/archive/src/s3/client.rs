@@ -2,6 +2,7 @@
 
 use std::{fs, path::Path, time::Duration};
 
+use crate::{Error, object::OBJECT_BYTES_MAX};
 use async_trait::async_trait;
 use bytes::Bytes;
 use http::{StatusCode, response::Parts};
@@ -10,10 +11,9 @@ use object_store::{
     ClientOptions,
     client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
 };
-use raftlog_archive::{Error, object::OBJECT_BYTES_MAX};
 use reqwest::{Body, Certificate, Client, ClientBuilder, Request, redirect};
 
-use crate::failure::{self, Failure};
+use super::failure::{self, Failure};
 
 /// Time limit for a request and its answer: enough for the largest object at 150 kB/s.
 const TIMEOUT: Duration = Duration::from_mins(2);

@@ -13,12 +13,12 @@ use object_store::{
     path::Path,
 };
 
-use raftlog_archive::{
+use crate::{
     BucketLocation, Error,
     objects::{Answer, Created, Objects},
 };
 
-use crate::{
+use super::{
     checked::Checked,
     client::Http,
     container::Provider,

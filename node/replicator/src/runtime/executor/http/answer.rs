@@ -16,7 +16,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use raftlog_replicator::calling::{Kind, RETRY_AFTER_MAX, printable_line};
+use crate::runtime::executor::calling::{Kind, RETRY_AFTER_MAX, printable_line};
 
 /// The status and headers of a response that decide the outcome.
 #[derive(Debug, Clone)]

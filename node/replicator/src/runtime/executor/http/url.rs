@@ -3,7 +3,7 @@
 use reqwest::Url;
 
 /// Returns the text if it is a valid value.
-pub(crate) fn checked(text: &str) -> Result<String, String> {
+pub(in crate::runtime) fn checked(text: &str) -> Result<String, String> {
     parse(text).map(|_| text.to_owned())
 }
 

@@ -14,9 +14,9 @@ use std::{
 use async_trait::async_trait;
 use object_store::{aws::AwsCredential, client::CredentialProvider};
 
-use raftlog_archive::Error;
+use crate::Error;
 
-use crate::{address, checked, container::Service, failure::Failure};
+use super::{address, checked, container::Service, failure::Failure};
 
 /// Maximum size of a file with credentials.
 const FILE_BYTES_MAX: u64 = 1 << 20;

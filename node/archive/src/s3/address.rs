@@ -1,8 +1,9 @@
 //! Checks the endpoint and the region of a store. `object_store` panics if it cannot make a request of them.
 
 use http::Uri;
-use raftlog_archive::Error;
 use reqwest::Url;
+
+use crate::Error;
 
 /// Checks the URL of a server. `origin` is the flag or the variable that it comes from.
 pub(crate) fn endpoint(origin: &str, url: &str) -> Result<String, Error> {
