@@ -103,8 +103,14 @@ async fn run_trial(trial: &[&str], results: &str) -> serde_json::Value {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn failover_measures_all_kinds() {
-    test_support::take_turns!();
-    let trial = ["failover", "--runs", "1", "--members", "3", "--clients", "4"];
+    // A transfer has to end within an election timeout, and takes several fsyncs. With the default of 150 ms, it fails while the other
+    // tests flush the disk.
+    let timings = ["--election-timeout=2s..3s", "--heartbeat-interval=200ms"];
+    let trial = [
+        &["failover", "--runs", "1", "--members", "3", "--clients", "4"][..],
+        &timings,
+    ]
+    .concat();
     let found = run_trial(&trial, "failover.json").await;
     let rows = found.pointer("/rows").and_then(|rows| rows.as_array()).unwrap();
     assert_eq!(rows.len(), 3, "{found}");
@@ -115,7 +121,6 @@ async fn failover_measures_all_kinds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watch_and_memory_report_operations_and_snapshots() {
-    test_support::take_turns!();
     let short = [
         "--duration",
         "500ms",
@@ -151,7 +156,6 @@ async fn watch_and_memory_report_operations_and_snapshots() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn variants_and_threads_are_measured() {
-    test_support::take_turns!();
     let short = [
         "--duration=500ms",
         "--warm-up=100ms",

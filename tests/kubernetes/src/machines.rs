@@ -36,10 +36,11 @@ pub struct Broken<'a> {
 }
 
 impl Machines {
-    /// Returns `None` and reports that `test` is skipped if no command is given.
-    pub fn given(test: &str) -> Option<Self> {
-        let command = requirements::variable(test, VARIABLE)?;
-        Some(Self { command })
+    /// Skips the test if no command is given.
+    pub fn given() -> Self {
+        Self {
+            command: requirements::variable(VARIABLE),
+        }
     }
 
     /// Breaks a machine.

@@ -1,8 +1,8 @@
 //! The requirements of tests, given by environment variables. A test without them is skipped, unless nothing may be
 //! skipped.
 
-pub use test_support::requirements::skip;
-use test_support::{requirements::find_on_path, variables};
+pub use test_support::requirements::{binary, go_binary, skip};
+use test_support::variables;
 
 /// The variable with the configuration file of the cluster.
 const KUBECONFIG: &str = "KUBECONFIG";
@@ -61,44 +61,27 @@ impl Images {
     }
 }
 
-/// Returns the images. Returns `None` and reports that `test` is skipped if there is no cluster, or if kubectl or helm
-/// is missing.
+/// Returns the images. Skips the test if there is no cluster, or if kubectl or helm is missing.
 ///
 /// # Panics
-/// When `RAFT_TEST_REQUIRE_ALL` is set and something is missing, and when `RAFT_TEST_IMAGES` cannot be understood.
-pub fn cluster(test: &str) -> Option<Images> {
-    for variable in [KUBECONFIG, IMAGES] {
-        if std::env::var_os(variable).is_none() {
-            skip(test, &format!("{variable} is not set"));
-            return None;
-        }
-    }
-    let all_there = ["kubectl", "helm"].into_iter().all(|name| has(test, name));
-    let given = std::env::var(IMAGES).unwrap_or_default();
-    all_there.then(|| Images::parse(&given).unwrap_or_else(|why| panic!("{why}")))
+/// When `RAFT_TEST_IMAGES` cannot be understood.
+pub fn cluster() -> Images {
+    variable(KUBECONFIG);
+    let given = variable(IMAGES);
+    binary("kubectl");
+    binary("helm");
+    Images::parse(&given).unwrap_or_else(|why| panic!("{why}"))
 }
 
-/// Returns an image that only some tests need, and reports that `test` is skipped if there is none.
-///
-/// # Panics
-/// When `RAFT_TEST_REQUIRE_ALL` is set and there is none.
-pub fn image<'a>(test: &str, name: &str, given: Option<&'a str>) -> Option<&'a str> {
-    if given.is_none() {
-        skip(test, &format!("{IMAGES} names no image for {name}"));
-    }
-    given
+/// Returns an image that only some tests need, or skips the test.
+pub fn image<'a>(name: &str, given: Option<&'a str>) -> &'a str {
+    given.unwrap_or_else(|| skip(&format!("{IMAGES} names no image for {name}")))
 }
 
-/// Returns the value of a variable, and reports that `test` is skipped if there is none.
-///
-/// # Panics
-/// When `RAFT_TEST_REQUIRE_ALL` is set and the variable is not.
-pub fn variable(test: &str, name: &str) -> Option<String> {
+/// Returns the value of a variable, or skips the test.
+pub fn variable(name: &str) -> String {
     let given = std::env::var(name).ok().filter(|text| !text.is_empty());
-    if given.is_none() {
-        skip(test, &format!("{name} is not set"));
-    }
-    given
+    given.unwrap_or_else(|| skip(&format!("{name} is not set")))
 }
 
 /// Returns how often a measurement is repeated: `RAFT_TEST_ROUNDS`, or `otherwise`.
@@ -107,18 +90,6 @@ pub fn variable(test: &str, name: &str) -> Option<String> {
 /// When the value is not a number.
 pub fn rounds(otherwise: usize) -> usize {
     variables::number(ROUNDS).unwrap_or(otherwise)
-}
-
-/// Returns whether a program is on PATH, and reports that `test` is skipped if it is not.
-///
-/// # Panics
-/// When `RAFT_TEST_REQUIRE_ALL` is set and it is not.
-pub fn has(test: &str, program: &str) -> bool {
-    let there = find_on_path(program).is_some();
-    if !there {
-        skip(test, &format!("{program} is not on PATH"));
-    }
-    there
 }
 
 #[cfg(test)]

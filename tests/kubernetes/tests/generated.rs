@@ -1,11 +1,13 @@
 //! Generated files are up to date.
 
+#![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
+
 use std::fs;
 
 use kubernetes_tests::command::{root, run, try_run};
 use kubernetes_tests::requirements;
 
-#[test]
+#[test_support::test]
 fn the_chart_has_the_crd_of_the_operator() {
     let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
     assert!(
@@ -15,7 +17,7 @@ fn the_chart_has_the_crd_of_the_operator() {
 }
 
 /// Images and charts are versioned together with the programs.
-#[test]
+#[test_support::test]
 fn all_files_have_the_same_version() {
     let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();
     let version = env!("CARGO_PKG_VERSION");
@@ -35,11 +37,10 @@ fn all_files_have_the_same_version() {
     }
 }
 
-#[test]
+#[test_support::test]
 fn install_yaml_matches_the_chart() {
-    if requirements::has("install_yaml_matches_the_chart", "helm") {
-        run("deploy/generate", &["--check"]);
-    }
+    requirements::binary("helm");
+    run("deploy/generate", &["--check"]);
 }
 
 /// Renders the chart without a connection to a cluster.
@@ -56,11 +57,9 @@ fn render(more: &[&str]) -> Result<String, String> {
 }
 
 /// `kubectl apply` would create the objects of the test like all others.
-#[test]
+#[test_support::test]
 fn only_helm_gets_the_objects_of_the_charts_test() {
-    if !requirements::has("only_helm_gets_the_objects_of_the_charts_test", "helm") {
-        return;
-    }
+    requirements::binary("helm");
     for (options, expected) in [
         (&[][..], 0),
         // Every API server has this API.
@@ -76,12 +75,9 @@ fn only_helm_gets_the_objects_of_the_charts_test() {
 }
 
 /// Options that the other tests do not use, and values that the schema rejects.
-#[test]
+#[test_support::test]
 fn the_chart_accepts_only_documented_values() {
-    const TEST: &str = "the_chart_accepts_only_documented_values";
-    if !requirements::has(TEST, "helm") {
-        return;
-    }
+    requirements::binary("helm");
     run(
         "helm",
         &[
@@ -165,3 +161,5 @@ fn the_chart_accepts_only_documented_values() {
         assert!(error.contains(named), "{values}: {error}");
     }
 }
+
+test_support::main!();

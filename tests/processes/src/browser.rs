@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 use std::process::Stdio;
 use tempfile::TempDir;
-use test_support::requirements::{find_on_path, is_root};
+use test_support::requirements::{binary, is_root};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::timeout;
@@ -58,12 +58,12 @@ pub struct Screen {
 }
 
 impl Browser {
-    /// Starts the browser; `None` if this machine has none.
+    /// Starts the browser, or skips the test.
     ///
     /// # Panics
     /// When it does not start.
-    pub async fn start() -> Option<Self> {
-        let chromium = find_on_path("chromium")?;
+    pub async fn start() -> Self {
+        let chromium = binary("chromium");
         let profile = tempfile::tempdir().expect("a temporary folder");
         let mut command = Command::new("/bin/sh");
         command.args(["-c", SCRIPT, "sh"]).arg(chromium).args(FLAGS);
@@ -95,7 +95,7 @@ impl Browser {
         let target = json!({"targetId": target["targetId"], "flatten": true});
         let session = browser.call("Target.attachToTarget", target).await;
         browser.page = session["sessionId"].as_str().map(str::to_owned);
-        Some(browser)
+        browser
     }
 
     /// Opens a page. `script` runs before those of the page.

@@ -46,16 +46,10 @@ pub struct Container {
 }
 
 impl Containerd {
-    /// Starts containerd. Returns `None` and reports that `test` is skipped if a tool or the base image is missing.
-    pub async fn start(test: &str) -> Option<Self> {
+    /// Starts containerd. Skips the test if a tool or the base image is missing.
+    pub async fn start() -> Self {
         let base_image = std::env::var(BASE_IMAGE).unwrap_or_else(|_| DEFAULT_BASE_IMAGE.into());
-        let tools = match Tools::find(&base_image).await {
-            Ok(tools) => tools,
-            Err(why) => {
-                requirements::skip(test, &why);
-                return None;
-            }
-        };
+        let tools = Tools::find(&base_image).await;
         let folder = tempfile::tempdir().expect("cannot make a temporary folder");
         let place = folder.path().display();
         let configuration = format!(
@@ -83,7 +77,7 @@ impl Containerd {
             }
         })
         .await;
-        Some(this)
+        this
     }
 
     /// Builds a target of `deploy/Dockerfile` from the programs under test, without compiling them again, and imports
@@ -221,24 +215,22 @@ impl Drop for Containerd {
 }
 
 impl Tools {
-    async fn find(base_image: &str) -> Result<Self, String> {
-        if !requirements::is_root() {
-            return Err("running containers needs root".into());
-        }
-        let find = |name: &str| requirements::find_on_path(name).ok_or(format!("{name} is not installed"));
-        find("runc")?;
+    async fn find(base_image: &str) -> Self {
+        requirements::root("run containers");
+        requirements::binary("runc");
+        let [buildah, containerd, ctr] = ["buildah", "containerd", "ctr"].map(requirements::binary);
         let tools = Self {
-            buildah: find("buildah")?,
-            containerd: find("containerd")?,
-            ctr: find("ctr")?,
+            buildah,
+            containerd,
+            ctr,
         };
         let base = process::run(&tools.buildah, &["inspect", "--type", "image", base_image], b"").await;
         if base.code != 0 {
-            return Err(format!(
+            requirements::skip(&format!(
                 "the base image {base_image} is missing: pull it, or name another image with {BASE_IMAGE}"
             ));
         }
-        Ok(tools)
+        tools
     }
 }
 

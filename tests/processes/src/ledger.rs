@@ -28,10 +28,9 @@ pub struct Python {
 }
 
 impl Python {
-    /// Finds an interpreter. Returns `None` and reports that `test` is skipped if there is none.
-    pub fn find(test: &str) -> Option<Self> {
-        let found = Self::try_find();
-        found.map_err(|why| requirements::skip(test, &why)).ok()
+    /// Finds an interpreter, or skips the test.
+    pub fn find() -> Self {
+        Self::try_find().unwrap_or_else(|why| requirements::skip(&why))
     }
 
     fn try_find() -> Result<Self, String> {

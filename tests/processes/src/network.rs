@@ -39,17 +39,13 @@ pub struct Network {
 
 impl Network {
     /// Creates a network with `nodes` pods, each with a disk of `mebibytes`, and moves the calling thread to the
-    /// bridge. Returns `None` and reports that `test` is skipped if that is impossible.
-    pub fn make(test: &str, nodes: u32, mebibytes: u32) -> Option<Self> {
-        let missing = TOOLS
-            .iter()
-            .find(|tool| requirements::find_on_path(tool).is_none());
-        let made = match missing {
-            _ if !requirements::is_root() => Err("network namespaces need root".to_owned()),
-            Some(tool) => Err(format!("{tool} is not installed")),
-            None => Self::try_make(nodes, mebibytes),
-        };
-        made.map_err(|why| requirements::skip(test, &why)).ok()
+    /// bridge. Skips the test if that is impossible.
+    pub fn make(nodes: u32, mebibytes: u32) -> Self {
+        requirements::root("create network namespaces");
+        for tool in TOOLS {
+            requirements::binary(tool);
+        }
+        Self::try_make(nodes, mebibytes).unwrap_or_else(|why| requirements::skip(&why))
     }
 
     fn try_make(nodes: u32, mebibytes: u32) -> Result<Self, String> {

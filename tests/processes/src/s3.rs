@@ -32,14 +32,9 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// Starts a server for a cluster, with its buckets in `folder`. Returns `None` and reports that `test` is skipped if the program is
-    /// missing.
-    pub async fn start(test: &str, cluster: &Cluster, folder: &Path, more: &[&str]) -> Option<Self> {
-        let Some(program) = requirements::find_go_program(PROGRAM) else {
-            // No distribution has a package of it.
-            eprintln!("SKIPPED {test}: go install github.com/versity/versitygw/cmd/versitygw@v1.8.0");
-            return None;
-        };
+    /// Starts a server for a cluster, with its buckets in `folder`. Skips the test if its binary is missing.
+    pub async fn start(cluster: &Cluster, folder: &Path, more: &[&str]) -> Self {
+        let program = requirements::go_binary(PROGRAM);
         std::fs::create_dir_all(folder.join(BUCKET)).expect("a bucket can be created");
         let mut server = Self {
             program,
@@ -49,7 +44,7 @@ impl S3 {
             process: None,
         };
         server.restart().await;
-        Some(server)
+        server
     }
 
     /// Starts the server again, and waits until it answers.

@@ -23,40 +23,33 @@ pub struct Frozen {
 }
 
 impl Volume {
-    /// Mounts a file system of `mebibytes`. Returns `None` and reports that `test` is skipped if this process may not
-    /// mount.
-    pub fn mount(test: &str, mebibytes: u32) -> Option<Self> {
-        Self::mount_with(test, &format!("size={mebibytes}m,mode=0755"))
+    /// Mounts a file system of `mebibytes`. Like the other constructors, it skips the test if this process may not mount.
+    pub fn mount(mebibytes: u32) -> Self {
+        Self::mount_with(&format!("size={mebibytes}m,mode=0755"))
     }
 
-    /// Mounts a file system of `mebibytes` for each node. Returns `None` like [`Volume::mount`].
-    pub fn mount_each(test: &str, nodes: u32, mebibytes: u32) -> Option<BTreeMap<u32, Self>> {
-        let mount = |node| Some((node, Self::mount(test, mebibytes)?));
-        (1..=nodes).map(mount).collect()
+    /// Mounts a file system of `mebibytes` for each node.
+    pub fn mount_each(nodes: u32, mebibytes: u32) -> BTreeMap<u32, Self> {
+        (1..=nodes).map(|node| (node, Self::mount(mebibytes))).collect()
     }
 
     /// Mounts a file system that cannot be written to, not even by root.
-    pub fn mount_read_only(test: &str) -> Option<Self> {
-        Self::mount_with(test, "size=1m,ro")
+    pub fn mount_read_only() -> Self {
+        Self::mount_with("size=1m,ro")
     }
 
-    /// Mounts a disk of `mebibytes` that can be frozen: an ext4 in a file. Returns `None` like [`Volume::mount`].
-    pub fn mount_disk(test: &str, mebibytes: u32) -> Option<Self> {
-        if requirements::is_root() && requirements::find_on_path("fsfreeze").is_none() {
-            requirements::skip(test, "fsfreeze is not installed");
-            return None;
-        }
-        Self::mount_file_system(test, "ext4", mebibytes)
+    /// Mounts a disk of `mebibytes` that can be frozen: an ext4 in a file.
+    pub fn mount_disk(mebibytes: u32) -> Self {
+        let volume = Self::mount_file_system("ext4", mebibytes);
+        requirements::binary("fsfreeze");
+        volume
     }
 
-    /// Mounts a file system of this type in a file. Returns `None` like [`Volume::mount`], also if there is no tool to
-    /// make it.
-    pub fn mount_file_system(test: &str, kind: &str, mebibytes: u32) -> Option<Self> {
+    /// Mounts a file system of this type in a file.
+    pub fn mount_file_system(kind: &str, mebibytes: u32) -> Self {
+        requirements::root("mount a file system");
         let tool = format!("mkfs.{kind}");
-        if requirements::is_root() && requirements::find_on_path(&tool).is_none() {
-            requirements::skip(test, &format!("{tool} is not installed"));
-            return None;
-        }
+        requirements::binary(&tool);
         let image = tempfile::NamedTempFile::new().expect("cannot make a file for a disk");
         let bytes = u64::from(mebibytes) << 20;
         image.as_file().set_len(bytes).expect("cannot make a sparse file");
@@ -65,10 +58,8 @@ impl Volume {
             .to_str()
             .expect("temporary files have plain names")
             .to_owned();
-        if requirements::is_root() {
-            run(&tool, &["-q", &path]).expect("a file system can be made in a file");
-        }
-        Self::mount_from(test, &["-t", kind, "-o", "loop", &path], Some(image))
+        run(&tool, &["-q", &path]).expect("a file system can be made in a file");
+        Self::mount_from(&["-t", kind, "-o", "loop", &path], Some(image))
     }
 
     /// Freezes the disk, so that no write completes. The disk also thaws when this process has ended, because processes
@@ -91,15 +82,12 @@ impl Volume {
         Frozen { freezer }
     }
 
-    fn mount_with(test: &str, options: &str) -> Option<Self> {
-        Self::mount_from(test, &["-t", "tmpfs", "-o", options, "raftlog-test"], None)
+    fn mount_with(options: &str) -> Self {
+        Self::mount_from(&["-t", "tmpfs", "-o", options, "raftlog-test"], None)
     }
 
-    fn mount_from(test: &str, arguments: &[&str], image: Option<tempfile::NamedTempFile>) -> Option<Self> {
-        if !requirements::is_root() {
-            requirements::skip(test, "mounting a file system needs root");
-            return None;
-        }
+    fn mount_from(arguments: &[&str], image: Option<tempfile::NamedTempFile>) -> Self {
+        requirements::root("mount a file system");
         let folder = tempfile::tempdir().expect("cannot make a folder to mount on");
         let place = folder
             .path()
@@ -107,17 +95,14 @@ impl Volume {
             .expect("temporary folders have plain names");
         if let Err(why) = run("mount", &[arguments, &[place]].concat()) {
             if why.contains("unknown filesystem type") {
-                // No tool could change that.
-                eprintln!("skipped {test}: this kernel lacks the file system: {why}");
-                return None;
+                requirements::unsupported("the kernel lacks the file system");
             }
-            requirements::skip(test, &format!("mount failed: {why}"));
-            return None;
+            requirements::skip(&format!("mount failed: {why}"));
         }
-        Some(Self {
+        Self {
             folder,
             _image: image,
-        })
+        }
     }
 
     /// The mount point.

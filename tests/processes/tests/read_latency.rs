@@ -3,6 +3,8 @@
 //!
 //! This is a separate test binary, because its threads are in another network namespace.
 
+#![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
+
 use processes::api;
 use processes::binaries;
 use processes::cluster::{Cluster, Options};
@@ -13,7 +15,6 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 use tonic::transport::Channel;
 
-const TEST: &str = "a_lease_saves_a_round_trip";
 const NODES: u32 = 3;
 const DISK_MEBIBYTES: u32 = 200;
 /// One-way delay between nodes.
@@ -68,14 +69,11 @@ impl Times {
     }
 }
 
-#[test]
+#[test_support::test]
 fn a_lease_saves_a_round_trip() {
-    test_support::take_turns!();
     // Builds the programs before this thread leaves the machine's network.
     binaries::path("raft-node");
-    let Some(network) = Network::make(TEST, NODES, DISK_MEBIBYTES) else {
-        return;
-    };
+    let network = Network::make(NODES, DISK_MEBIBYTES);
     network::runtime().block_on(measure(network));
 }
 
@@ -113,3 +111,5 @@ async fn measure(mut network: Network) {
         assert!(round > lease + DELAY, "{round:?} by round, {lease:?} by lease");
     }
 }
+
+test_support::main!();

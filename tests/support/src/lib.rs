@@ -1,15 +1,17 @@
 //! Helpers for the tests of several packages. This package has few dependencies, so that every package can use it.
 //!
-//! - [`requirements`] skips tests whose tools are missing, and [`turn`] leaves long tests to other runs.
+//! - [`requirements`] skips tests whose tools are missing, and [`harness`] reports them as ignored.
 //! - [`cargo`] starts builds, and [`alerts`] shortens the durations in alert rules.
 //! - [`variables`] reads numbers from environment variables.
 //! - [`wait`] polls conditions, [`process`] reads `/proc`, and [`port`] reserves ports.
 
 pub mod alerts;
 pub mod cargo;
+pub mod harness;
 pub mod port;
 pub mod process;
 pub mod requirements;
-pub mod turn;
 pub mod variables;
 pub mod wait;
+
+pub use test_macros::test;

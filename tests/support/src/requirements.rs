@@ -1,38 +1,54 @@
-//! Requirements of tests, besides Rust and a C compiler. A test without them reports it and is skipped.
+//! Requirements of tests, besides Rust and a C compiler. A test without them is skipped, which needs [`harness`](crate::harness).
 
-use std::io::Write as _;
 use std::path::PathBuf;
 
-/// With any value, a skipped test fails. It is for machines that have everything that tests need.
-pub const REQUIRE_ALL: &str = "RAFT_TEST_REQUIRE_ALL";
+use crate::harness::Skipped;
 
-/// Reports on stderr that `test` is skipped and why, even if test output is captured.
+/// With any value, a skipped test fails. It is for hosts that have everything that tests need.
+const REQUIRE_ALL: &str = "RAFT_TEST_REQUIRE_ALL";
+
+/// Ends the test, which is reported as ignored for this reason.
 ///
 /// # Panics
-/// When [`REQUIRE_ALL`] is set.
-pub fn skip(test: &str, why: &str) {
+/// When `RAFT_TEST_REQUIRE_ALL` is set.
+pub fn skip(why: &str) -> ! {
     assert!(
         std::env::var_os(REQUIRE_ALL).is_none(),
-        "{test} would be skipped, and {REQUIRE_ALL} is set: {why}"
+        "the test would be skipped, and {REQUIRE_ALL} is set: {why}"
     );
-    let _ = writeln!(std::io::stderr(), "SKIPPED {test}: {why}");
+    unsupported(why)
 }
 
-/// Returns the path of a program on PATH.
-pub fn find_on_path(program: &str) -> Option<PathBuf> {
+/// Like [`skip`], even with `RAFT_TEST_REQUIRE_ALL`: for a feature of the kernel, which no installation can add.
+pub fn unsupported(why: &str) -> ! {
+    std::panic::resume_unwind(Box::new(Skipped(why.to_owned())))
+}
+
+/// Returns the path of a binary on PATH, or skips the test.
+pub fn binary(name: &str) -> PathBuf {
+    find_on_path(name).unwrap_or_else(|| skip(&format!("{name} is not on PATH")))
+}
+
+/// Returns the path of a binary on PATH or in the directory of `go install`, or skips the test.
+pub fn go_binary(name: &str) -> PathBuf {
+    let installed = std::env::home_dir().map(|home| home.join("go/bin").join(name));
+    let found = find_on_path(name).or(installed.filter(|path| path.is_file()));
+    found.unwrap_or_else(|| skip(&format!("{name} is not on PATH: see docs/development.md")))
+}
+
+/// Skips the test unless this process is root. `purpose` completes "root is needed to".
+pub fn root(purpose: &str) {
+    if !is_root() {
+        skip(&format!("root is needed to {purpose}"));
+    }
+}
+
+/// Returns the path of a binary on PATH.
+pub fn find_on_path(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path)
-        .map(|folder| folder.join(program))
+        .map(|directory| directory.join(name))
         .find(|candidate| candidate.is_file())
-}
-
-/// Returns the path of a program that `go install` has installed, which may not be on PATH.
-pub fn find_go_program(program: &str) -> Option<PathBuf> {
-    let in_go_folder = || {
-        let home = std::env::var_os("HOME")?;
-        Some(PathBuf::from(home).join("go/bin").join(program)).filter(|path| path.is_file())
-    };
-    find_on_path(program).or_else(in_go_folder)
 }
 
 /// Whether this process has the permissions of root, for example to mount file systems and run containers.

@@ -1,5 +1,6 @@
 //! Wrong flags, unusable files and invalid messages: an error in one line, the right exit code, and no panic.
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
@@ -24,7 +25,7 @@ fn refused(what: &str, output: &Output, code: i32, expected: &str) {
     );
 }
 
-#[test]
+#[test_support::test]
 fn wrong_usage_prints_one_line_and_exits_with_2() {
     for (args, expected) in [
         (&["--frobnicate"][..], "--frobnicate"),
@@ -56,7 +57,7 @@ fn wrong_usage_prints_one_line_and_exits_with_2() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn folders_ports_and_sockets_in_use_are_reported() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -98,7 +99,7 @@ fn folders_ports_and_sockets_in_use_are_reported() {
     refused("a socket", &output(command), 1, "another process listens there");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn an_unusable_folder_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("file");
@@ -143,7 +144,7 @@ async fn an_unusable_folder_is_reported() {
 }
 
 /// With an empty log, the replicator would execute all operations again.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_folder_without_its_log_is_refused() {
     let folder = tempfile::tempdir().unwrap();
     let used = folder.path().join("used");
@@ -178,7 +179,7 @@ fn segment(folder: &Path) -> std::path::PathBuf {
         .unwrap()
 }
 
-#[test]
+#[test_support::test]
 fn garbage_on_a_port_does_not_affect_the_replicator() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -198,7 +199,7 @@ fn garbage_on_a_port_does_not_affect_the_replicator() {
     assert_eq!(program.get("/livez"), (200, "ok\n".to_owned()));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn an_invalid_feed_ends_only_its_stream() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -233,7 +234,7 @@ async fn an_invalid_feed_ends_only_its_stream() {
     assert_eq!(again.position().await.last.unwrap().index, 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn special_bytes_are_escaped_on_one_line() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -265,16 +266,31 @@ async fn special_bytes_are_escaped_on_one_line() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn a_port_in_use_leaves_the_folder_unchanged() {
     let folder = tempfile::tempdir().unwrap();
     let holder = TcpListener::bind("127.0.0.1:0").unwrap();
-    let mut command = Command::new(env!("CARGO_BIN_EXE_raft-replicator"));
     let taken = holder.local_addr().unwrap().to_string();
-    command
-        .args(["--id", "1", "--listen", &taken, "--data-dir"])
-        .arg(folder.path());
-    refused("a port", &output(command), 1, &taken);
-    drop(holder);
-    Program::start(folder.path());
+    let refused_start = || {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raft-replicator"));
+        command
+            .args(["--id", "1", "--listen", &taken, "--data-dir"])
+            .arg(folder.path());
+        refused("a port", &output(command), 1, &taken);
+    };
+    // The lock is taken before the ports, because the previous process may still hold both.
+    let files = || -> BTreeMap<_, _> {
+        let entries = fs::read_dir(folder.path()).unwrap().map(Result::unwrap);
+        let data = entries.filter(|entry| entry.file_name() != "lock");
+        data.map(|entry| (entry.file_name(), fs::read(entry.path()).unwrap()))
+            .collect()
+    };
+    refused_start();
+    assert_eq!(files().into_keys().next(), None);
+
+    drop(Program::start(folder.path()));
+    let before = files();
+    assert!(!before.is_empty());
+    refused_start();
+    assert!(files() == before);
 }

@@ -63,7 +63,7 @@ fn stale(from_index: u64, to_index: u64) -> ReadRequest {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn operations_are_read_byte_for_byte_also_after_a_kill() {
     let folder = tempfile::tempdir().unwrap();
     // Small operations, all byte values, 1 MiB, and more operations than are kept in memory.
@@ -109,7 +109,7 @@ async fn operations_are_read_byte_for_byte_also_after_a_kill() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_watch_returns_committed_operations_as_they_arrive() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -136,7 +136,7 @@ async fn a_watch_returns_committed_operations_as_they_arrive() {
     assert_eq!(watch_until(&mut later, 4).await, [3, 4]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_read_waits_for_the_commit_index_of_the_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -190,7 +190,7 @@ async fn a_read_waits_for_the_commit_index_of_the_cluster() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -221,7 +221,7 @@ async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
     assert_eq!(watch.await.unwrap(), [1, 2, 3]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -267,7 +267,7 @@ async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
     assert_eq!(ended.await.expect("there is a free place").unwrap().len(), 1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn clients_cannot_take_all_connections_from_the_node() {
     let folder = tempfile::tempdir().unwrap();
     let unlimited = command(folder.path());
@@ -295,7 +295,7 @@ async fn clients_cannot_take_all_connections_from_the_node() {
     });
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn the_grpc_health_equals_the_readiness() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());

@@ -88,7 +88,7 @@ fn wait(what: &str, mut condition: impl FnMut() -> bool) {
     });
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_command_gets_the_operation_on_stdin_and_its_metadata_as_variables() {
     let mut pod = Pod::start(
         r#"echo "$RAFTLOG_INDEX $RAFTLOG_TERM $RAFTLOG_CLUSTER_ID $RAFTLOG_IDEMPOTENCY_KEY $RAFTLOG_NODE" >> calls
@@ -116,7 +116,7 @@ async fn a_command_gets_the_operation_on_stdin_and_its_metadata_as_variables() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_command_may_ignore_its_stdin_and_its_output_is_truncated() {
     let mut pod = Pod::start("exec head -c 1000000 /dev/zero", &[]);
     let log = Log::of(std::iter::repeat_n(vec![7; 1 << 20], 3));
@@ -130,7 +130,7 @@ async fn a_command_may_ignore_its_stdin_and_its_output_is_truncated() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn the_exit_code_decides_about_retries_and_the_last_line_is_reported() {
     let mut pod = Pod::start(
         r#"echo $RAFTLOG_INDEX >> calls
@@ -160,7 +160,7 @@ async fn the_exit_code_decides_about_retries_and_the_last_line_is_reported() {
     assert_eq!(pod.numbers("calls"), [1, 2, 2, 3, 3, 4, 4, 5, 5, 6]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_missing_command_is_reported_and_retried() {
     let folder = TempDir::new().unwrap();
     let missing = folder.path().join("missing");
@@ -187,7 +187,7 @@ const FAMILY: &str = r#"echo $$ >> pids
    setsid sh -c '(trap "" TERM HUP; echo $$ > /dev/null; exec sleep 1000) & echo $! >> pids'
 "#;
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_command_that_takes_too_long_is_killed_with_its_descendants_before_a_retry() {
     // Each run checks whether a process of an earlier run still exists.
     let script = format!(
@@ -210,7 +210,7 @@ async fn a_command_that_takes_too_long_is_killed_with_its_descendants_before_a_r
     assert!(pids.iter().all(|pid| !is_running(*pid)), "{pids:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn processes_of_a_command_end_with_the_replicator() {
     let script = format!("{FAMILY}\nsleep 1000");
     for lines in [false, true] {
@@ -241,13 +241,9 @@ async fn processes_of_a_command_end_with_the_replicator() {
 }
 
 /// A replicator that is process 1 adopts all processes that lose their parent.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_replicator_that_is_process_1_leaves_no_zombies() {
-    if !requirements::is_root() {
-        let test = "exec_executor::a_replicator_that_is_process_1_leaves_no_zombies";
-        requirements::skip(test, "a PID namespace needs root");
-        return;
-    }
+    requirements::root("create a PID namespace");
     let folder = TempDir::new().unwrap();
     let inner = command(&folder.path().join("data"));
     let mut outer = Command::new("unshare");
@@ -283,7 +279,7 @@ fn script(act: &str) -> String {
     format!("act() {{\n index=${{1%-*}}\n case $1 in\n{act}\n *) answer $index;;\n esac\n}}\n{LINES}")
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_process_in_lines_mode_answers_each_operation_with_a_line() {
     let mut pod = Pod::start_lines(&script(""), &[]);
     let mut log = Log::of([&b"\x00\xff\n"[..], b"two", b"three"]);
@@ -327,7 +323,7 @@ async fn a_process_in_lines_mode_answers_each_operation_with_a_line() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn after_any_failure_a_new_process_starts_with_the_unanswered_operation() {
     let act = r#"2-1) exit 3;;
        3-1) echo "{\"index\":4,\"ok\":true}";;
@@ -367,7 +363,7 @@ async fn after_any_failure_a_new_process_starts_with_the_unanswered_operation() 
 }
 
 /// An answer above 1 MiB used to be an error, so that the operation was executed again and again.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn an_answer_of_any_length_ends_its_operation() {
     let act = r#"1-*) printf '{"result":"'; head -c 3000000 /dev/zero | base64 -w 0; echo '","ok":true,"index":1}';;
        2-*) printf '{"index":2,"ok":true,"trace":[0'; yes ,1 | head -n 2000000 | tr -d '\n'; echo ']}';;
@@ -390,7 +386,7 @@ async fn an_answer_of_any_length_ends_its_operation() {
 
 /// Without its guard, a process that moved to its own session is not found. It keeps the output of the other process
 /// open.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_process_that_outlives_a_killed_guard_does_not_block_execution() {
     let act = r"2-1) setsid sh -c 'echo $$ > left; exec sleep 600' & while [ ! -s left ]; do :; done; kill -KILL $PPID; sleep 600;;";
     let mut pod = Pod::start_lines(&script(act), &[]);
@@ -403,7 +399,7 @@ async fn a_process_that_outlives_a_killed_guard_does_not_block_execution() {
     assert!(killed.unwrap().success());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_skipped_operation_is_recorded_with_the_error_of_the_process() {
     let act = r#"2-*) echo "{\"index\":2,\"error\":\"no such account\",\"retry\":false}";;
        3-*) echo out of luck >&2; exit 4;;"#;
@@ -426,7 +422,7 @@ async fn a_skipped_operation_is_recorded_with_the_error_of_the_process() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost() {
     let seed = variables::number(SEED).unwrap_or_else(rand::random);
     println!("{SEED}={seed}");

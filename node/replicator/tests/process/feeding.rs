@@ -12,7 +12,7 @@ use tonic::transport::{Endpoint, Uri};
 use crate::mock_node::{Identity, Log, MockNode, NODE_1};
 use crate::program::{Program, command, executed};
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn an_operation_prints_its_lines_in_order() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -39,7 +39,7 @@ async fn an_operation_prints_its_lines_in_order() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations() {
     const BATCH: usize = 500;
     let folder = tempfile::tempdir().unwrap();
@@ -98,7 +98,7 @@ async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations(
     assert_eq!(program.get("/readyz").0, 200);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_stopped_replicator_repeats_no_operation() {
     let folder = tempfile::tempdir().unwrap();
     let mut program = Program::start(folder.path());
@@ -122,7 +122,7 @@ async fn a_stopped_replicator_repeats_no_operation() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn another_cluster_and_another_node_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -187,7 +187,7 @@ async fn another_cluster_and_another_node_are_refused() {
     assert_eq!(new.position().await.last.unwrap().index, 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_new_stream_replaces_the_previous_stream() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -199,7 +199,7 @@ async fn a_new_stream_replaces_the_previous_stream() {
     new.progress(|progress| progress.executed_index == 1).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
     let folder = tempfile::tempdir().unwrap();
     for wrong in [true, false] {
@@ -232,7 +232,7 @@ async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_blocked_stdout_delays_only_execution() {
     let folder = tempfile::tempdir().unwrap();
     let (program, held_up) = Program::start_held_up(command(folder.path()));
@@ -264,7 +264,7 @@ async fn a_blocked_stdout_delays_only_execution() {
         .wait("the last commit line", |lines| lines.contains(&last));
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_node_can_connect_over_a_unix_socket() {
     let folder = tempfile::tempdir().unwrap();
     let socket = folder.path().join("r.sock");

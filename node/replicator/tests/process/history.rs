@@ -102,7 +102,7 @@ fn metric(program: &Program, name: &str) -> u64 {
     value.unwrap_or_else(|| panic!("{name}: {metrics}"))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn operations_are_dropped_at_the_retention_limits_and_not_before() {
     // These operations need more than three segments, which have at most 64 MiB.
     const OPERATIONS: usize = 200;
@@ -139,7 +139,7 @@ async fn operations_are_dropped_at_the_retention_limits_and_not_before() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
     let folder = tempfile::tempdir().unwrap();
     let program = start(folder.path(), &["--retain-operations", "1"]);
@@ -207,7 +207,7 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
     assert!(most < 160 * MIB as u64, "{most} bytes");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_watch_resumes_after_its_token_at_any_replicator() {
     let log = Log::numbered(40);
     let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
@@ -240,7 +240,7 @@ async fn a_watch_resumes_after_its_token_at_any_replicator() {
     assert_eq!(read_to(&mut now, 40).await.0.len(), 20);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_token_of_a_different_history_is_refused() {
     let (ours, theirs) = (
         Log::numbered(20),
@@ -303,7 +303,7 @@ async fn a_token_of_a_different_history_is_refused() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_token_before_a_dropped_operation_is_refused_with_the_first_held_index() {
     let folder = tempfile::tempdir().unwrap();
     let program = start(folder.path(), &["--retain-operations", "1"]);

@@ -83,7 +83,7 @@ impl Pod {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn each_operation_is_posted_as_a_cloud_event_with_an_idempotency_key() {
     let answer = |index: u64, _| Act::Answer(200, "", format!("did {index}").into_bytes());
     let pod = Pod::start(answer, &[]);
@@ -128,7 +128,7 @@ async fn each_operation_is_posted_as_a_cloud_event_with_an_idempotency_key() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn operations_stay_complete_and_in_order_when_the_endpoint_fails() {
     let script = |index: u64, times: usize| match (index % 12, times) {
         (1, 1) => Act::status(503),
@@ -167,7 +167,7 @@ async fn operations_stay_complete_and_in_order_when_the_endpoint_fails() {
     assert_eq!(pod.metric("raft_replicator_execution_stopped"), 0);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn the_replicator_connects_to_a_restarted_endpoint() {
     let log = Log::numbered(33);
     let mut pod = Pod::start(is_done, &[]);
@@ -192,7 +192,7 @@ async fn the_replicator_connects_to_a_restarted_endpoint() {
     assert_eq!(pod.endpoint.indexes(), (1..=33).collect::<Vec<_>>());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_long_body_is_truncated_and_an_incomplete_body_is_no_result() {
     let script = |index: u64, _| match index {
         1 => Act::Endless,
@@ -219,7 +219,7 @@ async fn a_long_body_is_truncated_and_an_incomplete_body_is_no_result() {
     assert_eq!(pod.endpoint.indexes(), [1, 2, 3, 4]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_permanent_failure_stops_execution_until_a_restart() {
     let script = |index: u64, _| match index {
         3 => Act::Answer(422, "", b"no such account\nat all".to_vec()),
@@ -259,7 +259,7 @@ async fn a_permanent_failure_stops_execution_until_a_restart() {
     assert_eq!(pod.endpoint.indexes(), [1, 2, 3, 3, 4, 5]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn execution_stops_after_the_maximum_of_attempts() {
     let script = |index: u64, _| Act::status(if index == 2 { 500 } else { 200 });
     let pod = Pod::start(script, &["--attempts-max", "4"]);
@@ -269,7 +269,7 @@ async fn execution_stops_after_the_maximum_of_attempts() {
     assert_eq!(pod.endpoint.indexes(), [1, 2, 2, 2, 2]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_skipped_operation_is_recorded_before_the_next_is_executed() {
     let script = |index: u64, _| match index {
         2 => Act::Answer(410, "", b"nobody".to_vec()),
@@ -312,7 +312,7 @@ async fn a_skipped_operation_is_recorded_before_the_next_is_executed() {
     assert!(results.iter().all(|result| !result.available), "{results:?}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_redirect_is_reported_with_a_solution_and_not_followed() {
     let elsewhere = TcpListener::bind("127.0.0.1:0").unwrap();
     let target = elsewhere.local_addr().unwrap();
@@ -340,7 +340,7 @@ fn assert_unused(listener: &TcpListener) {
 
 /// The endpoint asks for a longer wait than the maximum of the replicator. By 409 it reports that an earlier attempt is
 /// still running, as the IETF draft for `Idempotency-Key` has it.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn the_replicator_waits_as_long_as_retry_after_says() {
     let script = |_, times| match times {
         1 => Act::Answer(409, "Retry-After: 1\r\n", Vec::new()),
@@ -355,7 +355,7 @@ async fn the_replicator_waits_as_long_as_retry_after_says() {
 }
 
 /// The token is renewed while an operation waits for it.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn headers_come_from_flags_and_files_that_are_read_again() {
     let files = TempDir::new().unwrap();
     let path = |name| files.path().join(name).to_str().unwrap().to_owned();
@@ -404,7 +404,7 @@ async fn headers_come_from_flags_and_files_that_are_read_again() {
 }
 
 /// A pod can start before the Secret with its token exists.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn no_operation_is_skipped_while_the_token_is_missing() {
     let files = TempDir::new().unwrap();
     let token = files.path().join("token");
@@ -425,7 +425,7 @@ async fn no_operation_is_skipped_while_the_token_is_missing() {
     assert_eq!(pod.endpoint.indexes(), [1, 2]);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
     let files = TempDir::new().unwrap();
     let token = files.path().join("token");
@@ -439,7 +439,7 @@ async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
 }
 
 /// The environment has variables for a proxy, which are ignored.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn the_replicator_uses_no_proxy() {
     let endpoint = Endpoint::new(is_done);
     let (serving, folder) = (endpoint.serve(None), TempDir::new().unwrap());
@@ -458,7 +458,7 @@ async fn the_replicator_uses_no_proxy() {
 }
 
 /// The certificate is that of a private authority, as within a company.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
     let endpoint = Endpoint::new(is_done);
     let (tls, authority) = certified("127.0.0.1");
@@ -520,7 +520,7 @@ fn certified(name: &str) -> (TlsAcceptor, String) {
 }
 
 /// Only execution waits for an endpoint that hangs.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn an_endpoint_that_hangs_affects_neither_memory_nor_readiness_nor_the_exit() {
     let script = |index: u64, _| if index == 1 { Act::status(200) } else { Act::Hang };
     let mut pod = Pod::start(script, &[]);
@@ -550,7 +550,7 @@ async fn an_endpoint_that_hangs_affects_neither_memory_nor_readiness_nor_the_exi
     assert_eq!(pod.endpoint.state().done, (1..=96).collect::<Vec<_>>());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost() {
     let seed = variables::number(SEED).unwrap_or_else(rand::random);
     println!("{SEED}={seed}");
@@ -614,7 +614,7 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
 
 /// Each call contains the term in which its leader leads. A call that is refused for that reason, or that is pending
 /// when the node no longer leads, is neither given up nor reported as a failure afterwards.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_fenced_leader_stops_and_executes_when_it_leads_again() {
     let leading = |leads, term, execute_after| {
         Message::Leading(Leading {

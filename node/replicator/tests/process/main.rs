@@ -17,3 +17,5 @@ mod queries;
 mod runs;
 mod snapshots;
 mod state_machines;
+
+test_support::main!();

@@ -14,7 +14,7 @@ fn leading(leads: bool, term: u64, execute_after: u64) -> Message {
     })
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_replicator_executes_after_the_mark_only_while_its_node_leads() {
     let folder = tempfile::tempdir().unwrap();
     let mut on_leader = command(folder.path());
@@ -53,7 +53,7 @@ async fn a_replicator_executes_after_the_mark_only_while_its_node_leads() {
     assert!(lines.iter().any(|line| line == notice), "{lines:#?}");
 }
 
-#[test]
+#[test_support::test]
 fn a_state_machine_cannot_execute_only_on_the_leader() {
     let folder = tempfile::tempdir().unwrap();
     let mut wrong = command(folder.path());

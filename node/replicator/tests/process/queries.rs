@@ -14,7 +14,7 @@ fn refusal(answer: &QueryAnswer) -> Option<(QueryRefusal, &str)> {
     Some((refused.why(), &refused.message))
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn the_log_executor_answers_queries_for_executed_operations() {
     let folder = TempDir::new().unwrap();
     let program = Program::start(folder.path());
@@ -59,7 +59,7 @@ async fn the_log_executor_answers_queries_for_executed_operations() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_query_that_is_too_long_ends_the_stream() {
     let folder = TempDir::new().unwrap();
     let program = Program::start(folder.path());

@@ -41,7 +41,7 @@ pub(crate) fn check(runs: &[Run]) -> Result<(), String> {
     Ok(())
 }
 
-#[test]
+#[test_support::test]
 fn lost_repeated_and_reordered_operations_are_found() {
     let run = |executed_before, indexes: &[u64]| Run {
         recorded_before: executed_before,

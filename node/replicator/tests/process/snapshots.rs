@@ -56,7 +56,7 @@ fn assert_dropped(status: &Status, first: u64) {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     let log = Log::numbered(110);
     let chunk = snapshot_of(&Log(log.0[..100].to_vec())).await;
@@ -118,7 +118,7 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     assert_eq!(status["first_index"], 101);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_restored_replicator_reports_it_and_continues_at_once() {
     let log = Log::numbered(60);
     let chunk = snapshot_of(&Log(log.0[..50].to_vec())).await;
@@ -148,7 +148,7 @@ async fn a_restored_replicator_reports_it_and_continues_at_once() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn an_invalid_snapshot_ends_only_its_stream() {
     let folder = tempfile::tempdir().unwrap();
     let program = Program::start(folder.path());
@@ -179,7 +179,7 @@ async fn an_invalid_snapshot_ends_only_its_stream() {
     assert_eq!(position.executed.unwrap().index, 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn early_operations_are_dropped_once_the_node_holds_snapshots() {
     let folder = tempfile::tempdir().unwrap();
     let mut little = command(folder.path());

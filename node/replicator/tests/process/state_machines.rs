@@ -74,7 +74,7 @@ async fn feed(node: &MockNode, log: &Log, from: u64, to: u64) {
     node.feed(&log.0[first - 1..last], to).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn each_operation_is_applied_once_and_has_a_result_while_processes_are_killed() {
     let log = Log::numbered(60);
     let mut pod = Pod::start();
@@ -116,7 +116,7 @@ async fn each_operation_is_applied_once_and_has_a_result_while_processes_are_kil
     assert_eq!(pod.machine.indexes(), (1..=60).collect::<Vec<_>>());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_failed_operation_is_reported_and_retried_until_it_succeeds() {
     let log = Log::numbered(9);
     let pod = Pod::start();
@@ -146,7 +146,7 @@ async fn a_failed_operation_is_reported_and_retried_until_it_succeeds() {
 }
 
 /// As if an upgraded program had lost its last operations, and applied them again by other rules.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn hashes_of_results_are_served_and_follow_the_state() {
     // The response is larger than a connection's window.
     const LAST: u64 = 20_000;
@@ -193,7 +193,7 @@ async fn hashes_of_results_are_served_and_follow_the_state() {
     assert_eq!(pod.result_hashes(0).await, [], "hashes are in memory only");
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn an_operation_with_a_result_of_any_length_is_applied_once() {
     let log = Log::numbered(3);
     let pod = Pod::start();
@@ -212,7 +212,7 @@ async fn an_operation_with_a_result_of_any_length_is_applied_once() {
 }
 
 /// The failure used to be reported until the next operation, which may take days.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_failure_ends_when_the_state_machine_returns_without_a_new_operation() {
     let log = Log::numbered(3);
     let mut pod = Pod::start();
@@ -228,7 +228,7 @@ async fn a_failure_ends_when_the_state_machine_returns_without_a_new_operation()
 }
 
 /// A state machine that connects again can still fail at the operation.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_failure_is_reported_until_the_operation_is_applied() {
     let log = Log::numbered(3);
     let pod = Pod::start();
@@ -241,7 +241,7 @@ async fn a_failure_is_reported_until_the_operation_is_applied() {
     assert_eq!(status.failure.unwrap().index, 3);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_state_machine_answers_queries_or_refuses_them() {
     let log = Log::numbered(3);
     let mut pod = Pod::start();
@@ -287,7 +287,7 @@ async fn snapshot(node: &mut MockNode, id: u64) -> (Snapshot, Vec<u8>) {
 }
 
 /// A pause follows each failed copy. Meanwhile operations are applied.
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn failed_copies_are_reported_and_hold_up_no_operations() {
     const OPERATIONS: u64 = 30;
     let log = Log::numbered(OPERATIONS);
@@ -349,7 +349,7 @@ async fn open_until_it_needs_state(pod: &Pod) -> MockNode {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_snapshot_has_the_state_and_another_state_machine_continues_from_it() {
     let log = Log::numbered(9);
     let pod = Pod::start();
@@ -375,7 +375,7 @@ async fn a_snapshot_has_the_state_and_another_state_machine_continues_from_it() 
     assert!(other.machine.state().bytes == state);
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
     // More than the two segments that are always kept, with the least retention.
     let log = Log::of(std::iter::repeat_n(vec![7; 1 << 20], 200));
@@ -420,7 +420,7 @@ async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
     assert!(pod.machine.indexes().is_empty());
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[test_support::test]
 async fn the_state_of_another_cluster_is_refused_and_no_operation_is_applied() {
     let log = Log::numbered(3);
     let pod = Pod::start();

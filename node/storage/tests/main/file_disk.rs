@@ -13,7 +13,7 @@ use raftlog_storage::{Disk, DiskErrorKind, FileDisk, FileName, Op, OpenError, Ou
 
 pub(crate) const FILE: FileName = FileName::named("some-file");
 
-#[test]
+#[test_support::test]
 fn error_names_the_process_that_uses_the_folder() {
     let folder = tempfile::tempdir().unwrap();
     let first = FileDisk::open(folder.path()).unwrap();
@@ -28,7 +28,7 @@ fn error_names_the_process_that_uses_the_folder() {
 
 /// Regression: a pod that was deleted by force runs beside its successor for a while, and the successor failed again
 /// and again.
-#[test]
+#[test_support::test]
 fn open_waits_for_a_folder_in_use() {
     let folder = tempfile::tempdir().unwrap();
     let first = FileDisk::open(folder.path()).unwrap();
@@ -44,7 +44,7 @@ fn open_waits_for_a_folder_in_use() {
     second.join().unwrap().unwrap();
 }
 
-#[test]
+#[test_support::test]
 fn unusable_folder_is_reported() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("file");
@@ -56,16 +56,20 @@ fn unusable_folder_is_reported() {
             "{line}"
         );
     }
-    if rustix::process::geteuid().is_root() {
-        eprintln!("skipped: root may write to read-only folders");
-        return;
-    }
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o500)).unwrap();
-    let line = FileDisk::open(folder.path()).unwrap_err().to_string();
+    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o555)).unwrap();
+    let open_without_privileges = || {
+        // Root may write anywhere. On Linux, each thread has a user of its own.
+        if test_support::requirements::is_root() {
+            rustix::thread::set_thread_uid(rustix::thread::Uid::from_raw(65_534)).unwrap();
+        }
+        FileDisk::open(folder.path()).unwrap_err().to_string()
+    };
+    let line = std::thread::scope(|scope| scope.spawn(open_without_privileges).join().unwrap());
+    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o700)).unwrap();
     assert!(line.contains("ermission denied"), "{line}");
 }
 
-#[test]
+#[test_support::test]
 fn files_are_written_filled_read_replaced_and_removed() {
     let folder = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(&folder.path().join("new/folder")).unwrap();
@@ -130,7 +134,7 @@ fn files_are_written_filled_read_replaced_and_removed() {
     assert!(matches!(disk.execute(&Op::Volume), Ok(Outcome::Volume(1..))));
 }
 
-#[test]
+#[test_support::test]
 fn identity_is_stored_as_text_and_damage_is_detected() {
     let folder = tempfile::tempdir().unwrap();
     let mut disk = FileDisk::open(folder.path()).unwrap();

@@ -96,7 +96,7 @@ fn records(visits: &[Visit<Entry>]) -> Vec<u64> {
     visits.iter().map(index).collect()
 }
 
-#[test]
+#[test_support::test]
 fn log_survives_restarts_and_spans_segments() {
     let folder = tempfile::tempdir().unwrap();
     let mut expected = Vec::new();
@@ -128,7 +128,7 @@ fn log_survives_restarts_and_spans_segments() {
     assert!(events.contains(&read));
 }
 
-#[test]
+#[test_support::test]
 fn files_of_other_programs_remain() {
     let folder = with_log(3);
     fs::create_dir(folder.path().join("lost+found")).unwrap();
@@ -152,7 +152,7 @@ fn files_of_other_programs_remain() {
     assert!(folder.path().join("log-1").exists() && folder.path().join("lost+found").exists());
 }
 
-#[test]
+#[test_support::test]
 fn damage_in_the_middle_is_reported_with_file_and_offset() {
     let folder = with_log(10);
     // A batch with a single entry takes 3 sectors. The third batch follows the header and two batches.
@@ -164,7 +164,7 @@ fn damage_in_the_middle_is_reported_with_file_and_offset() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn damage_at_the_end_is_remembered() {
     let folder = with_log(3);
     overwrite(&segment(folder.path(), 1), 512 + 2 * 3 * 512 + 100, b"damage");
@@ -180,7 +180,7 @@ fn damage_at_the_end_is_remembered() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn truncated_segment_is_refused() {
     // In the middle of the last batch, and between two batches.
     for length in [512 + 3 * 3 * 512 - 700, 512 + 2 * 3 * 512] {
@@ -210,7 +210,7 @@ fn truncated_segment_is_refused() {
     assert!(refusal(folder.path()).contains("log-0000000000000001 is corrupt at offset 0: it is missing"));
 }
 
-#[test]
+#[test_support::test]
 fn other_versions_and_owners_are_refused() {
     let folder = with_log(1);
     let mut disk = FileDisk::open(folder.path()).unwrap();
@@ -239,7 +239,7 @@ fn other_versions_and_owners_are_refused() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn error_of_the_visitor_is_reported_with_the_position() {
     let folder = with_log(3);
     let mut disk = FileDisk::open(folder.path()).unwrap();
@@ -255,13 +255,10 @@ fn error_of_the_visitor_is_reported_with_the_position() {
 }
 
 /// Needs a file system that can be filled: a small tmpfs, which only root may mount.
-#[test]
+#[test_support::test]
 fn appends_wait_for_a_full_disk_and_none_is_lost() {
     let folder = tempfile::tempdir().unwrap();
-    let Some(_mounted) = Tmpfs::mount(folder.path(), "size=4m") else {
-        eprintln!("skipped: mounting a tmpfs takes root");
-        return;
-    };
+    let _mounted = Tmpfs::mount(folder.path(), "size=4m");
     let hog = folder.path().join("hog");
     fs::write(&hog, vec![1; 3 << 20]).unwrap();
     let (mut disk, mut wal, ..) = open(folder.path()).unwrap();
@@ -298,14 +295,14 @@ fn appends_wait_for_a_full_disk_and_none_is_lost() {
 struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    fn mount(folder: &Path, options: &str) -> Option<Self> {
+    fn mount(folder: &Path, options: &str) -> Self {
+        test_support::requirements::root("mount a file system");
         let mut command = std::process::Command::new("mount");
         command.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(folder);
-        let mounted = command
-            .stderr(std::process::Stdio::null())
-            .status()
-            .is_ok_and(|status| status.success());
-        mounted.then(|| Self(folder.to_owned()))
+        if !command.status().is_ok_and(|status| status.success()) {
+            test_support::requirements::skip("a tmpfs cannot be mounted");
+        }
+        Self(folder.to_owned())
     }
 }
 
@@ -320,7 +317,7 @@ impl Drop for Tmpfs {
 }
 
 /// Dropped segments in real files are reused, also after restarts.
-#[test]
+#[test_support::test]
 fn size_of_a_compacted_log_in_real_files_is_limited() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut index = 0;

@@ -3,6 +3,8 @@
 //! Randomized tests print the command that repeats a failed run. `STORAGE_SEED` selects a single seed, and
 //! `STORAGE_RUNS` sets the number of seeds.
 
+#![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
+
 mod compaction;
 mod dying_disk;
 mod file_disk;
@@ -11,3 +13,5 @@ mod log;
 mod numbered;
 mod seeds;
 mod snapshots;
+
+test_support::main!();

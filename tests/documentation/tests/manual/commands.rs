@@ -12,11 +12,9 @@ use test_support::{cargo, requirements};
 /// The command that keeps the first terminal busy.
 const DEMO: &str = "cargo run --release -- demo\n";
 
-#[test]
+#[test_support::test]
 fn commands_of_the_readme_pass() {
-    let Some(_network) = network("commands_of_the_readme_pass") else {
-        return;
-    };
+    let _network = network("commands_of_the_readme_pass");
     let blocks = blocks("README.md");
     assert_eq!(blocks[0], DEMO);
     assert!(
@@ -29,11 +27,9 @@ fn commands_of_the_readme_pass() {
     demo.stop();
 }
 
-#[test]
+#[test_support::test]
 fn commands_of_the_quickstart_pass() {
-    let Some(_network) = network("commands_of_the_quickstart_pass") else {
-        return;
-    };
+    let _network = network();
     let blocks = blocks("docs/quickstart.md");
     assert_eq!(blocks[0], DEMO);
     let demo = Demo::start();
@@ -44,16 +40,13 @@ fn commands_of_the_quickstart_pass() {
 }
 
 /// A network for this thread and its child processes, so that the default ports are free.
-fn network(test: &str) -> Option<Namespace> {
-    if !requirements::is_root() {
-        requirements::skip(test, "a separate network needs root");
-        return None;
-    }
+fn network() -> Namespace {
+    requirements::root("create a network namespace");
     let network = Namespace::network_and_mounts().unwrap_or_else(|why| panic!("{why}"));
     network.enter_network().unwrap_or_else(|why| panic!("{why}"));
     let up = Command::new("ip").args(["link", "set", "lo", "up"]).status();
     assert!(up.is_ok_and(|status| status.success()), "cannot use loopback");
-    Some(network)
+    network
 }
 
 /// The blocks of a page that are marked as `sh`: they can be pasted.

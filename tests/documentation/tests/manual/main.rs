@@ -12,7 +12,7 @@ use std::path::Path;
 use documentation::{pages, root, sources};
 use regex::Regex;
 
-#[test]
+#[test_support::test]
 fn generated_tables_are_up_to_date() {
     for page in pages::all(&root()).unwrap() {
         let text = fs::read_to_string(root().join(&page)).unwrap();
@@ -27,7 +27,7 @@ fn generated_tables_are_up_to_date() {
 }
 
 /// The generated tables contain only the variables of flags.
-#[test]
+#[test_support::test]
 fn every_environment_variable_is_documented() {
     /// `raftctl demo` sets this for the processes that it starts.
     const INTERNAL: &str = "RAFTCTL_DEMO_PARENT";
@@ -56,7 +56,7 @@ fn every_environment_variable_is_documented() {
     assert!(missing.is_empty(), "no page in docs/ names {missing:?}");
 }
 
-#[test]
+#[test_support::test]
 fn every_link_leads_to_a_file_and_a_heading() {
     let link = Regex::new(r"\]\(([^)\s]+)\)").unwrap();
     let code = Regex::new(r"(?s)```.*?```|`[^`\n]*`").unwrap();
@@ -110,3 +110,5 @@ fn headings(page: &Path) -> BTreeSet<String> {
     }
     anchors
 }
+
+test_support::main!();

@@ -63,7 +63,7 @@ fn queries() -> Vec<String> {
         .collect()
 }
 
-#[test]
+#[test_support::test]
 fn alerts_and_dashboard_use_documented_metrics() {
     let rows = Regex::new(r"(?m)^\| `([a-z_]+)` \|").unwrap();
     let page = read("docs/monitoring.md");
@@ -91,7 +91,7 @@ fn alerts_and_dashboard_use_documented_metrics() {
     assert!(used > 50, "{used} metrics");
 }
 
-#[test]
+#[test_support::test]
 fn every_alert_has_a_runbook() {
     let runbooks = headings(&root().join(RUNBOOKS));
     let alerts = alerts();
@@ -129,7 +129,7 @@ fn every_alert_has_a_runbook() {
     }
 }
 
-#[test]
+#[test_support::test]
 fn panels_of_the_dashboard_have_their_own_places() {
     let (mut ids, mut taken) = (BTreeSet::new(), BTreeSet::new());
     for panel in panels() {
@@ -168,19 +168,9 @@ fn promtool(arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-fn has_promtool(test: &str) -> bool {
-    let found = requirements::find_on_path("promtool").is_some();
-    if !found {
-        requirements::skip(test, "promtool of Prometheus is not on PATH");
-    }
-    found
-}
-
-#[test]
+#[test_support::test]
 fn alerts_fire_when_they_should() {
-    if !has_promtool("alerts_fire_when_they_should") {
-        return;
-    }
+    requirements::binary("promtool");
     let (cluster, operator) = (
         format!("{ALERTS}/cluster.yaml"),
         format!("{ALERTS}/operator.yaml"),
@@ -204,11 +194,9 @@ fn alerts_fire_when_they_should() {
     }
 }
 
-#[test]
+#[test_support::test]
 fn queries_of_the_dashboard_are_valid() {
-    if !has_promtool("queries_of_the_dashboard_are_valid") {
-        return;
-    }
+    requirements::binary("promtool");
     let queries = queries();
     let rules: Vec<Value> = queries
         .iter()

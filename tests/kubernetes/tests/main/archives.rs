@@ -19,14 +19,8 @@ const KEY: &str = "archiver";
 const SECRET: &str = "the-secret-of-the-archiver";
 
 pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
-    let test = "an_archive_in_s3_is_the_origin_of_a_new_cluster";
-    let Some(machines) = Machines::given(test) else {
-        return;
-    };
-    let Some(program) = requirements::find_go_program(PROGRAM) else {
-        // No distribution has a package of it.
-        return eprintln!("SKIPPED {test}: go install github.com/versity/versitygw/cmd/versitygw@v1.8.0");
-    };
+    let machines = Machines::given();
+    let program = requirements::go_binary(PROGRAM);
     let installed = Installation::new("archive", images);
     let folder = tempfile::tempdir().unwrap();
     fs::create_dir(folder.path().join("backups")).unwrap();

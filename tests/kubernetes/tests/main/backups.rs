@@ -11,14 +11,9 @@ use serde_json::json;
 const REPLICAS: u32 = 5;
 
 pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(images: &Images) {
-    let test = "a_cluster_without_volumes_is_restored_by_the_documented_commands";
-    let Some(key_value) = requirements::image(test, "key-value", images.key_value.as_deref()) else {
-        return;
-    };
+    let key_value = requirements::image("key-value", images.key_value.as_deref());
     // It has a shell, like the public image in the manifest.
-    let Some(shell) = requirements::image(test, "ledger", images.ledger.as_deref()) else {
-        return;
-    };
+    let shell = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("backup", images);
     let mut spec = small(REPLICAS);
     spec["replicator"] = json!({"executor": {"stateMachine": {"image": key_value}}});

@@ -16,10 +16,7 @@ const MARK: &str = "RAFT_TEST_RUN";
 const STATE_MACHINE: &str = "state-machine";
 
 pub(crate) fn a_hanging_endpoint_keeps_pods_in_their_service(images: &Images) {
-    let test = "a_hanging_endpoint_keeps_pods_in_their_service";
-    let Some(python) = requirements::image(test, "ledger", images.ledger.as_deref()) else {
-        return;
-    };
+    let python = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("http", images);
     let receiver = Receiver::hanging(&installed, python);
     let http = json!({
@@ -118,12 +115,9 @@ pub(crate) fn a_crashing_state_machine_is_reported_and_repaired_by_the_spec(imag
 }
 
 pub(crate) fn a_key_value_store_survives_restarts_of_containers_and_pods(images: &Images) {
-    let test = "a_key_value_store_survives_restarts_of_containers_and_pods";
-    let Some(image) = requirements::image(test, "key-value", images.key_value.as_deref()) else {
-        return;
-    };
+    let image = requirements::image("key-value", images.key_value.as_deref());
     let installed = Installation::new("kv", images);
-    let machines = Machines::new(test, &installed, image);
+    let machines = Machines::new(&installed, image);
     machines.executed(&["put greeting hello", "cas greeting hello goodbye", "get greeting"]);
     machines.all_answer("get greeting", "value goodbye");
     for (node, from, to) in [(1, "goodbye", "one"), (2, "one", "two"), (3, "two", "three")] {
@@ -136,12 +130,9 @@ pub(crate) fn a_key_value_store_survives_restarts_of_containers_and_pods(images:
 }
 
 pub(crate) fn a_python_ledger_applies_each_transfer_once_under_kills(images: &Images) {
-    let test = "a_python_ledger_applies_each_transfer_once_under_kills";
-    let Some(image) = requirements::image(test, "ledger", images.ledger.as_deref()) else {
-        return;
-    };
+    let image = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("ledger", images);
-    let machines = Machines::new(test, &installed, image);
+    let machines = Machines::new(&installed, image);
     let rounds = requirements::rounds(12);
     machines.executed(&[&format!("open alice {}", 1_000 * rounds), "open bob 0"]);
     // Each container and each pod is killed in turn, while transfers continue.
@@ -174,23 +165,18 @@ pub(crate) fn a_python_ledger_applies_each_transfer_once_under_kills(images: &Im
 
 /// A cluster whose operations are applied by containers.
 struct Machines<'a> {
-    test: &'static str,
     cluster: RaftCluster<'a>,
     toolbox: Toolbox<'a>,
 }
 
 impl<'a> Machines<'a> {
-    fn new(test: &'static str, installed: &'a Installation, image: &str) -> Self {
+    fn new(installed: &'a Installation, image: &str) -> Self {
         let env = json!([{"name": MARK, "value": installed.namespace()}]);
         let machine = json!({"image": image, "env": env});
         let cluster = RaftCluster::create(installed, "demo", &spec(&json!({ "stateMachine": machine })));
         cluster.until_ready(REPLICAS);
         let toolbox = Toolbox::new(installed, None);
-        Self {
-            test,
-            cluster,
-            toolbox,
-        }
+        Self { cluster, toolbox }
     }
 
     /// Submits operations, and waits until they are executed. If an answer is lost, the client submits again in the
@@ -240,8 +226,7 @@ impl<'a> Machines<'a> {
             .unwrap_or_else(|why| panic!("{why}"));
         if containers::processes(&[&format!("{MARK}={}", self.cluster.installation().namespace())]).is_empty()
         {
-            requirements::skip(self.test, "containers do not run on this machine: none is killed");
-            return;
+            requirements::skip("containers do not run on this machine: none is killed");
         }
         let found = eventually(&format!("{container} of {pod} to run"), || {
             let found = self.processes(&pod, container);

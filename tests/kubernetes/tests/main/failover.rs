@@ -73,10 +73,7 @@ pub(crate) fn deleting_the_leader_pod_transfers_leadership_without_loss(images: 
 }
 
 pub(crate) fn a_new_leader_is_elected_when_the_leaders_machine_fails(images: &Images) {
-    let test = "a_new_leader_is_elected_when_the_leaders_machine_fails";
-    let Some(machines) = Machines::given(test) else {
-        return;
-    };
+    let machines = Machines::given();
     let installed = Installation::alone("machines", images);
     let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
     cluster.until_ready(REPLICAS);

@@ -118,15 +118,15 @@ impl Life<'_> {
 
     /// Changes the image of all nodes, and of the test client.
     fn change_image(&self) {
-        let Some(image) = &self.cluster.installation().images().node_next else {
-            requirements::skip("a change of image", "RAFT_TEST_IMAGES has no node-next=IMAGE");
-            return;
-        };
+        let image = requirements::image(
+            "node-next",
+            self.cluster.installation().images().node_next.as_deref(),
+        );
         self.step("restarted with another image", || {
             self.cluster.patch(&json!({"image": {"node": image}}));
         });
         let told = self.cluster.text("/status/images/node");
-        assert_eq!(told.as_ref(), Ok(image));
+        assert_eq!(told.as_deref(), Ok(image));
     }
 
     /// `kubectl rollout restart` replaces every pod.

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use kubernetes_tests::requirements::{self, Images};
 use libtest_mimic::{Arguments, Trial};
-use test_support::turn::Turn;
+use test_support::harness;
 
 mod archives;
 mod backups;
@@ -32,8 +32,8 @@ mod upgrades;
 
 /// The number of tests that run at the same time, unless `--test-threads` is given.
 const AT_ONCE: usize = 4;
-/// Chooses among [`PARTS`]: `K/N` or `none`. The first steps run unless it names a part.
-const TURN: &str = "RAFT_TEST_KUBERNETES_TURN";
+/// With the value `no`, all tests are ignored, even if there is a cluster or `RAFT_TEST_REQUIRE_ALL` is set.
+const SWITCH: &str = "RAFT_TEST_KUBERNETES";
 
 type Test = (&'static str, fn(&Images));
 
@@ -46,88 +46,58 @@ macro_rules! test {
     };
 }
 
-/// Each part takes less than five minutes on two cores. In a part, the longest test comes first.
-const PARTS: [&[Test]; 10] = [
-    &[
-        test!(executors::a_python_ledger_applies_each_transfer_once_under_kills),
-        test!(majority::a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster),
-        test!(deletion::kept_volumes_are_adopted_and_others_are_deleted_without_an_operator),
-        test!(manifests::kubectl_apply_works_on_either_side),
-    ],
-    &[
-        test!(archives::an_archive_in_s3_is_the_origin_of_a_new_cluster),
-        test!(trouble::missing_requirements_are_reported_and_recovery_is_automatic),
-        test!(deletion::a_deleted_stateful_set_is_recreated_without_data_loss),
-        test!(executors::a_crashing_state_machine_is_reported_and_repaired_by_the_spec),
-        test!(manifests::pods_follow_the_spec_and_other_objects_the_labels),
-    ],
-    &[
-        test!(security::tokens_grant_permissions_and_certificates_are_replaced_under_load),
-        test!(upgrades::the_first_release_gets_tls_under_load_and_can_return_before),
-        test!(rotation::a_cluster_serves_with_certificates_near_expiry_and_without_an_operator),
-        test!(security::a_wrong_certificate_of_the_user_is_reported_and_replaced),
-        test!(trouble::invalid_specs_are_rejected_with_the_required_change),
-    ],
-    &[
-        test!(operators::a_killed_operator_continues_at_any_step),
-        test!(operators::an_upgraded_operator_rolls_clusters_one_by_one),
-        test!(backups::a_cluster_without_volumes_is_restored_by_the_documented_commands),
-        test!(deletion::volumes_kept_after_scaling_down_revive_no_removed_member),
-        test!(deletion::a_cluster_recreated_at_once_starts_empty),
-    ],
-    &[
-        test!(monitoring::pod_monitors_find_all_programs_and_the_operators_alerts_fire),
-        test!(executors::a_key_value_store_survives_restarts_of_containers_and_pods),
-        test!(plugin::kubectl_raft_needs_only_the_name_of_a_cluster),
-        test!(executors::a_hanging_endpoint_keeps_pods_in_their_service),
-        test!(storage::a_cluster_with_full_disks_is_not_available),
-    ],
+const TESTS: &[Test] = &[
+    test!(first_steps::the_sample_cluster_prints_the_documented_log_lines),
+    test!(executors::a_python_ledger_applies_each_transfer_once_under_kills),
+    test!(majority::a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster),
+    test!(deletion::kept_volumes_are_adopted_and_others_are_deleted_without_an_operator),
+    test!(manifests::kubectl_apply_works_on_either_side),
+    test!(archives::an_archive_in_s3_is_the_origin_of_a_new_cluster),
+    test!(trouble::missing_requirements_are_reported_and_recovery_is_automatic),
+    test!(deletion::a_deleted_stateful_set_is_recreated_without_data_loss),
+    test!(executors::a_crashing_state_machine_is_reported_and_repaired_by_the_spec),
+    test!(manifests::pods_follow_the_spec_and_other_objects_the_labels),
+    test!(security::tokens_grant_permissions_and_certificates_are_replaced_under_load),
+    test!(upgrades::the_first_release_gets_tls_under_load_and_can_return_before),
+    test!(rotation::a_cluster_serves_with_certificates_near_expiry_and_without_an_operator),
+    test!(security::a_wrong_certificate_of_the_user_is_reported_and_replaced),
+    test!(trouble::invalid_specs_are_rejected_with_the_required_change),
+    test!(operators::a_killed_operator_continues_at_any_step),
+    test!(operators::an_upgraded_operator_rolls_clusters_one_by_one),
+    test!(backups::a_cluster_without_volumes_is_restored_by_the_documented_commands),
+    test!(deletion::volumes_kept_after_scaling_down_revive_no_removed_member),
+    test!(deletion::a_cluster_recreated_at_once_starts_empty),
+    test!(monitoring::pod_monitors_find_all_programs_and_the_operators_alerts_fire),
+    test!(executors::a_key_value_store_survives_restarts_of_containers_and_pods),
+    test!(plugin::kubectl_raft_needs_only_the_name_of_a_cluster),
+    test!(executors::a_hanging_endpoint_keeps_pods_in_their_service),
+    test!(storage::a_cluster_with_full_disks_is_not_available),
     // These run alone.
-    &[
-        test!(life::a_cluster_is_scaled_and_repaired_under_load),
-        test!(operators::a_standby_operator_takes_over_within_twenty_seconds),
-    ],
-    &[
-        test!(life::a_cluster_is_restarted_and_paused_under_load),
-        test!(deletion::a_member_removed_while_its_pod_is_missing_rejoins_as_a_new_member),
-    ],
-    &[
-        test!(life::a_new_image_is_rolled_out_and_a_broken_image_is_stopped),
-        test!(failover::deleting_the_leader_pod_transfers_leadership_without_loss),
-    ],
-    &[
-        test!(failover::a_new_leader_is_elected_when_the_leaders_machine_fails),
-        test!(rotation::both_authorities_are_replaced_under_load),
-    ],
-    &[
-        test!(storage::a_member_on_a_lost_machine_is_reported_and_replaced),
-        test!(trouble::an_invalid_object_from_an_older_schema_is_degraded),
-    ],
+    test!(life::a_cluster_is_scaled_and_repaired_under_load),
+    test!(operators::a_standby_operator_takes_over_within_twenty_seconds),
+    test!(life::a_cluster_is_restarted_and_paused_under_load),
+    test!(deletion::a_member_removed_while_its_pod_is_missing_rejoins_as_a_new_member),
+    test!(life::a_new_image_is_rolled_out_and_a_broken_image_is_stopped),
+    test!(failover::deleting_the_leader_pod_transfers_leadership_without_loss),
+    test!(failover::a_new_leader_is_elected_when_the_leaders_machine_fails),
+    test!(rotation::both_authorities_are_replaced_under_load),
+    test!(storage::a_member_on_a_lost_machine_is_reported_and_replaced),
+    test!(trouble::an_invalid_object_from_an_older_schema_is_degraded),
 ];
 
 fn main() -> ExitCode {
     let mut arguments = Arguments::from_args();
     arguments.test_threads.get_or_insert(AT_ONCE);
-    let turn = Turn::from_variable(TURN);
-    let first_steps = test!(first_steps::the_sample_cluster_prints_the_documented_log_lines);
-    let mut trials = vec![trial(first_steps).with_ignored_flag(matches!(turn, Turn::Part { .. }))];
-    for (number, part) in (0..).zip(PARTS) {
-        let is_left_out = !turn.has_number(number);
-        trials.extend(
-            part.iter()
-                .map(|&test| trial(test).with_ignored_flag(is_left_out)),
-        );
-    }
-    // Takes minutes: cargo test -p kubernetes-tests --test main -- --ignored two_hundred
+    let is_off = std::env::var_os(SWITCH).is_some_and(|value| value == "no");
+    let mut trials: Vec<_> = TESTS
+        .iter()
+        .map(|&test| trial(test).with_ignored_flag(is_off))
+        .collect();
+    // A measurement: cargo test -p kubernetes-tests --test main -- --ignored two_hundred
     trials.push(trial(test!(many::two_hundred_clusters_need_few_resources)).with_ignored_flag(true));
     libtest_mimic::run(&arguments, trials).exit_code()
 }
 
 fn trial((name, test): Test) -> Trial {
-    Trial::test(name, move || {
-        if let Some(images) = requirements::cluster(name) {
-            test(&images);
-        }
-        Ok(())
-    })
+    harness::trial(name, move || test(&requirements::cluster()))
 }

@@ -13,7 +13,7 @@ use kubernetes_tests::requirements::{self, Images};
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use test_support::{alerts, requirements::find_on_path};
+use test_support::alerts;
 
 const MODULE: &str = "github.com/prometheus-operator/prometheus-operator@v0.92.1";
 const ADDRESS: &str = "127.0.0.1:19090";
@@ -210,21 +210,11 @@ fn enable(installed: &Installation, values: &[&str]) {
 }
 
 pub(crate) fn pod_monitors_find_all_programs_and_the_operators_alerts_fire(images: &Images) {
-    let test = "pod_monitors_find_all_programs_and_the_operators_alerts_fire";
-    if find_on_path("go").is_none() {
-        // Like other tests with Go modules, also where all tests are required.
-        return eprintln!("SKIPPED {test}: go is not on PATH");
+    for name in ["go", "prometheus", "promtool"] {
+        requirements::binary(name);
     }
-    let ledger = requirements::image(test, "ledger", images.ledger.as_deref());
-    let (Some(ledger), Some(machines)) = (ledger, Machines::given(test)) else {
-        return;
-    };
-    if !["prometheus", "promtool"]
-        .iter()
-        .all(|program| requirements::has(test, program))
-    {
-        return;
-    }
+    let ledger = requirements::image("ledger", images.ledger.as_deref());
+    let machines = Machines::given();
     let _definitions = Definitions::create();
     let installed = Installation::new("monitoring", images);
     enable(&installed, &["serviceMonitor.enabled=true"]);

@@ -108,10 +108,7 @@ impl Moments {
 
 /// There are two replicas, and the machine of the active replica crashes.
 pub(crate) fn a_standby_operator_takes_over_within_twenty_seconds(images: &Images) {
-    let test = "a_standby_operator_takes_over_within_twenty_seconds";
-    let Some(machines) = Machines::given(test) else {
-        return;
-    };
+    let machines = Machines::given();
     let installed = Installation::alone("lease", images);
     installed.set(&["replicas=2"]);
     let cluster = RaftCluster::create(&installed, "demo", &small(1));

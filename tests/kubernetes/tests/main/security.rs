@@ -129,10 +129,7 @@ fn replace_certificates(installed: &Installation, writer: &Writer<'_>) {
 
 /// The key in the Secret of the spec belongs to another certificate, also while a node restarts. A program in Python submits by token meanwhile.
 pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &Images) {
-    let test = "a_wrong_certificate_of_the_user_is_reported_and_replaced";
-    let Some(python) = requirements::image(test, "ledger", images.ledger.as_deref()) else {
-        return;
-    };
+    let python = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("own", images);
     let namespace = installed.namespace();
     let authority = Authority::create("company", SystemTime::now()).unwrap();

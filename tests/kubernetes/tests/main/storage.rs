@@ -27,7 +27,6 @@ const LOAD: [&str; 7] = [
 ];
 
 pub(crate) fn a_cluster_with_full_disks_is_not_available(images: &Images) {
-    let test = "a_cluster_with_full_disks_is_not_available";
     let installed = Installation::new("full", images);
     // Without snapshots, the log grows until the disk is full.
     let mut spec = small(3);
@@ -38,8 +37,7 @@ pub(crate) fn a_cluster_with_full_disks_is_not_available(images: &Images) {
     let endpoints = cluster.endpoints(3);
     let load = [&["--endpoints", &endpoints][..], &LOAD].concat();
     if toolbox.raftctl(&load).is_ok() {
-        requirements::skip(test, "volumes are larger than requested");
-        return;
+        requirements::skip("volumes are larger than requested");
     }
     let available = cluster.until("Available", false);
     assert_eq!(available.reason, "DiskFull", "{available:?}");
@@ -51,10 +49,7 @@ pub(crate) fn a_cluster_with_full_disks_is_not_available(images: &Images) {
 }
 
 pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Images) {
-    let test = "a_member_on_a_lost_machine_is_reported_and_replaced";
-    let Some(machines) = Machines::given(test) else {
-        return;
-    };
+    let machines = Machines::given();
     let installed = Installation::alone("lost", images);
     let _permission = Permission::grant(&installed);
     let mut spec = small(3);
@@ -70,11 +65,9 @@ pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Image
         pods == 1 && !spared.contains(name)
     };
     let Some(lost) = placed.iter().find(may_break) else {
-        requirements::skip(
-            test,
-            &format!("no machine can be broken: {placed:?}, operator on {spared:?}"),
-        );
-        return;
+        requirements::skip(&format!(
+            "no machine can be broken: {placed:?}, operator on {spared:?}"
+        ));
     };
     let toolbox = Toolbox::new(&installed, spared.first().map(String::as_str));
     let writer = Writer::start(&toolbox, &cluster);

@@ -227,8 +227,7 @@ pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &Images
     let installed = Installation::alone("older", images);
     if !installed.owns_definition() {
         let why = "the definition of RaftClusters was there before, and is not the test's to change";
-        requirements::skip(test, why);
-        return;
+        requirements::skip(why);
     }
     let definition = Definition::weakened();
     let odd = RaftCluster::create(&installed, "even", &json!({"replicas": 4}));

@@ -12,16 +12,8 @@ const REPLICAS: u32 = 3;
 
 /// The spec requires TLS from the beginning, which the images do not know.
 pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images: &Images) {
-    let test = "the_first_release_gets_tls_under_load_and_can_return_before";
-    let (node, replicator) = (&images.node_released, &images.replicator_released);
-    let released = requirements::image(test, "node-released", node.as_deref()).zip(requirements::image(
-        test,
-        "replicator-released",
-        replicator.as_deref(),
-    ));
-    let Some((node, replicator)) = released else {
-        return;
-    };
+    let node = requirements::image("node-released", images.node_released.as_deref());
+    let replicator = requirements::image("replicator-released", images.replicator_released.as_deref());
     let released = json!({"node": node, "replicator": replicator});
     let latest = json!({"node": images.node, "replicator": images.replicator});
     let installed = Installation::new("released", images);

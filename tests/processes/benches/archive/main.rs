@@ -10,6 +10,7 @@ use std::process::ExitCode;
 use clap::{Parser, Subcommand};
 use processes::cluster::Cluster;
 use processes::s3::S3;
+use test_support::requirements;
 
 const URL: &str = "s3://backups/archive";
 
@@ -46,8 +47,8 @@ async fn main() -> ExitCode {
 }
 
 async fn start_s3(cluster: &Cluster) -> Result<S3, String> {
-    let s3 = S3::start("archive", cluster, &cluster.folder().join("s3"), &[]).await;
-    s3.ok_or_else(|| "There is no S3 server.".to_owned())
+    requirements::find_on_path("versitygw").ok_or("versitygw is not on PATH: see docs/development.md")?;
+    Ok(S3::start(cluster, &cluster.folder().join("s3"), &[]).await)
 }
 
 /// The archive at [`URL`], without the server.

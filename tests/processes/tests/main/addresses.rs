@@ -28,7 +28,7 @@ async fn wait_until_listed(cluster: &Cluster, nodes: &[u32]) {
 
 /// All nodes move with their data at the same time, then one of them alone. At last one of them recovers without the others, at yet another
 /// address.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn nodes_keep_their_data_when_their_addresses_change() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     cluster.submit(1, "before").await.expect("a leader");
@@ -75,13 +75,9 @@ async fn nodes_keep_their_data_when_their_addresses_change() {
 }
 
 /// The nodes know each other by name. Their addresses stay the same, but the leader dies while no name can be resolved.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_leader_is_elected_while_names_cannot_be_resolved() {
-    const TEST: &str = "a_leader_is_elected_while_names_cannot_be_resolved";
-    test_support::take_turns!();
-    if !requirements::is_root() {
-        return requirements::skip(TEST, "mount namespaces need root");
-    }
+    requirements::root("create mount namespaces");
     let folder = tempfile::tempdir().expect("cannot make a temporary folder");
     let (hosts, sources) = (folder.path().join("hosts"), folder.path().join("nsswitch.conf"));
     fs::write(&hosts, "127.0.0.1 raft-1 raft-2 raft-3\n").expect("a file can be written");

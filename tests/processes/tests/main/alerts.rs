@@ -13,24 +13,12 @@ use processes::process::Process;
 use processes::volume::Volume;
 use processes::wait::{eventually, holds_for};
 use serde_json::{Value, json};
-use test_support::{alerts, requirements, turn};
+use test_support::{alerts, requirements};
 
 use crate::{failing_snapshots, situations};
 
 const ALERTS: &str = include_str!("../../../../charts/raft-operator/files/alerts/cluster.yaml");
 const DASHBOARD: &str = include_str!("../../../../charts/raft-operator/files/dashboard.json");
-
-/// The program, if it is installed and the test has its turn.
-fn prometheus(test: &str) -> Option<PathBuf> {
-    if !turn::is_now(test) {
-        return None;
-    }
-    let found = requirements::find_on_path("prometheus");
-    if found.is_none() {
-        requirements::skip(test, "prometheus is not on PATH");
-    }
-    found
-}
 
 struct Prometheus {
     port: u16,
@@ -175,11 +163,9 @@ impl Prometheus {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn alerts_fire_while_members_and_executors_fail() {
-    let Some(binary) = prometheus("alerts_fire_while_members_and_executors_fail") else {
-        return;
-    };
+    let binary = requirements::binary("prometheus");
     let mut options = Options::quick().of(3);
     let command = json!(["sh", "-c", r#"test "$(cat)" != poison"#]).to_string();
     let executor = [
@@ -212,15 +198,10 @@ async fn alerts_fire_while_members_and_executors_fail() {
     prometheus.expect(&["RaftExecutionStopped"]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn alerts_fire_for_a_full_disk() {
-    let test = "alerts_fire_for_a_full_disk";
-    let Some(binary) = prometheus(test) else {
-        return;
-    };
-    let Some(volume) = Volume::mount(test, 64) else {
-        return;
-    };
+    let binary = requirements::binary("prometheus");
+    let volume = Volume::mount(64);
     let cluster = situations::on_volume(&volume, 1).await;
     let prometheus = Prometheus::start(&cluster, &binary);
     volume.fill(0);
@@ -232,15 +213,10 @@ async fn alerts_fire_for_a_full_disk() {
     prometheus.expect_none().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn alerts_fire_for_a_stalled_disk() {
-    let test = "alerts_fire_for_a_stalled_disk";
-    let Some(binary) = prometheus(test) else {
-        return;
-    };
-    let Some(volume) = Volume::mount_disk(test, 256) else {
-        return;
-    };
+    let binary = requirements::binary("prometheus");
+    let volume = Volume::mount_disk(256);
     let cluster = situations::on_volume(&volume, 1).await;
     let prometheus = Prometheus::start(&cluster, &binary);
     let frozen = volume.freeze();
@@ -250,12 +226,9 @@ async fn alerts_fire_for_a_stalled_disk() {
     prometheus.expect_none().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn alerts_fire_for_failing_snapshots() {
-    let test = "alerts_fire_for_failing_snapshots";
-    let Some(binary) = prometheus(test) else {
-        return;
-    };
+    let binary = requirements::binary("prometheus");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (cluster, _) = failing_snapshots::start(folder.path()).await;
     let prometheus = Prometheus::start(&cluster, &binary);
@@ -265,12 +238,9 @@ async fn alerts_fire_for_failing_snapshots() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn alerts_fire_for_slow_executors_and_changing_leaders() {
-    let test = "alerts_fire_for_slow_executors_and_changing_leaders";
-    let Some(binary) = prometheus(test) else {
-        return;
-    };
+    let binary = requirements::binary("prometheus");
     let cluster = situations::with_backlog(3, 2_000).await;
     let prometheus = Prometheus::start(&cluster, &binary);
     let mut rhythm = tokio::time::interval(Duration::from_secs(1));
@@ -283,12 +253,9 @@ async fn alerts_fire_for_slow_executors_and_changing_leaders() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn alerts_fire_for_certificates_and_connections() {
-    let test = "alerts_fire_for_certificates_and_connections";
-    let Some(binary) = prometheus(test) else {
-        return;
-    };
+    let binary = requirements::binary("prometheus");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (mut options, certificates) = situations::secured(folder.path(), "clients: allow");
     let week = Duration::from_hours(7 * 24);
@@ -324,16 +291,11 @@ async fn alerts_fire_for_certificates_and_connections() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard() {
-    let test = "a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard";
-    let Some(binary) = prometheus(test) else {
-        return;
-    };
+    let binary = requirements::binary("prometheus");
     // The free space on the disk of this machine must not matter.
-    let Some(volumes) = Volume::mount_each(test, 3, 512) else {
-        return;
-    };
+    let volumes = Volume::mount_each(3, 512);
     let mut options = Options::with_default_timings().of(3);
     options.volumes = processes::volume::folders(&volumes);
     let mut cluster = Cluster::start(options).await;

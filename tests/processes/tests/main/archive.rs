@@ -52,7 +52,7 @@ async fn restore(cluster: &mut Cluster, at: &str) -> Value {
 
 /// Archivers are killed under load, two at a time. The archive has all operations once, and a cluster that is restored from it continues
 /// after the target without executing anything again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn archive_is_complete_after_kills_and_restores_a_cluster() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let url = url(&cluster);
@@ -120,7 +120,7 @@ async fn archive_is_complete_after_kills_and_restores_a_cluster() {
 }
 
 /// A state machine gets a snapshot and the operations after it, up to the target.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn state_machine_is_restored_to_any_operation() {
     let mut options = Options::quick().of(1);
     let mut machines = Machines::beside(&mut options, Kind::KeyValue);
@@ -161,7 +161,7 @@ async fn state_machine_is_restored_to_any_operation() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn archive_commands_refuse_unusable_input() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     archive(&cluster, &["list"]).await.expect(1, &["no such folder"]);
@@ -205,7 +205,7 @@ async fn archive_commands_refuse_unusable_input() {
 }
 
 /// The archiver runs from before the first operation until after a restore to an earlier operation.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let nowhere = format!("file://{}", cluster.folder().display());
@@ -256,7 +256,7 @@ async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
 }
 
 /// The operations up to a snapshot do not wait for the flush interval.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn archive_is_restorable_after_a_kill_at_its_first_snapshot() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
@@ -284,7 +284,7 @@ async fn archive_is_restorable_after_a_kill_at_its_first_snapshot() {
 }
 
 /// The replicator keeps its folder, so the log of the recovered cluster continues at the same address.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn recovered_cluster_is_archived_in_its_own_folder() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
@@ -337,38 +337,24 @@ async fn recovered_cluster_is_archived_in_its_own_folder() {
     }
 }
 
-/// Snapshot and log each have several objects and many writes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn large_state_is_restored_unless_the_disk_is_full() {
-    let test = "large_state_is_restored_unless_the_disk_is_full";
-    if !test_support::turn::is_now(test) {
-        return;
-    }
-    let mut options = Options::quick().of(1);
-    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
-    machines.start_all();
-    let mut cluster = Cluster::start(options).await;
-    for number in 1..=40 {
-        cluster
-            .submit(1, format!("put {number} {}", "x".repeat(1_000_000)))
-            .await
-            .expect("it is committed");
-        if number % 20 == 0 {
-            cluster.wait_until_executed(number).await;
-            archive(&cluster, &["--once"]).await.expect(0, &[]);
-        }
-    }
-    if let Some(volume) = processes::volume::Volume::mount(test, 16) {
-        let folder = volume.path().join("node");
-        let flags = [
-            "restore",
-            &format!("--data-dir={}", folder.display()),
-            "--id=1",
-            "--yes",
-        ];
-        archive(&cluster, &flags).await.expect(1, &["incomplete"]);
-        assert!(!folder.join("identity").exists());
-    }
+#[test_support::test]
+async fn a_restore_to_a_full_disk_leaves_no_identity() {
+    let volume = processes::volume::Volume::mount(16);
+    let (cluster, _machines) = archive_large_state().await;
+    let folder = volume.path().join("node");
+    let flags = [
+        "restore",
+        &format!("--data-dir={}", folder.display()),
+        "--id=1",
+        "--yes",
+    ];
+    archive(&cluster, &flags).await.expect(1, &["incomplete"]);
+    assert!(!folder.join("identity").exists());
+}
+
+#[test_support::test]
+async fn large_state_is_restored() {
+    let (mut cluster, mut machines) = archive_large_state().await;
     machines.of(1).kill().await;
     machines.of(1).delete_folder();
     restore(&mut cluster, "39").await;
@@ -379,4 +365,23 @@ async fn large_state_is_restored_unless_the_disk_is_full() {
         .query("count", false)
         .await;
     assert_eq!(count.expect("an answer").result, "39");
+}
+
+/// Snapshot and log each have several objects and many writes.
+async fn archive_large_state() -> (Cluster, Machines) {
+    let mut options = Options::quick().of(1);
+    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
+    machines.start_all();
+    let cluster = Cluster::start(options).await;
+    for number in 1..=40 {
+        cluster
+            .submit(1, format!("put {number} {}", "x".repeat(1_000_000)))
+            .await
+            .expect("it is committed");
+        if number % 20 == 0 {
+            cluster.wait_until_executed(number).await;
+            archive(&cluster, &["--once"]).await.expect(0, &[]);
+        }
+    }
+    (cluster, machines)
 }

@@ -24,11 +24,11 @@ fn json(of: &Finished) -> Value {
     serde_json::from_str(&of.expect(0, &[]).text()).expect("it is JSON")
 }
 
-async fn start(test: &str) -> Option<(Cluster, S3)> {
+async fn start() -> (Cluster, S3) {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let folder = cluster.folder().join("s3");
-    let s3 = S3::start(test, &cluster, &folder, &[]).await?;
-    Some((cluster, s3))
+    let s3 = S3::start(&cluster, &folder, &[]).await;
+    (cluster, s3)
 }
 
 async fn submit(cluster: &Cluster, count: u64) {
@@ -87,14 +87,11 @@ async fn restore(s3: &S3, cluster: &Cluster, at: u64) -> Finished {
 }
 
 /// Archivers, two at a time, and the store are killed under load. The archive has all operations once, and any of them can be restored.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn archive_in_s3_is_complete_after_kills_of_archivers_and_store() {
     let cluster = Cluster::start(Options::quick().of(3)).await;
     let folder = cluster.folder().join("s3");
-    let test = "archive_in_s3_is_complete_after_kills_of_archivers_and_store";
-    let Some(mut s3) = S3::start(test, &cluster, &folder, &[]).await else {
-        return;
-    };
+    let mut s3 = S3::start(&cluster, &folder, &[]).await;
     let load = cluster.load("load", 4, 5);
     let flags = ["--to", URL, "--flush-interval", "20ms"];
     for round in 1..=4 {
@@ -137,16 +134,11 @@ async fn archive_in_s3_is_complete_after_kills_of_archivers_and_store() {
 }
 
 /// A bucket without room, and a store that does not answer, delay the archive. Nothing is lost.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn archiver_waits_for_a_full_or_stopped_store() {
-    let test = "archiver_waits_for_a_full_or_stopped_store";
-    let Some(volume) = Volume::mount(test, 8) else {
-        return;
-    };
+    let volume = Volume::mount(8);
     let cluster = Cluster::start(Options::quick().of(1)).await;
-    let Some(mut s3) = S3::start(test, &cluster, &volume.path().join("s3"), &[]).await else {
-        return;
-    };
+    let mut s3 = S3::start(&cluster, &volume.path().join("s3"), &[]).await;
     submit(&cluster, 10).await;
     let flags = ["--to", URL, "--flush-interval", "20ms"];
     let mut archiver = s3.start_archive("archiver", &cluster, &flags);
@@ -171,11 +163,9 @@ async fn archiver_waits_for_a_full_or_stopped_store() {
     assert_eq!(verified["operations"], 21, "{verified}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn refusals_of_s3_say_what_to_do() {
-    let Some((cluster, s3)) = start("refusals_of_s3_say_what_to_do").await else {
-        return;
-    };
+    let (cluster, s3) = start().await;
     submit(&cluster, 3).await;
     for (url, variable, words) in [
         (
@@ -215,7 +205,7 @@ async fn refusals_of_s3_say_what_to_do() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn certificate_of_s3_is_verified() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let certificates = Certificates::create(&cluster.folder().join("tls"));
@@ -223,9 +213,7 @@ async fn certificate_of_s3_is_verified() {
     let [cert, key, ca] = ["peer.crt", "peer.key", "peer-ca.crt"].map(path);
     let flags = ["--cert", &cert, "--key", &key];
     let folder = cluster.folder().join("s3");
-    let Some(s3) = S3::start("certificate_of_s3_is_verified", &cluster, &folder, &flags).await else {
-        return;
-    };
+    let s3 = S3::start(&cluster, &folder, &flags).await;
     submit(&cluster, 3).await;
     let refused = s3.archive(&cluster, &["--to", URL, "--once"]).await;
     refused.expect(1, &["not trusted", "AWS_CA_BUNDLE"]);
@@ -235,11 +223,9 @@ async fn certificate_of_s3_is_verified() {
     archived.expect(0, &[]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn damaged_objects_in_s3_are_named_and_not_restored() {
-    let Some((cluster, s3)) = start("damaged_objects_in_s3_are_named_and_not_restored").await else {
-        return;
-    };
+    let (cluster, s3) = start().await;
     for _ in 0..3 {
         submit(&cluster, 5).await;
         s3.archive(&cluster, &["--to", URL, "--once"])
@@ -277,11 +263,9 @@ async fn damaged_objects_in_s3_are_named_and_not_restored() {
 }
 
 /// Old objects are deleted while the archive grows. Everything that `list` offers can be restored.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn old_objects_in_s3_are_deleted() {
-    let Some((cluster, s3)) = start("old_objects_in_s3_are_deleted").await else {
-        return;
-    };
+    let (cluster, s3) = start().await;
     let flags = [
         "--to",
         URL,
@@ -329,7 +313,7 @@ async fn old_objects_in_s3_are_deleted() {
 }
 
 /// Both reach the point at which they need credentials, without the other on PATH.
-#[tokio::test]
+#[test_support::test]
 async fn raftctl_and_its_alias_contain_the_client_for_s3() {
     for name in ["raftctl", "raftctl-archive"] {
         let directory = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
@@ -341,11 +325,9 @@ async fn raftctl_and_its_alias_contain_the_client_for_s3() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn lost_responses_do_not_end_a_single_run() {
-    let Some((cluster, s3)) = start("lost_responses_do_not_end_a_single_run").await else {
-        return;
-    };
+    let (cluster, s3) = start().await;
     let proxy = servers::unreliable_proxy(s3.port()).await;
     for _ in 0..4 {
         submit(&cluster, 2).await;

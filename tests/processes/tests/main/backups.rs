@@ -59,7 +59,7 @@ fn hash_of(log: &[Logged]) -> String {
 /// Five nodes lose their disks. The cluster continues from a snapshot that was saved under load, first with one voter
 /// and then with five. Replicators that lost their folders, too, start from the snapshot. Replicators that have
 /// executed later operations discard them.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let in_session = |port| api::submit_in_session(port, "a session", 1, "in a session");
@@ -167,7 +167,7 @@ async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
 }
 
 /// Replicators whose last operation is that of the snapshot keep their logs, and continue after it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn replicators_at_the_index_of_the_snapshot_keep_their_logs() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     for number in 1..=20 {
@@ -204,7 +204,7 @@ async fn replicators_at_the_index_of_the_snapshot_keep_their_logs() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn an_invalid_snapshot_file_is_refused_in_one_line() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let file = cluster.folder().join("backup");
@@ -258,12 +258,9 @@ async fn an_invalid_snapshot_file_is_refused_in_one_line() {
     assert_eq!(fs::read(&file).expect("it stands"), whole);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_full_disk_leaves_the_previous_snapshot_file() {
-    let test = "backups::a_full_disk_leaves_the_previous_snapshot_file";
-    let Some(volume) = Volume::mount(test, 4) else {
-        return;
-    };
+    let volume = Volume::mount(4);
     let cluster = Cluster::start(Options::quick().of(1)).await;
     // A hundred sessions make the snapshot larger than the remaining space.
     for session in 0..100 {
@@ -291,7 +288,7 @@ async fn a_full_disk_leaves_the_previous_snapshot_file() {
 }
 
 /// A device was once replaced by a file of the same name.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_backup_replaces_only_regular_files() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     cluster.submit(1, "one").await.expect("a leader");
@@ -305,7 +302,7 @@ async fn a_backup_replaces_only_regular_files() {
     assert!(link.is_symlink());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn save_and_inspect_print_the_same_in_every_format() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     cluster.submit(1, "one").await.expect("a leader");

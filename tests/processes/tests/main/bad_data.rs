@@ -19,9 +19,8 @@ async fn restart(cluster: &mut Cluster, program: &str, node: u32) -> Finished {
     process::run(binaries::path(program), &arguments, b"").await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_folder_in_use_is_refused_with_the_process_that_uses_it() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     for program in ["raft-node", "raft-replicator"] {
         let running = if program == "raft-node" {
@@ -53,7 +52,7 @@ async fn a_folder_in_use_is_refused_with_the_process_that_uses_it() {
 /// Flips a byte at a random place in the synced log. The node neither reads it as data nor truncates the log, however
 /// often it is started. It works again after the byte is restored or, as a new member, with an empty folder after
 /// `member replace`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_corrupt_folder_is_refused_with_file_and_offset() {
     let (seed, mut random) = seed::announce("bad_data::a_corrupt_folder_is_refused_with_file_and_offset");
     let mut cluster = Cluster::start(Options::quick()).await;
@@ -116,7 +115,7 @@ fn contents(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 /// A torn last batch was never acknowledged by this node, and the other nodes have it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_torn_end_is_repaired_from_the_other_nodes() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("torn", 8, 9);
@@ -140,7 +139,7 @@ async fn a_torn_end_is_repaired_from_the_other_nodes() {
     history.clear();
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn another_members_folder_is_refused() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     cluster
@@ -181,7 +180,7 @@ async fn another_clusters_folders(nodes: u32) -> TempDir {
 }
 
 /// The replicator keeps its log and accepts nothing from a node of another cluster, and both report it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn another_clusters_replicator_folder_is_refused() {
     let foreign = another_clusters_folders(1).await;
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
@@ -217,7 +216,7 @@ async fn another_clusters_replicator_folder_is_refused() {
 
 /// A node with the folder of another cluster does not find its peers. This cluster does not accept it, and is not
 /// affected.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_node_with_another_clusters_folder_does_not_join() {
     let foreign = another_clusters_folders(3).await;
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
@@ -256,7 +255,7 @@ async fn a_node_with_another_clusters_folder_does_not_join() {
 }
 
 /// For example, a mount point contains `lost+found`.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn other_files_in_a_data_folder_are_ignored() {
     let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
     for folder in [
@@ -273,7 +272,7 @@ async fn other_files_in_a_data_folder_are_ignored() {
 }
 
 /// Folders of a newer version have another error than damaged folders, and neither is overwritten.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn an_unreadable_identity_is_refused() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     cluster
@@ -311,7 +310,7 @@ async fn an_unreadable_identity_is_refused() {
 }
 
 /// A member without a log is corrupt, and must not start as an empty node.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_missing_log_is_refused_as_corruption() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     cluster

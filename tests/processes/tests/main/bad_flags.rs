@@ -7,12 +7,13 @@ use processes::volume::Volume;
 use rustix::process::Signal;
 use std::fs;
 use std::net::TcpListener;
+use std::path::PathBuf;
 
 async fn run(program: &str, arguments: &[&str]) -> Finished {
     process::run(binaries::path(program), arguments, b"").await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn wrong_usage_exits_with_2() {
     let table: &[(&str, &[&str], &str)] = &[
         ("raft-node", &["--id", "1", "--unheard-of"], "--unheard-of"),
@@ -132,7 +133,7 @@ async fn wrong_usage_exits_with_2() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_replicator_in_raftctl_has_the_executor_http() {
     let directory = tempfile::tempdir().expect("the temporary directory can be written");
     let link = directory.path().join("raft-replicator");
@@ -153,7 +154,7 @@ async fn the_replicator_in_raftctl_has_the_executor_http() {
     assert!(replicator.wait().await.success());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn help_and_version_exit_with_0() {
     for program in ["raft-node", "raft-replicator", "raftctl"] {
         let help = run(program, &["--help"]).await;
@@ -166,14 +167,14 @@ async fn help_and_version_exit_with_0() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_example_prints_its_help_instead_of_starting() {
     let help = run("key-value", &["--help"]).await;
     assert!(help.expect(0, &[]).text().contains("STATE_MACHINE_LISTEN"));
 }
 
 /// `--help` lists every documented flag with its environment variable.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn help_lists_the_documented_flags_and_variables() {
     let table: [(&str, &[&str]); 3] = [
         (
@@ -306,7 +307,7 @@ async fn help_lists_the_documented_flags_and_variables() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_port_in_use_is_reported() {
     let cluster = Cluster::prepare(Options::quick()).await;
     let taken = cluster.spare_port(0).to_string();
@@ -335,15 +336,20 @@ async fn a_port_in_use_is_reported() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_unwritable_folder_is_reported() {
-    let test = "bad_flags::an_unwritable_folder_is_reported";
+#[test_support::test]
+async fn a_file_in_place_of_the_data_directory_is_reported() {
+    let file = tempfile::NamedTempFile::new().expect("a temporary file");
+    assert_refused(&[file.path().join("below"), file.path().to_owned()]).await;
+}
+
+#[test_support::test]
+async fn a_read_only_volume_is_reported() {
+    let volume = Volume::mount_read_only();
+    assert_refused(&[volume.path().join("data")]).await;
+}
+
+async fn assert_refused(folders: &[PathBuf]) {
     let cluster = Cluster::prepare(Options::quick()).await;
-    let file = cluster.folder().join("file");
-    fs::write(&file, "not a folder").expect("the temporary folder can be written");
-    let mut folders = vec![file.join("below"), file];
-    let read_only = Volume::mount_read_only(test);
-    folders.extend(read_only.iter().map(|volume| volume.path().join("data")));
     let (listen, http) = (
         format!("127.0.0.1:{}", cluster.spare_port(1)),
         format!("127.0.0.1:{}", cluster.spare_port(2)),

@@ -8,7 +8,7 @@ use raftlog_proto::{CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, reason};
 use rand::Rng;
 use tonic::Code;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn operations_up_to_the_size_limit_are_accepted() {
     let (_, mut random) = seed::announce("bad_operations::operations_up_to_the_size_limit_are_accepted");
     let mut cluster = Cluster::start(Options::quick()).await;
@@ -64,7 +64,7 @@ async fn operations_up_to_the_size_limit_are_accepted() {
 }
 
 /// Every operation is printed on one line, and its bytes are stored unchanged.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn operations_may_contain_all_bytes() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let long = "ü".repeat(130);
@@ -102,7 +102,7 @@ async fn operations_may_contain_all_bytes() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn invalid_sessions_are_refused() {
     let cluster = Cluster::start(Options::quick()).await;
     let request = |client_id: &str, sequence: u64| SubmitClientRequestRequest {

@@ -20,7 +20,7 @@ fn strings(list: &Value) -> BTreeSet<&str> {
         .collect()
 }
 
-#[test]
+#[test_support::test]
 fn services_have_the_documented_ports_and_network() {
     let compose = compose();
     let services = compose["services"].as_object().expect("services");
@@ -71,7 +71,7 @@ fn services_have_the_documented_ports_and_network() {
 }
 
 /// Data survive a new container: each stateful service has its own named volume, at the data folder of its image.
-#[test]
+#[test_support::test]
 fn every_node_and_replicator_has_a_volume() {
     let compose = compose();
     let declared: BTreeSet<&str> = compose["volumes"]

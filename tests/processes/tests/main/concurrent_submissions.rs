@@ -11,7 +11,7 @@ const CALLERS: u64 = 64;
 const EACH: u64 = 60;
 
 /// Every operation is appended once, however often leaders are killed, and its caller gets its index.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn concurrent_submissions_are_appended_once_while_leaders_are_killed() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let client = cluster.client(ClientOptions::default());

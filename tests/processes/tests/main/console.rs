@@ -39,7 +39,7 @@ pub(crate) async fn address_of_page(process: &mut Process) -> String {
     address.split('/').next().expect("a host").to_owned()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn page_shows_the_election_after_the_death_of_a_leader() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0"]);
@@ -86,7 +86,7 @@ async fn page_shows_the_election_after_the_death_of_a_leader() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn page_lists_operations_that_wait_for_their_execution() {
     let cluster = crate::situations::with_backlog(1, 1_000).await;
     let arguments = [
@@ -180,15 +180,9 @@ async fn expect_width_to_fit(browser: &mut Browser) {
     wait_until(browser, "the page to fit the screen", width).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn browser_shows_operations_and_the_death_of_a_leader() {
-    test_support::take_turns!();
-    let Some(mut browser) = Browser::start().await else {
-        // Not every distribution has a package of it.
-        return eprintln!(
-            "SKIPPED browser_shows_operations_and_the_death_of_a_leader: chromium is not on PATH"
-        );
-    };
+    let mut browser = Browser::start().await;
     let mut cluster = Cluster::start(Options::quick().of(5)).await;
     let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0"]);
     let address = address_of_page(&mut ui).await;

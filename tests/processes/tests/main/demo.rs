@@ -80,7 +80,7 @@ async fn wait_until_gone(processes: &[u32]) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_demo_executes_its_operations_on_every_replicator() {
     let demo = Demo::prepare();
     let mut process = demo.start(&["--operations", "3", "--interval", "200ms"]);
@@ -114,9 +114,8 @@ async fn the_demo_executes_its_operations_on_every_replicator() {
 }
 
 /// The page is not worth ending the demo, so a port in use does not matter.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_demo_serves_a_page_that_shows_its_cluster() {
-    test_support::take_turns!();
     let demo = Demo::prepare();
     let usual = demo.ports.at(1) + 2_999;
     for (flags, is_busy) in [(&["--nodes", "3"][..], false), (&["--nodes", "3", "--tls"], true)] {
@@ -141,7 +140,7 @@ async fn the_demo_serves_a_page_that_shows_its_cluster() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn heartbeats_can_be_hidden() {
     let demo = Demo::prepare();
     let mut process = demo.start(&[
@@ -164,7 +163,7 @@ async fn heartbeats_can_be_hidden() {
     assert!(output.iter().any(|line| line.contains("executes op=operation-2")));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn ctrl_c_stops_all_processes_and_deletes_temporary_data() {
     let demo = Demo::prepare();
     let mut process = demo.start(&["--interval", "100ms"]);
@@ -182,9 +181,8 @@ async fn ctrl_c_stops_all_processes_and_deletes_temporary_data() {
     assert_eq!(demo.leftovers(), 0, "the temporary data are removed");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_given_data_folder_is_kept_and_used_again() {
-    test_support::take_turns!();
     let demo = Demo::prepare();
     let folder = demo.temporary.path().join("kept");
     let folder = folder.to_str().expect("UTF-8");
@@ -210,7 +208,7 @@ async fn a_given_data_folder_is_kept_and_used_again() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_port_in_use_stops_the_demo() {
     let demo = Demo::prepare();
     for distance in [0, 1_000, 3_000, 4_000] {
@@ -223,9 +221,8 @@ async fn a_port_in_use_stops_the_demo() {
 }
 
 /// The demo reports the end of a process, continues without it, and starts it again with its data.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_killed_process_is_started_again() {
-    test_support::take_turns!();
     let demo = Demo::prepare();
     let mut process = demo.start(&["--nodes", "3", "--interval", "100ms"]);
     process
@@ -270,7 +267,7 @@ fn command_line(process: u32) -> String {
     String::from_utf8_lossy(&arguments).replace('\0', " ")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_process_that_keeps_failing_ends_the_demo() {
     let demo = Demo::prepare();
     let folder = demo.temporary.path().join("kept");

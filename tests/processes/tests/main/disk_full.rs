@@ -51,12 +51,9 @@ async fn start_on(volume: &Volume) -> Cluster {
     .await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
-    let test = "disk_full::a_majority_with_full_disks_refuses_operations_and_recovers";
-    let Some(volumes) = Volume::mount_each(test, 3, VOLUME_MEBIBYTES) else {
-        return;
-    };
+    let volumes = Volume::mount_each(3, VOLUME_MEBIBYTES);
     let mut cluster = Cluster::start(Options {
         volumes: volume::folders(&volumes),
         ..Options::quick()
@@ -119,12 +116,9 @@ async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
     assert_logs_end_with(&cluster, &accepted).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_leader_with_a_full_disk_transfers_leadership() {
-    let test = "disk_full::a_leader_with_a_full_disk_transfers_leadership";
-    let Some(volume) = Volume::mount(test, VOLUME_MEBIBYTES) else {
-        return;
-    };
+    let volume = Volume::mount(VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volume).await;
     if cluster.leader().await != 1 {
         cluster.raftctl(&["leader", "transfer", "1"]).await.expect(0, &[]);
@@ -152,13 +146,9 @@ async fn a_leader_with_a_full_disk_transfers_leadership() {
     assert_logs_end_with(&cluster, &vec![operation(0); 80]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_follower_with_a_full_disk_delays_no_commit() {
-    test_support::take_turns!();
-    let test = "disk_full::a_follower_with_a_full_disk_delays_no_commit";
-    let Some(volume) = Volume::mount(test, VOLUME_MEBIBYTES) else {
-        return;
-    };
+    let volume = Volume::mount(VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volume).await;
     if cluster.leader().await == 1 {
         cluster.raftctl(&["leader", "transfer", "2"]).await.expect(0, &[]);
@@ -177,63 +167,64 @@ async fn a_follower_with_a_full_disk_delays_no_commit() {
     assert_logs_end_with(&cluster, &(0..count).map(operation).collect::<Vec<_>>()).await;
 }
 
-/// Kills everything while all disks are full and logs are compacted. The cluster elects a leader without any space.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_cluster_starts_on_full_disks() {
-    test_support::take_turns!();
-    let test = "disk_full::a_cluster_starts_on_full_disks";
-    for (kind, mebibytes) in [("ext4", 64), ("btrfs", 256)] {
-        let mount = |node| Some((node, Volume::mount_file_system(test, kind, mebibytes)?));
-        let Some(volumes) = (1..=3).map(mount).collect::<Option<BTreeMap<_, _>>>() else {
-            return;
-        };
-        let mut cluster = Cluster::start(Options {
-            volumes: volume::folders(&volumes),
-            ..Options::quick()
-                .of(3)
-                .with_node_flags(&["--snapshot-every-operations", "10"])
-        })
-        .await;
-        let mut accepted = 0;
-        eventually("compacted logs", async || {
-            submit_once(&cluster, accepted).await?;
-            accepted += 1;
-            for node in 1..=3 {
-                let status = cluster.status(node).await.map_err(|status| status.to_string())?;
-                if status.first_index <= 1 {
-                    return Err(format!("node {node} holds all of {accepted} operations"));
-                }
+    start_on_full_disks("ext4", 64).await;
+}
+
+#[test_support::test]
+async fn a_cluster_starts_on_full_btrfs_disks() {
+    start_on_full_disks("btrfs", 256).await;
+}
+
+/// Kills everything while all disks are full and logs are compacted. The cluster elects a leader without any space.
+async fn start_on_full_disks(kind: &str, mebibytes: u32) {
+    let volumes: BTreeMap<_, _> = (1..=3)
+        .map(|node| (node, Volume::mount_file_system(kind, mebibytes)))
+        .collect();
+    let mut cluster = Cluster::start(Options {
+        volumes: volume::folders(&volumes),
+        ..Options::quick()
+            .of(3)
+            .with_node_flags(&["--snapshot-every-operations", "10"])
+    })
+    .await;
+    let mut accepted = 0;
+    eventually("compacted logs", async || {
+        submit_once(&cluster, accepted).await?;
+        accepted += 1;
+        for node in 1..=3 {
+            let status = cluster.status(node).await.map_err(|status| status.to_string())?;
+            if status.first_index <= 1 {
+                return Err(format!("node {node} holds all of {accepted} operations"));
             }
-            Ok(())
-        })
-        .await;
-        cluster.wait_until_executed(accepted as u64).await;
-        cluster.kill_all().await;
-        for volume in volumes.values() {
-            volume.fill(0);
         }
-        cluster.start_all();
-        cluster.wait_until_ready().await;
-        for volume in volumes.values() {
-            volume.make_room();
-        }
-        eventually("an operation to be accepted", async || {
-            submit_once(&cluster, accepted).await
-        })
-        .await;
-        assert_logs_end_with(&cluster, &(0..=accepted).map(operation).collect::<Vec<_>>()).await;
+        Ok(())
+    })
+    .await;
+    cluster.wait_until_executed(accepted as u64).await;
+    cluster.kill_all().await;
+    for volume in volumes.values() {
+        volume.fill(0);
     }
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    for volume in volumes.values() {
+        volume.make_room();
+    }
+    eventually("an operation to be accepted", async || {
+        submit_once(&cluster, accepted).await
+    })
+    .await;
+    assert_logs_end_with(&cluster, &(0..=accepted).map(operation).collect::<Vec<_>>()).await;
 }
 
 /// btrfs writes changed blocks to a new place, unless the file was created for that.
-#[test]
+#[test_support::test]
 fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
     const OLD: FileName = FileName::named("old");
     const NEW: FileName = FileName::named("new");
-    let test = "disk_full::files_on_a_full_btrfs_can_be_overwritten_and_replaced";
-    let Some(volume) = Volume::mount_file_system(test, "btrfs", 256) else {
-        return;
-    };
+    let volume = Volume::mount_file_system("btrfs", 256);
     let folder = volume.path().join("data");
     let mut disk = FileDisk::open(&folder).expect("it can be opened");
     let content: Vec<u8> = (0..1_u32 << 20).flat_map(u32::to_le_bytes).collect();
@@ -277,12 +268,9 @@ fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
 }
 
 /// The `log` executor has executed an operation once its line is written.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_log_executor_waits_while_its_output_disk_is_full() {
-    let test = "disk_full::a_log_executor_waits_while_its_output_disk_is_full";
-    let Some(volume) = Volume::mount(test, 1) else {
-        return;
-    };
+    let volume = Volume::mount(1);
     let file = volume.path().join("log");
     let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
     cluster.replicator(1).start_logging_to(&file);

@@ -32,12 +32,9 @@ async fn wait_until_stalled(cluster: &Cluster, node: u32, stalled: bool) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_leader_with_a_stalled_disk_transfers_leadership_and_recovers() {
-    let test = "disk_stalled::a_leader_with_a_stalled_disk_transfers_leadership_and_recovers";
-    let Some(volume) = Volume::mount_disk(test, VOLUME_MEBIBYTES) else {
-        return;
-    };
+    let volume = Volume::mount_disk(VOLUME_MEBIBYTES);
     let mut cluster = cluster_with(&volume).await;
     if cluster.leader().await != 1 {
         cluster.raftctl(&["leader", "transfer", "1"]).await.expect(0, &[]);
@@ -74,12 +71,9 @@ async fn a_leader_with_a_stalled_disk_transfers_leadership_and_recovers() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_node_with_a_stalled_disk_wins_no_election() {
-    let test = "disk_stalled::a_node_with_a_stalled_disk_wins_no_election";
-    let Some(volume) = Volume::mount_disk(test, VOLUME_MEBIBYTES) else {
-        return;
-    };
+    let volume = Volume::mount_disk(VOLUME_MEBIBYTES);
     let mut cluster = cluster_with(&volume).await;
     if cluster.leader().await == 1 {
         cluster.raftctl(&["leader", "transfer", "2"]).await.expect(0, &[]);

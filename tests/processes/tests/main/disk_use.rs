@@ -63,13 +63,9 @@ fn lines(batch: usize) -> Vec<u8> {
 
 /// Writes more than a disk can hold, and then kills all processes. Each folder stays within its limit, and all logs are
 /// equal.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn folders_stay_small_when_more_is_written_than_a_disk_holds() {
-    test_support::take_turns!();
-    let test = "disk_use::folders_stay_small_when_more_is_written_than_a_disk_holds";
-    let Some(volumes) = Volume::mount_each(test, 5, VOLUME_MEBIBYTES) else {
-        return;
-    };
+    let volumes = Volume::mount_each(5, VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volumes).await;
     for batch in 0..BATCHES {
         let submitted = cluster.raftctl_with(&["submit", "--stdin"], &lines(batch)).await;
@@ -113,13 +109,9 @@ async fn folders_stay_small_when_more_is_written_than_a_disk_holds() {
 
 /// A replicator is stopped while more is written than its disk can hold. Its node replaces its log by snapshots from
 /// the leader, and the replicator is restored from a snapshot when it continues.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_stopped_replicator_does_not_fill_the_disk_of_its_node() {
-    test_support::take_turns!();
-    let test = "disk_use::a_stopped_replicator_does_not_fill_the_disk_of_its_node";
-    let Some(volumes) = Volume::mount_each(test, 3, VOLUME_MEBIBYTES) else {
-        return;
-    };
+    let volumes = Volume::mount_each(3, VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volumes).await;
     let leader = cluster.leader().await;
     let stuck = cluster.others(&[leader])[0];
@@ -165,9 +157,8 @@ async fn a_stopped_replicator_does_not_fill_the_disk_of_its_node() {
 
 /// Stopped replicators prevent the compaction of logs. The leader refuses operations before its disk is full, and
 /// accepts them again once the replicators continue.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn operations_are_refused_while_a_full_log_cannot_be_compacted() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(3).with_node_flags(&[
         "--snapshot-every-operations",
         "1000000",

@@ -84,7 +84,7 @@ impl Drop for Program {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn verify_finds_a_state_machine_that_diverged_after_its_upgrade() {
     let sockets = tempfile::tempdir().expect("a folder");
     let states: Vec<State> = (0..NODES).map(|_| State::default()).collect();

@@ -92,10 +92,9 @@ fn check(leaderships: &[Leadership], log: &[Logged]) {
     assert_eq!(executed, log.len() as u64, "all is executed");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn operations_are_executed_in_order_while_leaders_are_killed() {
     const KILLS: u32 = 6;
-    test_support::take_turns!();
     let (seed, _) =
         seed::announce("execution_on_leader::operations_are_executed_in_order_while_leaders_are_killed");
     let mut cluster = Cluster::start(on_leader()).await;
@@ -154,7 +153,7 @@ async fn operations_are_executed_in_order_while_leaders_are_killed() {
 }
 
 /// Leadership is transferred while a client waits for execution.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn clients_that_wait_for_execution_are_answered_after_a_transfer() {
     let mut cluster = Cluster::start(on_leader()).await;
     let submit = async |cluster: &Cluster, sequence: u64| {

@@ -9,7 +9,6 @@ use processes::volume::Volume;
 use processes::wait::eventually;
 use rustix::process::Signal;
 use serde_json::Value;
-use test_support::turn;
 
 use crate::{failing_snapshots, situations};
 
@@ -47,7 +46,7 @@ fn parse(answer: &Finished) -> Value {
     serde_json::from_str(&answer.text()).expect("-o json is JSON")
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_tells_paused_and_killed_members_apart() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     explained(&cluster, &[], &[]).await;
@@ -81,7 +80,7 @@ async fn explain_tells_paused_and_killed_members_apart() {
     explained(&cluster, &[], &[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_finds_operations_that_are_not_executed() {
     let folder = tempfile::tempdir().expect("a folder");
     let repaired = folder.path().join("repaired");
@@ -141,12 +140,9 @@ async fn explain_finds_operations_that_are_not_executed() {
     assert_eq!(skipped["operation"]["state"], "skipped", "{skipped}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_names_full_disks() {
-    let test = "explain::explain_names_full_disks";
-    let Some(volume) = Volume::mount(test, 64) else {
-        return;
-    };
+    let volume = Volume::mount(64);
     let cluster = situations::on_volume(&volume, 3).await;
     volume.fill(0);
     situations::write_until_disk_is_full(&cluster).await;
@@ -156,7 +152,7 @@ async fn explain_names_full_disks() {
     explained(&cluster, &[], &[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_recognizes_wrong_addresses() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let (node, unused) = (cluster.address(1).to_string(), cluster.spare_port(0));
@@ -177,12 +173,8 @@ async fn explain_recognizes_wrong_addresses() {
     explain(replicator).await.expect(1, &["No node answers"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_members() {
-    let test = "explain_follows_a_cluster_from_its_first_start_through_changes_of_members";
-    if !turn::is_now(test) {
-        return;
-    }
     let mut cluster = Cluster::prepare(Options::quick().of(3)).await;
     cluster.node(1).start();
     says(
@@ -225,7 +217,7 @@ async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_membe
     says(&explained(&cluster, &[], &["removed"]).await, &["stop node 4"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_notices_addresses_of_different_clusters() {
     let mut cluster = Cluster::prepare(Options::quick().of(2)).await;
     for node in cluster.numbers() {
@@ -238,11 +230,9 @@ async fn explain_notices_addresses_of_different_clusters() {
     explained(&cluster, &[], &["different-clusters"]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_says_that_a_write_waits_for_a_stalled_disk() {
-    let Some(volume) = Volume::mount_disk("explain_says_that_a_write_waits_for_a_stalled_disk", 256) else {
-        return;
-    };
+    let volume = Volume::mount_disk(256);
     let cluster = situations::on_volume(&volume, 1).await;
     let frozen = volume.freeze();
     tokio::spawn(processes::api::submit(cluster.address(1), "waits"));
@@ -259,7 +249,7 @@ async fn explain_says_that_a_write_waits_for_a_stalled_disk() {
     explained(&cluster, &[], &[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_names_failing_snapshots_and_a_full_log() {
     let folder = tempfile::tempdir().expect("a folder");
     let (cluster, _) = failing_snapshots::start(folder.path()).await;
@@ -277,7 +267,7 @@ async fn explain_names_failing_snapshots_and_a_full_log() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_names_a_missing_state_machine() {
     let mut options = Options::quick().of(1);
     let mut machines = Machines::beside(&mut options, Kind::KeyValue);
@@ -294,7 +284,7 @@ async fn explain_names_a_missing_state_machine() {
     explained(&cluster, &[], &[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_names_an_executor_that_has_stopped() {
     let mut options = Options::quick().of(1);
     let flags = [
@@ -317,12 +307,8 @@ async fn explain_names_an_executor_that_has_stopped() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_names_a_slow_executor() {
-    let test = "explain_names_a_slow_executor";
-    if !turn::is_now(test) {
-        return;
-    }
     let cluster = situations::with_backlog(1, 101_000).await;
     says(
         &explained(&cluster, &["101000"], &["execution-lags"]).await,
@@ -330,12 +316,8 @@ async fn explain_names_a_slow_executor() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn explain_names_mistakes_with_tls_and_access_rules() {
-    let test = "explain_names_mistakes_with_tls_and_access_rules";
-    if !turn::is_now(test) {
-        return;
-    }
     let folder = tempfile::tempdir().expect("a folder");
     let (options, certificates) = situations::secured(folder.path(), "{peers: require, clients: require}");
     let cluster = Cluster::start(options).await;
@@ -351,17 +333,11 @@ async fn explain_names_mistakes_with_tls_and_access_rules() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn explain_names_partitions() {
-    let test = "explain_names_partitions";
-    if !turn::is_now(test) {
-        return;
-    }
     // Builds the programs before this thread leaves the machine's network.
     processes::binaries::path("raft-node");
-    let Some(mut network) = Network::make(test, 3, 16) else {
-        return;
-    };
+    let mut network = Network::make(3, 16);
     network::runtime().block_on(async {
         let mut cluster = Cluster::prepare(Options {
             hosts: network.hosts(),

@@ -83,7 +83,7 @@ pub(crate) async fn fill_log(cluster: &Cluster) -> tonic::Status {
     .await
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn failing_snapshots_are_reported_until_they_succeed() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (cluster, has_room) = start(folder.path()).await;

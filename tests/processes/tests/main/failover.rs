@@ -13,7 +13,7 @@ const CLIENTS: u64 = 64;
 /// How long a leader is paused, which is many election timeouts.
 const PAUSE: Duration = Duration::from_secs(10);
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn acknowledged_operations_survive_killed_leaders() {
     let (seed, _) = seed::announce("failover::acknowledged_operations_survive_killed_leaders");
     let mut cluster = Cluster::start(Options::quick()).await;
@@ -34,9 +34,8 @@ async fn acknowledged_operations_survive_killed_leaders() {
 }
 
 /// A paused leader does not know its successor. Its messages after it resumes must have no effect.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_paused_leader_steps_down_when_it_resumes() {
-    test_support::take_turns!();
     let (seed, _) = seed::announce("failover::a_paused_leader_steps_down_when_it_resumes");
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("frozen", CLIENTS, seed);
@@ -72,9 +71,8 @@ async fn a_paused_leader_steps_down_when_it_resumes() {
 }
 
 /// The election timeout is long, so a successor that leads earlier was elected by TimeoutNow.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_stopping_leader_transfers_leadership_first() {
-    test_support::take_turns!();
     let (seed, _) = seed::announce("failover::a_stopping_leader_transfers_leadership_first");
     let election_timeout = Duration::from_secs(6);
     let mut cluster = Cluster::start(Options::with_timings("6s..8s", "500ms")).await;
@@ -135,7 +133,7 @@ async fn submit_until_refused(port: u16, round: usize) -> Vec<u32> {
 }
 
 /// A script may not wait between stop and start, and a stopping node keeps its ports for seconds.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_program_that_is_started_too_early_waits_for_the_end_of_the_previous_process() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("haste", 4, 3);
@@ -155,9 +153,8 @@ async fn a_program_that_is_started_too_early_waits_for_the_end_of_the_previous_p
     cluster.check_history(&history).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn leadership_is_transferred_on_request() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::with_timings("6s..8s", "500ms")).await;
     let load = cluster.load("transfer", 8, 3);
     for _ in 0..3 {

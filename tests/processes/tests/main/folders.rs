@@ -12,7 +12,7 @@ use std::time::Duration;
 const A_WHILE: Duration = Duration::from_secs(5);
 
 /// The first start needs all nodes, and reports those that are missing.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_cluster_forms_once_all_nodes_have_started() {
     let mut cluster = Cluster::prepare(Options::quick()).await;
     for node in 1..=4 {
@@ -45,9 +45,8 @@ async fn a_cluster_forms_once_all_nodes_have_started() {
 
 /// A node that lost its disk is a new member. As the old member, it could vote twice in a term, or lack entries that it
 /// acknowledged.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_node_that_lost_its_folder_does_not_vote() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("folder", 16, 6);
     load.wait_for_acknowledgements(200).await;
@@ -110,9 +109,8 @@ async fn a_node_that_lost_its_folder_does_not_vote() {
 }
 
 /// Three empty nodes are a majority of the nodes in the flags, but not of the cluster.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     cluster.submit(1, "before").await.expect("the cluster works");
     cluster.settled_logs(&cluster.numbers()).await;

@@ -43,7 +43,7 @@ async fn append(port: u16, request: AppendEntriesRequest) -> Result<(), Status> 
     Ok(())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn messages_for_another_cluster_or_member_are_refused() {
     let (mut cluster, leader, follower) = cluster_and_views().await;
     let header = |cluster_id, to_member| {
@@ -107,7 +107,7 @@ async fn messages_for_another_cluster_or_member_are_refused() {
     expect_undisturbed(&mut cluster, &leader).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_member_of_a_cluster_refuses_bootstrap() {
     let (mut cluster, leader, follower) = cluster_and_views().await;
     let member = |view: &NodeStatus| Member {
@@ -138,7 +138,7 @@ async fn a_member_of_a_cluster_refuses_bootstrap() {
     expect_undisturbed(&mut cluster, &leader).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_replicator_refuses_another_clusters_node() {
     let (mut cluster, leader, follower) = cluster_and_views().await;
     let hello = NodeHello {
@@ -170,7 +170,7 @@ async fn a_replicator_refuses_another_clusters_node() {
 }
 
 /// Valid protobuf messages from the leader with invalid contents cause an error, and no panic.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn invalid_entries_from_the_leader_are_refused() {
     let (mut cluster, leader, follower) = cluster_and_views().await;
     let header = Header {

@@ -66,7 +66,7 @@ async fn send_garbage(port: u16, bytes: &[u8]) {
     let _ = timeout(Duration::from_millis(200), stream.read_to_end(&mut answer)).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn garbage_on_any_port_does_not_affect_the_cluster() {
     let (_, mut random) = seed::announce("garbage::garbage_on_any_port_does_not_affect_the_cluster");
     let mut cluster = Cluster::start(Options::with_default_timings()).await;
@@ -131,7 +131,7 @@ fn noise(random: &mut impl Rng, length: usize) -> Vec<u8> {
 }
 
 /// Sends valid gRPC frames with random messages to every method.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn malformed_messages_are_refused_by_every_method() {
     let (_, mut random) = seed::announce("garbage::malformed_messages_are_refused_by_every_method");
     let mut cluster = Cluster::start(Options::with_default_timings()).await;

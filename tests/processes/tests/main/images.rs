@@ -9,12 +9,9 @@ use std::fs;
 
 const USER: &str = "65532";
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn images_run_a_single_node_cluster() {
-    test_support::take_turns!();
-    let Some(mut containerd) = Containerd::start("images::images_run_a_single_node_cluster").await else {
-        return;
-    };
+    let mut containerd = Containerd::start().await;
     let (node_image, node_configuration) = containerd.build("raft-node").await;
     let (replicator_image, replicator_configuration) = containerd.build("raft-replicator").await;
     for (configuration, target) in [

@@ -12,21 +12,18 @@ const TOOLS: [&str; 3] = ["unshare", "nsenter", "ip"];
 struct Machine(Namespace);
 
 impl Machine {
-    /// A machine without this address. Returns `None` and reports that `test` is skipped if that is impossible.
-    fn without(address: &str, test: &str) -> Option<Self> {
-        let missing = TOOLS
-            .iter()
-            .find(|tool| requirements::find_on_path(tool).is_none());
-        let made = match missing {
-            _ if !requirements::is_root() => Err("network namespaces need root".to_owned()),
-            Some(tool) => Err(format!("{tool} is not installed")),
-            None => Namespace::network().and_then(|namespace| {
-                namespace.run(&["ip", "link", "set", "lo", "up"], "")?;
-                namespace.run(&["ip", "address", "delete", address, "dev", "lo"], "")?;
-                Ok(Self(namespace))
-            }),
-        };
-        made.map_err(|why| requirements::skip(test, &why)).ok()
+    /// A host without this address. Skips the test if that is impossible.
+    fn without(address: &str) -> Self {
+        requirements::root("create network namespaces");
+        for tool in TOOLS {
+            requirements::binary(tool);
+        }
+        let made = Namespace::network().and_then(|namespace| {
+            namespace.run(&["ip", "link", "set", "lo", "up"], "")?;
+            namespace.run(&["ip", "address", "delete", address, "dev", "lo"], "")?;
+            Ok(Self(namespace))
+        });
+        made.unwrap_or_else(|why| requirements::skip(&why))
     }
 
     /// `nsenter`, and its arguments to run a program with these flags.
@@ -48,14 +45,10 @@ impl Machine {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn programs_work_with_their_defaults_where_one_version_of_ip_is_missing() {
-    test_support::take_turns!();
     for (missing, own) in [("127.0.0.1/8", "[::1]"), ("::1/128", "127.0.0.1")] {
-        let test = "programs_work_with_their_defaults_where_one_version_of_ip_is_missing";
-        let Some(machine) = Machine::without(missing, test) else {
-            return;
-        };
+        let machine = Machine::without(missing);
         let folder = tempfile::tempdir().expect("cannot make a temporary folder");
         let folder = folder.path().display();
         let _replicator = machine.start("raft-replicator", &format!("--id 1 --data-dir {folder}/q4node1"));

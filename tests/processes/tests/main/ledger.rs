@@ -234,13 +234,10 @@ fn length() -> Duration {
     Duration::from_secs(variables::number(SECONDS).unwrap_or(SECONDS_DEFAULT))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn each_transfer_is_applied_once_while_processes_are_killed() {
     const TEST: &str = "ledger::each_transfer_is_applied_once_while_processes_are_killed";
-    test_support::take_turns!();
-    let Some(python) = Python::find(TEST) else {
-        return;
-    };
+    let python = Python::find();
     let (seed, mut random) = seed::announce(TEST);
     let mut ledgers = Ledgers::start(python).await;
     ledgers.open_accounts().await;
@@ -269,11 +266,9 @@ async fn each_transfer_is_applied_once_while_processes_are_killed() {
 }
 
 /// Runs the Python tests of the ledger, which need the same packages.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_python_tests_of_the_ledger_pass() {
-    let Some(python) = Python::find("ledger::the_python_tests_of_the_ledger_pass") else {
-        return;
-    };
+    let python = Python::find();
     let mut arguments = python.launcher();
     arguments.push(python.tests().display().to_string());
     let finished = process::run(Path::new("/usr/bin/env"), &arguments[1..], b"").await;
@@ -285,11 +280,9 @@ async fn the_python_tests_of_the_ledger_pass() {
     assert!(ran, "{:#?}", finished.stderr);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_ledger_can_be_used_by_raftctl() {
-    let Some(python) = Python::find("ledger::the_ledger_can_be_used_by_raftctl") else {
-        return;
-    };
+    let python = Python::find();
     let ledgers = Ledgers::start(python).await;
     let raftctl = async |arguments: &[&str]| ledgers.cluster.raftctl(arguments).await;
     let submit = ["-o", "raw", "submit", "--wait-for", "executed"];

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 /// The original test case of this system: start, wait for a leader, submit an operation through a follower, and follow
 /// it through all eleven processes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn an_operation_through_a_follower_prints_the_documented_lines() {
     let mut cluster = Cluster::start(Options::with_default_timings()).await;
     let leader = cluster.leader().await;
@@ -71,7 +71,7 @@ async fn an_operation_through_a_follower_prints_the_documented_lines() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn candidate_and_voters_print_the_election() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let leader = cluster.leader().await;
@@ -92,9 +92,8 @@ async fn candidate_and_voters_print_the_election() {
 }
 
 /// Heartbeat lines are printed once per interval for every follower. Batches under load print no lines.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn heartbeat_lines_are_printed_at_the_interval_under_load() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::with_default_timings()).await;
     let leader = cluster.leader().await;
     let followers = cluster.others(&[leader]);
@@ -125,7 +124,7 @@ async fn heartbeat_lines_are_printed_at_the_interval_under_load() {
 
 /// Lines about SubmitClientRequest, forwarding and ReplicateLog are limited to 20 at once and then 10 a second.
 /// Execution lines are never dropped, and the last commitIndex line has the final state.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn request_lines_are_limited_and_execution_lines_are_complete() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let began = Instant::now();

@@ -2,6 +2,8 @@
 //!
 //! One test binary, so that all tests share one limit on how many clusters run at a time.
 
+#![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
+
 mod addresses;
 mod alerts;
 mod archive;
@@ -52,3 +54,5 @@ mod traces;
 mod unary_paths;
 mod upgrades;
 mod verify;
+
+test_support::main!();

@@ -6,7 +6,7 @@ use serde_json::Value;
 
 /// Under load, a sixth node is added and promoted, the leader is removed, and a node that lost its disk is replaced. No
 /// acknowledged operation is lost, and the logs of the remaining members are equal.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn members_are_added_removed_and_replaced_under_load() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("members", 8, 11);
@@ -90,7 +90,7 @@ async fn members_are_added_removed_and_replaced_under_load() {
 
 /// The documented commands work when they are pasted together, right after the new node was started. Until it is added,
 /// the node reports on stderr that it waits.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_new_node_is_added_and_promoted_without_pauses() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let fourth = cluster.launch_new_node();
@@ -118,7 +118,7 @@ async fn a_new_node_is_added_and_promoted_without_pauses() {
 }
 
 /// A member that is removed while it is down learns this from the others, and is a new member after its next start.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_member_removed_while_it_was_down_returns_as_a_new_member() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let leader = cluster.leader().await;
@@ -146,7 +146,7 @@ async fn a_member_removed_while_it_was_down_returns_as_a_new_member() {
 
 /// A removed node that is the only node in its `--peer` flag finds no cluster when it starts again. It must not form a
 /// second cluster.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_removed_node_forms_no_second_cluster() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let second = cluster.start_new_node().await;
@@ -175,7 +175,7 @@ async fn a_removed_node_forms_no_second_cluster() {
 }
 
 /// Impossible changes are refused in one line, with an exit code.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn changes_that_would_lose_the_quorum_are_refused() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let leader = cluster.leader().await;
@@ -236,7 +236,7 @@ async fn members(cluster: &Cluster) -> Vec<(u32, bool)> {
         .collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn changes_are_audited_without_access_rules() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let second = cluster.start_new_node().await;

@@ -35,7 +35,7 @@ async fn submit(cluster: &Cluster, operations: std::ops::RangeInclusive<u32>) {
     submitted.expect(0, &[]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_node_with_a_different_log_stops_and_rejoins_by_replacement() {
     let mut cluster = Cluster::start(Options::quick()).await;
     submit(&cluster, 1..=40).await;

@@ -5,7 +5,7 @@ use processes::seed;
 use rand::RngExt;
 
 /// All ten processes are killed repeatedly under load. Acknowledged operations have to be on disk.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn acknowledged_operations_survive_a_kill_of_all_processes() {
     let (seed, mut random) =
         seed::announce("outage::acknowledged_operations_survive_a_kill_of_all_processes");
@@ -24,9 +24,8 @@ async fn acknowledged_operations_survive_a_kill_of_all_processes() {
 }
 
 /// After a clean stop of all processes, each operation has exactly one execution line.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_clean_restart_repeats_no_operation() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("clean", 16, 4);
     load.wait_for_acknowledgements(500).await;

@@ -13,9 +13,8 @@ use std::collections::BTreeSet;
 use tonic::Code;
 
 /// A leader that resumes does not know its successor for a while, and neither does its replicator.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
-    test_support::take_turns!();
     let test = "queries::queries_are_linearizable_while_leaders_are_killed_and_paused";
     let (seed, _) = seed::announce(test);
     let mut cluster = Cluster::start(Options::quick()).await;
@@ -63,7 +62,7 @@ async fn queries_are_linearizable_while_leaders_are_killed_and_paused() {
 }
 
 /// A query through any node sees all operations that were acknowledged before it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_query_sees_the_operation_that_was_acknowledged_before_it() {
     for lease_reads in ["true", "false"] {
         let options = Options::quick()
@@ -88,7 +87,7 @@ async fn a_query_sees_the_operation_that_was_acknowledged_before_it() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_minority_answers_stale_queries_only() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let leader = cluster.leader().await;
@@ -132,7 +131,7 @@ async fn a_minority_answers_stale_queries_only() {
     cluster.check_history(&[]).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_query_fails_at_a_paused_replicator_and_succeeds_at_another_node() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let submitted = cluster.submit(1, "before").await.expect("the cluster works");

@@ -8,9 +8,8 @@ use raftlog_proto::v1::Role;
 use std::time::Duration;
 use tonic::Code;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn five_nodes_tolerate_two_failures_and_not_three() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::with_default_timings()).await;
     let leader = cluster.leader().await;
     let down = &cluster.others(&[leader])[..3];
@@ -79,7 +78,7 @@ async fn five_nodes_tolerate_two_failures_and_not_three() {
 }
 
 /// Sessions survive a change of the leader and a restart of all processes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_repeated_sequence_is_appended_once() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let submit = async |cluster: &Cluster, node: u32| {

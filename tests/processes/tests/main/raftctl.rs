@@ -11,7 +11,7 @@ use std::io::Write as _;
 use std::os::fd::AsRawFd as _;
 use std::path::Path;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn raftctl_submits_reads_and_reports() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let leader = cluster.leader().await;
@@ -135,9 +135,8 @@ async fn check_resumed_watches(cluster: &Cluster, json: &str) {
 }
 
 /// The nodes name the other members and the replicators, so that a single address is enough.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_saved_address_leads_to_all_members_and_replicators() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let other = Cluster::start(Options::quick().of(1)).await;
     let leader = cluster.leader().await;
@@ -194,7 +193,7 @@ async fn a_saved_address_leads_to_all_members_and_replicators() {
 }
 
 /// With exit code 1 alone, a script would repeat the operation.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn errors_say_whether_anything_was_changed() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     cluster
@@ -212,7 +211,7 @@ async fn errors_say_whether_anything_was_changed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn an_unreachable_cluster_is_reported_in_one_line() {
     let cluster = Cluster::prepare(Options::quick()).await;
     let table: [(&[&str], i32, &str); 6] = [
@@ -230,7 +229,7 @@ async fn an_unreachable_cluster_is_reported_in_one_line() {
 }
 
 /// A command that waits for a cluster says so at once, and succeeds when the cluster has started.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_command_reports_that_nothing_listens_yet() {
     let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
     let mut submit = cluster.start_raftctl("submit", &["submit", "--timeout", "60s", "early"]);
@@ -256,7 +255,7 @@ async fn a_command_reports_that_nothing_listens_yet() {
 }
 
 /// Operations from files as Windows and editors save them, from standard input, and from whole files.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn saved_files_are_submitted_as_their_text() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let submit = async |arguments: &[&str], stdin: &[u8]| {
@@ -295,7 +294,7 @@ async fn saved_files_are_submitted_as_their_text() {
 }
 
 /// Ctrl-C ends a submission at a known line.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn an_interrupted_submission_says_how_to_continue() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
@@ -318,7 +317,7 @@ async fn an_interrupted_submission_says_how_to_continue() {
 }
 
 /// The first Ctrl-C leaves no operation without an answer, also after the end of the input.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn an_interrupted_submission_waits_for_its_answers() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
@@ -352,7 +351,7 @@ async fn an_interrupted_submission_waits_for_its_answers() {
     assert!(!told.contains("may be, too"), "{told}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn parts_of_the_log_are_printed() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     cluster
@@ -378,7 +377,7 @@ async fn parts_of_the_log_are_printed() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_promotion_waits_until_the_learner_has_caught_up() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let learner = cluster.start_new_node().await;
@@ -397,7 +396,7 @@ async fn a_promotion_waits_until_the_learner_has_caught_up() {
     assert_eq!(waiting.wait().await.code(), Some(0), "{:?}", waiting.stderr());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn help_and_version_need_no_cluster() {
     let raftctl = async |arguments: &[&str]| process::run(binaries::path("raftctl"), arguments, b"").await;
     for group in [&[][..], &["member"]] {
@@ -411,7 +410,7 @@ async fn help_and_version_need_no_cluster() {
     assert_eq!(version.expect(0, &[]).text().trim(), env!("CARGO_PKG_VERSION"));
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn completions_are_generated_for_every_shell() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         let script = process::run(binaries::path("raftctl"), &["completions", shell], b"").await;
@@ -420,7 +419,7 @@ async fn completions_are_generated_for_every_shell() {
 }
 
 /// The test client resumes its count, so that no number is submitted twice.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_test_client_resumes_its_count() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let start = |cluster: &Cluster| cluster.start_raftctl("client", &["client", "--interval", "50ms"]);
@@ -452,7 +451,7 @@ async fn the_test_client_resumes_its_count() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_test_client_ends_when_another_client_uses_its_id() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let other = SubmitClientRequestRequest {
@@ -475,7 +474,7 @@ async fn the_test_client_ends_when_another_client_uses_its_id() {
 }
 
 /// The test client does not prefer the leader.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_test_client_submits_to_all_nodes_in_turn() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let mut client = cluster.start_raftctl("client", &["client", "--interval", "50ms", "--count", "10"]);
@@ -486,9 +485,8 @@ async fn the_test_client_submits_to_all_nodes_in_turn() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn bench_prints_throughput_latency_and_the_limits_of_the_machine() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     for more in [&[][..], &["--stream"]] {
         let bench = [

@@ -6,7 +6,7 @@ use std::fs;
 
 /// Submits the workspace's Cargo.lock line by line with `submit --stdin`, and reads it with `watch -o raw` from each
 /// replicator.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_submitted_file_is_read_unchanged() {
     let mut cluster = Cluster::start(Options::with_default_timings()).await;
     let file =
@@ -51,10 +51,9 @@ async fn a_submitted_file_is_read_unchanged() {
 }
 
 /// No line is repeated, lost or moved when the leader changes.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_file_is_submitted_once_while_leaders_are_killed() {
     const LINES: u64 = 30_000;
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let lines: Vec<String> = (1..=LINES).map(|line| format!("line {line}")).collect();
     let input = cluster.folder().join("input");

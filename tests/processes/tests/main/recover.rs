@@ -35,7 +35,7 @@ async fn last_entry(folder: &Path) -> (u64, u64) {
 /// Three of five nodes lose their disks. The survivor with the longer log continues alone, and serves clients at once.
 /// The other four nodes start empty and are added. Operation indexes continue without a gap, and all replicators have
 /// the same log.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_survivor_recovers_the_cluster_after_the_loss_of_a_majority() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("before", 8, 3);
@@ -133,7 +133,7 @@ fn copy(from: &Path, to: &Path) {
 
 /// After a kill at any moment, `recover` has left either the folder of the old member or that of the new member, and
 /// another `recover` completes it.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_killed_recover_can_be_repeated() {
     let (_, mut random) = seed::announce("recover::a_killed_recover_can_be_repeated");
     let mut cluster = Cluster::start(Options::quick().of(3)).await;

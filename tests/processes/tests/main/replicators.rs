@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use tonic::Code;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_restarted_replicator_catches_up() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("replicator", 16, 7);
@@ -37,7 +37,7 @@ async fn a_restarted_replicator_catches_up() {
 }
 
 /// The loss of the leader's replicator causes no election.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_leaders_replicator_starts_again_without_its_folder() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("amnesia", 16, 8);
@@ -71,7 +71,7 @@ async fn the_leaders_replicator_starts_again_without_its_folder() {
 }
 
 /// A watch prints all operations from its first index on, in order.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_watch_prints_new_operations() {
     let cluster = Cluster::start(Options::quick()).await;
     for number in 1..=3 {
@@ -89,9 +89,8 @@ async fn a_watch_prints_new_operations() {
 }
 
 /// A watch continues at another replicator when the node beside its replicator dies.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_watch_leaves_a_replicator_whose_node_died() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let addresses: BTreeMap<u32, Endpoint> = cluster
         .numbers()
@@ -152,7 +151,7 @@ async fn a_watch_leaves_a_replicator_whose_node_died() {
 }
 
 /// If the stdout of a replicator is not read, only execution waits.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_blocked_stdout_stops_only_execution() {
     const LINES: usize = 30_000;
     let mut cluster = Cluster::start(Options::quick().of(3)).await;

@@ -52,7 +52,7 @@ fn executed(cluster: &mut Cluster, node: u32) -> Vec<u64> {
     executes.filter_map(number).collect()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_replicator_without_its_folder_is_restored_from_a_snapshot() {
     let mut cluster = start().await;
     // A node that lags behind by two snapshots starts from its leader's snapshot, and so does its replicator. On a busy

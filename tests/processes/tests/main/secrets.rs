@@ -48,7 +48,7 @@ fn broken(key: &str) -> [String; 5] {
     ]
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_renewed_key_with_joined_lines_is_in_no_status_or_log() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let certificates = Certificates::create(directory.path());
@@ -82,7 +82,7 @@ async fn a_renewed_key_with_joined_lines_is_in_no_status_or_log() {
     assert_hidden(&key, &log);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn no_parser_quotes_a_broken_or_misplaced_key() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let certificates = Certificates::create(directory.path());
@@ -127,7 +127,7 @@ async fn no_parser_quotes_a_broken_or_misplaced_key() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_secret_in_place_of_its_file_is_not_repeated() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let certificates = Certificates::create(directory.path());
@@ -170,7 +170,7 @@ async fn a_secret_in_place_of_its_file_is_not_repeated() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn an_invalid_flag_is_reported_without_its_password() {
     for (program, flag, value) in [
         (
@@ -225,7 +225,7 @@ async fn an_invalid_flag_is_reported_without_its_password() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn the_operator_does_not_quote_a_broken_kubeconfig() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let (file, key) = (directory.path().join("config"), directory.path().join("key"));

@@ -101,7 +101,7 @@ async fn wait_for_all(cluster: &Cluster, what: &str, holds: impl Fn(&NodeStatus)
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn calls_without_permission_are_refused_and_append_nothing() {
     let (cluster, certificates, _folder) = start(RULES).await;
     let leader = cluster.leader().await;
@@ -201,7 +201,7 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
     transferred.expect("ops may transfer the leadership, also through a follower");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn session_belongs_to_its_first_client() {
     let rules = "{peers: require, clients: allow, rules: [{who: {commonName: a}, may: [admin]}, {who: {commonName: b}, may: [submit]}]}";
     let (mut cluster, certificates, _folder) = start(rules).await;
@@ -251,7 +251,7 @@ async fn session_belongs_to_its_first_client() {
     check(&cluster).await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_removed_rule_ends_calls_that_hold_back_their_request() {
     let (cluster, certificates, _folder) = start(RULES).await;
     let shop = certificates.client("shop", SystemTime::now());
@@ -279,7 +279,7 @@ async fn a_removed_rule_ends_calls_that_hold_back_their_request() {
     assert!(status.message().contains("lost its permission"), "{status:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_removed_rule_ends_open_streams() {
     let rules = "{clients: allow, anonymous: [submit], rules: [{who: {commonName: shop}, may: [read]}]}";
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -335,9 +335,8 @@ async fn connects(cluster: &Cluster, node: u32) -> u64 {
 }
 
 /// Members exchange their modes, certificates and authorities while clients submit operations.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
-    test_support::take_turns!();
     let (mut cluster, mut certificates, _folder) = start("peers: off").await;
     let load = cluster.load("moving", 4, 1);
     load.wait_for_acknowledgements(100).await;

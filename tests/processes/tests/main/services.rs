@@ -23,7 +23,7 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn every_grpc_port_serves_health_and_reflection() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let table: [(u16, &[&str]); 2] = [
@@ -79,7 +79,7 @@ async fn reflected_services(port: u16) -> BTreeSet<String> {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn http_serves_health_metrics_and_status() {
     let manual = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/monitoring.md");
     let manual = fs::read_to_string(manual).expect("the manual is readable");
@@ -125,7 +125,7 @@ async fn http_serves_health_metrics_and_status() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn json_logs_have_one_object_per_line() {
     let json = ["--log-format", "json"].map(str::to_owned).to_vec();
     let mut options = Options {
@@ -233,7 +233,7 @@ fn spawn(program: &str, environment: &[(&str, &str)]) -> Process {
     Process::spawn_with::<&str>(program, binaries::path(program), &[], environment, Stdio::null())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn environment_variables_can_replace_flags() {
     let mut pod = Pod::start(
         &[("RAFT_REPLICATOR_NAME", "mirror")],
@@ -247,7 +247,7 @@ async fn environment_variables_can_replace_flags() {
 }
 
 /// As on Kubernetes, the Replicator service is on a socket inside the pod, and not on the port for clients.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_unix_socket_connects_node_and_replicator() {
     let folder = tempfile::tempdir().expect("cannot make a temporary folder");
     let url = format!("unix://{}", folder.path().join("replicate.sock").display());
@@ -262,7 +262,7 @@ async fn a_unix_socket_connects_node_and_replicator() {
 }
 
 /// The services Raft and Cluster can be on a port that clients do not need.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn peers_can_have_a_separate_port() {
     let ports = Ports::claim();
     let peer = format!("127.0.0.1:{}", ports.at(0));

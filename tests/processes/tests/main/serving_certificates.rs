@@ -6,7 +6,7 @@ use processes::wait::eventually;
 use std::fs;
 use std::time::SystemTime;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn nodes_start_with_a_wrong_certificate_if_the_next_is_good() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let certificates = Certificates::create(&folder.path().join("certificates"));

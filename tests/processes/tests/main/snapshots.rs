@@ -7,7 +7,7 @@ use processes::wait::eventually;
 
 /// Under load, a node that lost its disk returns as a new member. It gets a snapshot for the entries that the other
 /// logs no longer contain, and so does its replicator.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_replaced_member_starts_from_a_snapshot() {
     let flags = ["--snapshot-every-operations", "100"];
     let mut cluster = Cluster::start(Options::quick().of(3).with_node_flags(&flags)).await;

@@ -55,7 +55,7 @@ impl Stores {
 
 /// Each step compares the value with that of the previous step. So the next step fails if a step is lost, repeated or
 /// out of order.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_counter_applies_each_operation_once_while_processes_are_killed() {
     const STEPS: u64 = 300;
     let (_, mut random) =
@@ -95,7 +95,7 @@ async fn a_counter_applies_each_operation_once_while_processes_are_killed() {
         .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_pod_without_data_is_restored_from_a_snapshot() {
     let mut stores = Stores::start(&["--snapshot-every-operations", "100"]).await;
     let session = stores.client().session("writer", 1).expect("a session");
@@ -135,7 +135,7 @@ async fn a_pod_without_data_is_restored_from_a_snapshot() {
     stores.wait_until_all_answer("count", "351").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn raftctl_shows_results_and_failures_of_executors() {
     let mut stores = Stores::start(&[]).await;
     let raftctl = |arguments: &'static [&'static str]| {
@@ -162,9 +162,8 @@ async fn raftctl_shows_results_and_failures_of_executors() {
 }
 
 /// Clients wait for the results of the leader's state machine.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn leadership_moves_to_a_node_whose_state_machine_works() {
-    test_support::take_turns!();
     let mut stores = Stores::start(&[]).await;
     let session = stores.client().session("writer", 1).expect("a session");
     let put = session.submit_and_wait("put a 1", WaitFor::Executed).await;
@@ -193,12 +192,9 @@ async fn leadership_moves_to_a_node_whose_state_machine_works() {
 
 /// After an error, a database has to be opened again. Without that, the store kept failing when its disk had space
 /// again.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_store_continues_once_its_full_disk_has_space() {
-    let test = "state_machines::a_store_continues_once_its_full_disk_has_space";
-    let Some(volume) = Volume::mount(test, 64) else {
-        return;
-    };
+    let volume = Volume::mount(64);
     let mut options = Options::quick().of(NODES);
     options.volumes.insert(1, volume.path().to_owned());
     let mut machines = Machines::beside(&mut options, Kind::KeyValue);

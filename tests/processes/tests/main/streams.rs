@@ -79,7 +79,7 @@ async fn refusal(port: u16, requests: [SubmitStreamRequest; 2]) -> String {
     reason_of(&refused).unwrap_or_else(|| panic!("{refused:?}"))
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_stream_is_appended_in_order() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let leader = cluster.leader().await;
@@ -104,9 +104,8 @@ async fn a_stream_is_appended_in_order() {
 }
 
 /// Leaders are killed repeatedly. The client starts each new stream after the last answer.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let ports = cluster.ports(&cluster.numbers());
     let client = tokio::spawn(async move {
@@ -150,7 +149,7 @@ async fn a_broken_stream_is_resumed_without_repeats_or_gaps() {
 }
 
 /// Operations after a refused operation are not appended.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_refused_operation_ends_its_stream() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let refused = Bytes::from(vec![b'x'; OPERATION_BYTES_MAX + 1]);
@@ -177,7 +176,7 @@ async fn a_refused_operation_ends_its_stream() {
 }
 
 /// A message that is too long to be read changes nothing for the operations before it: they are answered first.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn operations_before_an_unreadable_message_are_answered() {
     let cluster = Cluster::start(Options::quick()).await;
     let leader = cluster.leader().await;
@@ -212,7 +211,7 @@ async fn operations_before_an_unreadable_message_are_answered() {
 }
 
 /// A client that gives up waiting for execution knows which of its operations are committed.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn committed_operations_are_reported_while_they_are_not_executed() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let nodes = cluster.numbers();
@@ -321,9 +320,8 @@ async fn submit_concurrently(ports: &[u16], sequences: &[u64]) -> BTreeMap<u64, 
 }
 
 /// Requests that take different ways may overtake each other by more sequences than a session remembers.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn late_operations_of_a_session_are_appended_once() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick()).await;
     let ports = cluster.ports(&cluster.numbers());
     let (late, early): (Vec<u64>, Vec<u64>) = (1..=2_000).partition(|sequence| sequence % 5 == 0);
@@ -339,7 +337,7 @@ async fn late_operations_of_a_session_are_appended_once() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_session_survives_a_restart_of_all_processes() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let mut client = processes::api::operations(cluster.port(2));

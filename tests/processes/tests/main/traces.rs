@@ -62,7 +62,7 @@ async fn metric(cluster: &Cluster, name: &str) -> Option<f64> {
         .find_map(|line| line.strip_prefix(name)?.trim().parse().ok())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn trace_leads_from_raftctl_through_a_follower_to_every_endpoint() {
     let collector = Collector::start().await;
     let url = &collector.url;
@@ -115,7 +115,7 @@ async fn trace_leads_from_raftctl_through_a_follower_to_every_endpoint() {
     assert_eq!(executed_on, ["1", "2", "3"]);
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn concurrent_submissions_and_streams_keep_their_traces() {
     let collector = Collector::start().await;
     let cluster = Cluster::start(traced(3, &collector.url, &[])).await;
@@ -152,7 +152,7 @@ async fn concurrent_submissions_and_streams_keep_their_traces() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn commands_get_the_context_even_if_it_is_not_sampled() {
     let collector = Collector::start().await;
     let executor = [
@@ -188,7 +188,7 @@ async fn commands_get_the_context_even_if_it_is_not_sampled() {
     assert!(matches!(errors[..], [why] if why.contains("empty")), "{errors:?}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn operations_succeed_without_a_collector() {
     // The port is reserved, and refuses connections.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
@@ -219,7 +219,7 @@ async fn operations_succeed_without_a_collector() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn by_default_commits_are_timed_and_not_traced() {
     let collector = Collector::start().await;
     let mut options = Options::quick().of(1);

@@ -6,7 +6,7 @@ use raftlog_proto::v1::{SubmitClientRequestRequest, WaitFor};
 use tonic::Request;
 use tonic::metadata::MetadataValue;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn shortcut_and_router_give_the_same_answers() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     let leader = cluster.leader().await;

@@ -8,9 +8,8 @@ const LATER: &str = "raft-node-later";
 
 /// A cluster is upgraded node by node under load, with a downgrade in between. The feature level is raised after the
 /// last upgrade, and no acknowledged operation is lost. From then on, the earlier version is refused.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_cluster_is_upgraded_node_by_node_under_load() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let load = cluster.load("upgrades", 8, 5);
     load.wait_for_acknowledgements(100).await;

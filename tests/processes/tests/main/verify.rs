@@ -49,7 +49,7 @@ fn with_hashes_of(operations: &[OperationRecord], state: &Bytes) -> Bytes {
     forged.into()
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn verify_reports_the_first_different_operation() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let lines: Vec<String> = (1..=OPERATIONS)

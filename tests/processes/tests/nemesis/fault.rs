@@ -238,13 +238,13 @@ mod tests {
         (0..rounds).map(|_| drawing.round(Some(3), false)).collect()
     }
 
-    #[test]
+    #[test_support::test]
     fn a_seed_determines_the_rounds() {
         assert_eq!(drawn(1, 50), drawn(1, 50));
         assert_ne!(drawn(1, 50), drawn(2, 50));
     }
 
-    #[test]
+    #[test_support::test]
     fn every_kind_of_fault_occurs_soon_and_once_per_round() {
         for seed in 0..20 {
             let drawing = || Drawing::new(&[1, 2, 3, 4, 5], ChaCha8Rng::seed_from_u64(seed));
@@ -264,7 +264,7 @@ mod tests {
         }
     }
 
-    #[test]
+    #[test_support::test]
     fn one_pod_is_lost_at_a_time() {
         let mut drawing = Drawing::new(&[1, 2, 3, 4, 5], ChaCha8Rng::seed_from_u64(1));
         let mut lost = |is_replaced| {
@@ -278,7 +278,7 @@ mod tests {
         assert!(lost(false) > 0, "the fault is postponed");
     }
 
-    #[test]
+    #[test_support::test]
     fn a_partition_has_two_directions_and_a_mute_pod_has_one() {
         let all = group(&[1, 2, 3]);
         let links =

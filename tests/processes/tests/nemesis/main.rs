@@ -3,6 +3,8 @@
 //!
 //! This is a separate test binary, because its threads are in another network namespace.
 
+#![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
+
 mod fault;
 mod replacement;
 mod run;
@@ -24,15 +26,14 @@ static TURNS: Mutex<()> = Mutex::new(());
 const SECONDS: &str = "RAFT_TEST_NEMESIS_SECONDS";
 const SECONDS_DEFAULT: u64 = 45;
 
-#[test]
+#[test_support::test]
 fn the_cluster_is_linearizable_under_faults() {
     run("the_cluster_is_linearizable_under_faults", Executor::Log);
 }
 
 /// Each replicator has a key-value store. Clients wait for results, and query any node.
-#[test]
+#[test_support::test]
 fn a_key_value_store_is_linearizable_under_faults() {
-    test_support::take_turns!();
     run(
         "a_key_value_store_is_linearizable_under_faults",
         Executor::KeyValue,
@@ -45,9 +46,7 @@ fn run(test: &str, executor: Executor) {
     // Builds the programs before this thread leaves the machine's network.
     binaries::path("raft-node");
     let length = length();
-    let Some(network) = Network::make(test, NODES, disk_mebibytes(length)) else {
-        return;
-    };
+    let network = Network::make(NODES, disk_mebibytes(length));
     let all: BTreeSet<u32> = (1..=NODES).collect();
     network::runtime().block_on(async {
         let run = Run::start(network, all, executor, seed, pause_max(length)).await;
@@ -70,3 +69,5 @@ fn disk_mebibytes(length: Duration) -> u32 {
 fn pause_max(length: Duration) -> Duration {
     Duration::from_millis(40).max(length / 5_000)
 }
+
+test_support::main!();

@@ -337,7 +337,7 @@ impl Run {
     }
 }
 
-#[test]
+#[test_support::test]
 fn remaining_records_survive_crashes() {
     let mut reused = 0;
     for seed in seeds(60) {
@@ -353,7 +353,7 @@ fn remaining_records_survive_crashes() {
     assert!(reused > 0 || seeds(60).count() < 60, "segments are reused");
 }
 
-#[test]
+#[test_support::test]
 fn log_survives_a_crash_at_each_operation_of_a_compaction() {
     let mut random = ChaCha8Rng::seed_from_u64(6);
     let mut begins = [0, 0];

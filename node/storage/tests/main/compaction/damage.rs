@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use super::{LOG_START, Opened, append, four_segments, open};
 use crate::log::{VOLUME_BYTES, drive};
 
-#[test]
+#[test_support::test]
 fn log_start_that_does_not_match_the_log_is_refused() {
     let (mut disk, mut wal) = four_segments();
     let last = wal.last_index();
@@ -54,7 +54,7 @@ fn log_start_that_does_not_match_the_log_is_refused() {
 }
 
 /// Wherever a log in reused segments is damaged, the old content of the segments is never read as new data.
-#[test]
+#[test_support::test]
 fn damage_in_reused_segments_is_never_read_as_data() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let mut wal = open(&mut disk).unwrap().wal;
@@ -118,7 +118,7 @@ fn damage_in_reused_segments_is_never_read_as_data() {
 /// Regression: see `damaged_stamp_makes_the_last_batch_suspect`. Here a damaged stamp may look like a stamp from before
 /// the segment was reused. But in the first sector, which contains the header, the damage is always detected. A small
 /// batch has no other sector.
-#[test]
+#[test_support::test]
 fn damaged_stamp_in_a_reused_segment_makes_the_last_batch_suspect() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let mut wal = open(&mut disk).unwrap().wal;

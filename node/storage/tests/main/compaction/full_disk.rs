@@ -8,7 +8,7 @@ use super::{append, four_segments, open};
 use crate::log::{VOLUME_BYTES, drive, options};
 use crate::numbered::Numbered;
 
-#[test]
+#[test_support::test]
 fn disk_use_is_limited_during_continuous_appends() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let mut wal = open(&mut disk).unwrap().wal;
@@ -34,7 +34,7 @@ fn disk_use_is_limited_during_continuous_appends() {
 }
 
 /// Each short record takes a sector if it is appended alone. A long record takes little more than its length.
-#[test]
+#[test_support::test]
 fn record_size_includes_the_overhead_of_batches() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, _) = Wal::open(&mut disk, options(), &mut |_| Ok(())).unwrap();
@@ -62,7 +62,7 @@ fn record_size_includes_the_overhead_of_batches() {
 /// Regression: the write that needed space was completed by another call of `compact` before the next retry. Then there
 /// was nothing to retry, and the disk counted as full forever: a leader with a full disk refuses submissions, and so
 /// wrote nothing that would have ended this state (seed 3010 of the simulator).
-#[test]
+#[test_support::test]
 fn disk_is_not_full_once_nothing_waits_for_space() {
     let (mut disk, mut wal) = four_segments();
     let last = wal.last_index();
@@ -94,7 +94,7 @@ impl Disk for Full<'_> {
     }
 }
 
-#[test]
+#[test_support::test]
 fn compacted_log_can_be_opened_and_written_to_on_a_full_disk() {
     let (mut disk, mut wal) = four_segments();
     let last = wal.last_index();
@@ -113,7 +113,7 @@ fn compacted_log_can_be_opened_and_written_to_on_a_full_disk() {
     assert!(events.contains(&WalEvent::Persisted(ticket)), "{events:?}");
 }
 
-#[test]
+#[test_support::test]
 fn log_on_a_full_disk_can_be_compacted() {
     let (mut disk, mut wal) = four_segments();
     let last = wal.last_index();

@@ -6,7 +6,7 @@ use raftlog_storage::{Append, Disk, Op, WalEvent};
 use super::{append, four_segments, numbered, open};
 use crate::log::{VOLUME_BYTES, drive};
 
-#[test]
+#[test_support::test]
 fn log_can_start_at_any_index_after_a_snapshot() {
     // An empty log, and a log with records.
     for records in [0, 60] {
@@ -35,7 +35,7 @@ fn log_can_start_at_any_index_after_a_snapshot() {
     }
 }
 
-#[test]
+#[test_support::test]
 fn read_in_progress_ends_before_dropped_records() {
     let (mut disk, mut wal) = four_segments();
     let last = wal.last_index();
@@ -67,13 +67,19 @@ fn read_in_progress_ends_before_dropped_records() {
     assert_eq!(wal.read(3, last - 1, last, 1), Some(Vec::new()));
 }
 
-#[test]
-#[should_panic(expected = "were compacted: the log cannot be truncated")]
+#[test_support::test]
 fn truncation_of_compacted_records_panics() {
-    let (_, mut wal) = four_segments();
-    wal.compact(10);
-    wal.append(Append {
-        truncate_from: Some(10),
-        ..Append::default()
+    let panic = std::panic::catch_unwind(|| {
+        let (_, mut wal) = four_segments();
+        wal.compact(10);
+        wal.append(Append {
+            truncate_from: Some(10),
+            ..Append::default()
+        });
     });
+    let message = panic.unwrap_err().downcast::<String>().unwrap();
+    assert!(
+        message.contains("were compacted: the log cannot be truncated"),
+        "{message}"
+    );
 }

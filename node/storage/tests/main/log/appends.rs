@@ -10,7 +10,7 @@ use super::{
 use crate::numbered::Numbered;
 
 /// Regression: the state came first, and its commit index covered records that the same append was to replace.
-#[test]
+#[test_support::test]
 fn state_follows_the_records_of_its_append() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -26,7 +26,7 @@ fn state_follows_the_records_of_its_append() {
     assert!(open(&mut disk).2.ends_with(&again));
 }
 
-#[test]
+#[test_support::test]
 fn appends_during_a_write_share_a_batch() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -57,7 +57,7 @@ fn appends_during_a_write_share_a_batch() {
 }
 
 /// A start keeps the prepared segment, and changes its size to the current size of segments.
-#[test]
+#[test_support::test]
 fn prepared_segment_is_kept_by_a_start() {
     let mut disk = log_with_a_prepared_segment();
     let names = disk.names();
@@ -77,7 +77,7 @@ fn prepared_segment_is_kept_by_a_start() {
     assert_eq!(open(&mut disk).1.last_index, wal.last_index());
 }
 
-#[test]
+#[test_support::test]
 fn failed_write_is_fatal_and_names_the_file() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -95,7 +95,7 @@ fn failed_write_is_fatal_and_names_the_file() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn full_disk_is_reported_before_the_preallocated_space_is_used_up() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -130,7 +130,7 @@ fn full_disk_is_reported_before_the_preallocated_space_is_used_up() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn write_that_fails_on_a_full_disk_is_repeated_at_the_same_place() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);

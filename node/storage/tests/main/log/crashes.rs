@@ -337,7 +337,7 @@ impl Run {
     }
 }
 
-#[test]
+#[test_support::test]
 fn persisted_records_survive_crashes() {
     for seed in seeds(90) {
         let _replay = Replay(seed);
@@ -352,7 +352,7 @@ fn persisted_records_survive_crashes() {
 
 /// The incomplete batch was the first batch that refers to the segment prepared after it. If a start dies after it has
 /// cleared the batch and before it removes the segment, no remaining batch refers to the segment.
-#[test]
+#[test_support::test]
 fn start_that_dies_while_it_drops_a_batch_is_repeated() {
     let mut torn = log_with_a_prepared_segment();
     let names = torn.names();

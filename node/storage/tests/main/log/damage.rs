@@ -13,7 +13,7 @@ use super::{
 use crate::numbered::Numbered;
 use crate::seeds::{Replay, seeds};
 
-#[test]
+#[test_support::test]
 fn damage_is_never_read_as_data() {
     for seed in seeds(30) {
         let _replay = Replay(seed);
@@ -46,7 +46,7 @@ fn damage_is_never_read_as_data() {
     }
 }
 
-#[test]
+#[test_support::test]
 fn batch_with_another_predecessor_is_not_read_as_data() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -75,7 +75,7 @@ fn batch_with_another_predecessor_is_not_read_as_data() {
     assert!(recovery.suspect_tail);
 }
 
-#[test]
+#[test_support::test]
 fn content_of_another_segment_is_not_read_as_data() {
     let mut random = ChaCha8Rng::seed_from_u64(2);
     let (mut disk, visits) = long_log(&mut random);
@@ -106,7 +106,7 @@ fn content_of_another_segment_is_not_read_as_data() {
 
 /// Regression: if the header of the last batch was missing, the previous batch passed as a batch that was never
 /// synced. Both were dropped, although they may have been acknowledged.
-#[test]
+#[test_support::test]
 fn lost_page_in_the_last_two_batches_is_refused() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -123,7 +123,7 @@ fn lost_page_in_the_last_two_batches_is_refused() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn damage_before_later_batches_is_refused() {
     let mut random = ChaCha8Rng::seed_from_u64(3);
     let (mut disk, _) = long_log(&mut random);
@@ -141,7 +141,7 @@ fn damage_before_later_batches_is_refused() {
     assert_refused(&mut disk, "it is missing");
 }
 
-#[test]
+#[test_support::test]
 fn log_of_another_owner_is_refused() {
     let mut random = ChaCha8Rng::seed_from_u64(4);
     let (mut disk, _) = long_log(&mut random);

@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use super::{VOLUME_BYTES, append_all, drive, long_log, open, small};
 use crate::numbered::Numbered;
 
-#[test]
+#[test_support::test]
 fn damage_found_by_a_read_is_fatal() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let (mut disk, _) = long_log(&mut random);
@@ -27,7 +27,7 @@ fn damage_found_by_a_read_is_fatal() {
 }
 
 /// Regression: an index entry may refer to the middle of a batch, after a truncation. The read skipped this batch.
-#[test]
+#[test_support::test]
 fn records_after_a_truncation_in_the_same_batch_can_be_read() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -46,7 +46,7 @@ fn records_after_a_truncation_in_the_same_batch_can_be_read() {
 
 /// Regression: the index does not contain records that are queued after a truncation. The read continued with the
 /// records that they replace.
-#[test]
+#[test_support::test]
 fn records_replaced_by_a_queued_truncation_are_not_read() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);

@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use super::{VOLUME_BYTES, append_all, append_large, die_while_opening, drive, open};
 use crate::numbered::Numbered;
 
-#[test]
+#[test_support::test]
 fn suspect_tail_is_remembered_until_it_is_repaired() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -47,7 +47,7 @@ fn suspect_tail_is_remembered_until_it_is_repaired() {
 
 /// Regression: a sector with a damaged stamp passed as a sector that was never written, and so an acknowledged batch
 /// passed as a batch that was never synced.
-#[test]
+#[test_support::test]
 fn damaged_stamp_makes_the_last_batch_suspect() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -81,7 +81,7 @@ fn flip_stamp(disk: &mut MemoryDisk, file: raftlog_storage::FileName, sector: us
     disk.overwrite(file, offset, &[flipped]);
 }
 
-#[test]
+#[test_support::test]
 fn suspect_tail_in_its_own_segment_is_repaired() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
@@ -125,7 +125,7 @@ fn suspect_tail_in_its_own_segment_is_repaired() {
     assert!(!open(&mut disk).1.suspect_tail);
 }
 
-#[test]
+#[test_support::test]
 fn sectors_of_a_dropped_batch_do_not_complete_a_later_batch() {
     let record = |data: u8| {
         vec![Numbered {
@@ -163,7 +163,7 @@ fn sectors_of_a_dropped_batch_do_not_complete_a_later_batch() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn incomplete_tail_is_dropped_without_suspicion() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);

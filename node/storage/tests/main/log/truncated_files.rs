@@ -6,7 +6,7 @@ use super::{append_large, assert_refused, drive, log_with_a_prepared_segment, op
 
 /// The file of the last batch may be truncated anywhere, and any files after the first segment may be removed: the
 /// log does not pass as a log with a clean end.
-#[test]
+#[test_support::test]
 fn truncated_log_is_refused() {
     let disk = log_with_a_prepared_segment();
     // The log as it was left, after another start, and after another append.

@@ -333,7 +333,7 @@ impl Run {
     }
 }
 
-#[test]
+#[test_support::test]
 fn saved_snapshots_survive_crashes() {
     let (mut resumed, mut saved) = (0, 0);
     let seeds = seeds(40);
@@ -355,7 +355,7 @@ fn saved_snapshots_survive_crashes() {
     );
 }
 
-#[test]
+#[test_support::test]
 fn snapshots_survive_a_crash_at_each_operation() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let old = made(5, 1_000, false, &mut random);
@@ -407,7 +407,7 @@ fn snapshots_survive_a_crash_at_each_operation() {
 }
 
 /// Data whose write failed are visible to a later process, but may not be on disk, even after later syncs.
-#[test]
+#[test_support::test]
 fn chunk_whose_write_failed_is_written_again() {
     let mut random = ChaCha8Rng::seed_from_u64(13);
     let new = made(9, 2 * CHUNK_BYTES + 7, true, &mut random);

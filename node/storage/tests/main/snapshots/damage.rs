@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use super::{INCOMING, data_of, drive, made, open, save};
 use crate::log::VOLUME_BYTES;
 
-#[test]
+#[test_support::test]
 fn damage_is_reported_with_file_and_offset() {
     let mut random = ChaCha8Rng::seed_from_u64(4);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
@@ -84,7 +84,7 @@ fn damage_is_reported_with_file_and_offset() {
     assert!(refused.contains("has format version 9"), "{refused}");
 }
 
-#[test]
+#[test_support::test]
 fn length_beyond_the_file_is_damage() {
     let mut random = ChaCha8Rng::seed_from_u64(10);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
@@ -117,7 +117,7 @@ fn length_beyond_the_file_is_damage() {
     assert_eq!(snapshots.newest(), None);
 }
 
-#[test]
+#[test_support::test]
 fn damaged_snapshot_can_be_received_again() {
     let mut random = ChaCha8Rng::seed_from_u64(5);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);

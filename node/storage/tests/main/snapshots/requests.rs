@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use super::{INCOMING, drive, made, open, save};
 use crate::log::VOLUME_BYTES;
 
-#[test]
+#[test_support::test]
 fn old_snapshot_is_removed_after_a_newer_snapshot_is_durable() {
     let mut random = ChaCha8Rng::seed_from_u64(2);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
@@ -48,7 +48,7 @@ fn old_snapshot_is_removed_after_a_newer_snapshot_is_durable() {
     assert_eq!(kinds, ["create", "write", "rename", "remove"]);
 }
 
-#[test]
+#[test_support::test]
 fn invalid_requests_are_refused() {
     let mut random = ChaCha8Rng::seed_from_u64(3);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
@@ -94,7 +94,7 @@ fn invalid_requests_are_refused() {
     assert_eq!(snapshots.receive(offset, &piece), Ok(()));
 }
 
-#[test]
+#[test_support::test]
 fn failed_write_is_fatal_and_names_the_file() {
     let mut random = ChaCha8Rng::seed_from_u64(6);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
@@ -108,7 +108,7 @@ fn failed_write_is_fatal_and_names_the_file() {
     assert!(fatal.contains("cannot create snapshot-incoming"), "{fatal}");
 }
 
-#[test]
+#[test_support::test]
 fn incomplete_snapshot_that_cannot_continue_is_removed() {
     let mut random = ChaCha8Rng::seed_from_u64(7);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
@@ -127,7 +127,7 @@ fn incomplete_snapshot_that_cannot_continue_is_removed() {
     }
 }
 
-#[test]
+#[test_support::test]
 fn snapshots_are_stored_in_real_files() {
     let folder = tempfile::tempdir().unwrap();
     let mut random = ChaCha8Rng::seed_from_u64(8);

@@ -6,9 +6,8 @@ use processes::{binaries, process::Process};
 
 use super::*;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn archiver_finds_the_replicators_of_new_members() {
-    test_support::take_turns!();
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
     let endpoints = format!("--endpoints={},{}", cluster.address(1), cluster.address(2));
@@ -41,7 +40,7 @@ fn copy(from: &Path, to: &Path) {
     assert!(copied.expect("cp runs").success());
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn running_archiver_ends_when_its_cluster_is_set_back() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
@@ -75,7 +74,7 @@ async fn running_archiver_ends_when_its_cluster_is_set_back() {
 }
 
 /// The replicator of the restored cluster has no operation before the first new operation.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn gap_needs_all_replicators_and_ends_before_the_operations_that_they_hold() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     submit(&cluster, 1..=5).await;

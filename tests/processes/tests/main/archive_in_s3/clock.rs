@@ -7,19 +7,16 @@ use test_support::requirements::skip;
 
 use super::{URL, json, restore, start, submit, wait_for};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn jumps_of_the_clock_leave_a_complete_archive() {
-    let test = "jumps_of_the_clock_leave_a_complete_archive";
     let library = format!(
         "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
         std::env::consts::ARCH
     );
     if !Path::new(&library).exists() {
-        return skip(test, "it needs the package faketime");
+        skip("it needs the package faketime");
     }
-    let Some((cluster, s3)) = start(test).await else {
-        return;
-    };
+    let (cluster, s3) = start().await;
     let clock = cluster.folder().join("clock").display().to_string();
     let set_clock = |offset: &str| {
         let aside = format!("{clock}.new");

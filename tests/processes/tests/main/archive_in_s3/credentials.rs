@@ -7,11 +7,9 @@ use tokio::sync::watch;
 
 use super::{URL, json, servers, start, submit, wait_for};
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn archiver_continues_once_expired_credentials_are_renewed() {
-    let Some((cluster, s3)) = start("archiver_continues_once_expired_credentials_are_renewed").await else {
-        return;
-    };
+    let (cluster, s3) = start().await;
     let (state, current) = watch::channel(("first-token", KEY));
     let service = servers::http(move |head| {
         let (token, key) = *current.borrow();

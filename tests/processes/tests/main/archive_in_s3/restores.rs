@@ -16,7 +16,7 @@ use raftlog_raft::replicated_state::running_hash;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tempfile::NamedTempFile;
-use test_support::{turn, variables};
+use test_support::variables;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
@@ -26,34 +26,29 @@ const NODES: u32 = 3;
 const KILLS: u32 = 8;
 const RESTORES: u32 = 8;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn log_prints_nothing_again() {
     check("log_prints_nothing_again", "log").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn http_posts_nothing_again() {
     check("http_posts_nothing_again", "http").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn exec_runs_nothing_again() {
     check("exec_runs_nothing_again", "exec").await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn state_machine_has_its_original_state() {
     check("state_machine_has_its_original_state", "state-machine").await;
 }
 
 async fn check(test: &str, executor: &str) {
-    if !turn::is_now(test) {
-        return;
-    }
     let (_, mut random) = seed::announce(&format!("archive_in_s3::restores::{test}"));
-    let Some(mut rig) = Rig::start(test, executor).await else {
-        return;
-    };
+    let mut rig = Rig::start(executor).await;
     let log = rig.archive_with_faults(&mut random).await;
     let mut restored = &log[..];
     for _ in 0..variables::number("RAFT_TEST_RESTORES").unwrap_or(RESTORES) {
@@ -79,7 +74,7 @@ struct Rig {
 }
 
 impl Rig {
-    async fn start(test: &str, executor: &str) -> Option<Self> {
+    async fn start(executor: &str) -> Self {
         let mut options = Options::quick().of(NODES);
         let effects = NamedTempFile::new().expect("a file");
         let path = effects.path().display().to_string();
@@ -109,13 +104,13 @@ impl Rig {
             (executor == "state-machine").then(|| Machines::beside(&mut options, Kind::KeyValue));
         machines.iter_mut().for_each(Machines::start_all);
         let cluster = Cluster::start(options).await;
-        let s3 = S3::start(test, &cluster, &cluster.folder().join("s3"), &[]).await?;
-        Some(Self {
+        let s3 = S3::start(&cluster, &cluster.folder().join("s3"), &[]).await;
+        Self {
             s3,
             cluster,
             machines,
             effects,
-        })
+        }
     }
 
     /// Returns the log, in which operation N is `put key-N N`.

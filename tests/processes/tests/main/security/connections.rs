@@ -69,9 +69,8 @@ async fn wait_until_closed(stalled: Vec<TcpStream>) {
 }
 
 /// Stalled handshakes keep neither members nor clients out, and end.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_thousand_stalled_handshakes_displace_no_member() {
-    test_support::take_turns!();
     let (mut cluster, certificates, _folder) = start("{peers: require, clients: allow}").await;
     let load = cluster.load("steady", 2, 1);
     load.wait_for_acknowledgements(50).await;
@@ -93,13 +92,9 @@ async fn a_thousand_stalled_handshakes_displace_no_member() {
 }
 
 /// The same with ports that allow only 64 connections.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn stalled_handshakes_stay_within_the_limit_of_a_port() {
-    test_support::take_turns!();
-    let test = "security::connections::stalled_handshakes_stay_within_the_limit_of_a_port";
-    let Some(prlimit) = requirements::find_on_path("prlimit") else {
-        return requirements::skip(test, "there is no prlimit: install util-linux");
-    };
+    let prlimit = requirements::binary("prlimit");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let certificates = Certificates::create(&folder.path().join("certificates"));
     let mut options = Options::quick().of(3);

@@ -91,7 +91,7 @@ async fn submit(at: Address, client: &Client, token: &str) -> Result<u64, Status
     Ok(answer.into_inner().index)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn only_valid_tokens_show_an_identity() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let certificates = Certificates::create(&folder.path().join("certificates"));

@@ -19,15 +19,10 @@ fn expect(finished: &Finished, code: i32, words: &str) {
     assert!(text.contains(words), "{words}: {text}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn openssl_and_python_connect_with_certificates() {
-    let test = "security::tools::openssl_and_python_connect_with_certificates";
-    let Some(openssl) = requirements::find_on_path("openssl") else {
-        return requirements::skip(test, "there is no openssl");
-    };
-    let Some(python) = Python::find(test) else {
-        return;
-    };
+    let openssl = requirements::binary("openssl");
+    let python = Python::find();
     let (cluster, certificates, folder) = start(&RULES.replace("clients: allow", "clients: require")).await;
     let _ = certificates.client("shop", SystemTime::now());
     let at = cluster.address(1).to_string();
@@ -87,12 +82,9 @@ print("committed")
 "#;
 
 /// cert-manager and openssl create such keys, which cannot be used here.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn a_node_says_which_keys_it_can_use() {
-    let test = "security::tools::a_node_says_which_keys_it_can_use";
-    let Some(openssl) = requirements::find_on_path("openssl") else {
-        return requirements::skip(test, "there is no openssl");
-    };
+    let openssl = requirements::binary("openssl");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let path = |name: &str| folder.path().join(name).display().to_string();
     let (certificate, key, data) = (path("p521.crt"), path("p521.key"), path("data"));
@@ -112,13 +104,9 @@ async fn a_node_says_which_keys_it_can_use() {
 const UNAUTHENTICATED: i32 = 80;
 const PERMISSION_DENIED: i32 = 71;
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn grpcurl_submits_and_shows_why_a_call_is_refused() {
-    let test = "security::tools::grpcurl_submits_and_shows_why_a_call_is_refused";
-    let Some(grpcurl) = requirements::find_on_path("grpcurl") else {
-        // No package of Debian contains it, so a complete check does without.
-        return eprintln!("SKIPPED {test}: go install github.com/fullstorydev/grpcurl/cmd/grpcurl@latest");
-    };
+    let grpcurl = requirements::go_binary("grpcurl");
     let (cluster, certificates, _folder) = start(&RULES.replace("clients: allow", "clients: require")).await;
     let now = SystemTime::now();
     let day = Duration::from_hours(24);
@@ -194,7 +182,7 @@ async fn grpcurl_submits_and_shows_why_a_call_is_refused() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[test_support::test]
 async fn raftctl_says_why_it_does_not_trust_a_server() {
     let (cluster, certificates, _folder) = start("{peers: require, clients: require}").await;
     let path = |name: &str| certificates.path(name).display().to_string();

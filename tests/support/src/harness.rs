@@ -1,0 +1,140 @@
+//! A harness for tests that need root or a tool. Rust's own can only pass or fail a test that has started; this one reports a test that
+//! calls [`skip`](crate::requirements::skip) as ignored, with the reason.
+//!
+//! Give the target `harness = false`, call [`main!`](crate::main) in its root, and mark tests with [`test`](crate::test). Their output is not
+//! captured.
+
+use std::path::Path;
+use std::process::ExitCode;
+use std::{fs, thread};
+
+use libtest_mimic::{Arguments, Completion, Failed, Trial};
+
+#[doc(hidden)]
+pub use inventory::submit;
+
+/// The payload with which a skipped test unwinds.
+pub(crate) struct Skipped(pub(crate) String);
+
+/// A registered test.
+#[doc(hidden)]
+pub struct Test {
+    /// With the name of the crate.
+    pub path: &'static str,
+    pub run: fn(),
+}
+
+inventory::collect!(Test);
+
+/// Defines `main`, which runs the tests of this target.
+#[macro_export]
+macro_rules! main {
+    () => {
+        fn main() -> std::process::ExitCode {
+            $crate::harness::run(file!())
+        }
+    };
+}
+
+#[doc(hidden)]
+#[macro_export]
+macro_rules! register {
+    ($(#[$attribute:meta])* async fn $name:ident() $body:block) => {
+        $(#[$attribute])*
+        #[tokio::main(flavor = "multi_thread", worker_threads = 2)]
+        async fn $name() $body
+        $crate::register!($name);
+    };
+    ($(#[$attribute:meta])* fn $name:ident() $body:block) => {
+        $(#[$attribute])*
+        fn $name() $body
+        $crate::register!($name);
+    };
+    ($name:ident) => {
+        $crate::harness::submit! {
+            $crate::harness::Test { path: concat!(module_path!(), "::", stringify!($name)), run: $name }
+        }
+    };
+}
+
+/// Runs the registered tests. `root` is the first file of the target, relative to the workspace.
+#[doc(hidden)]
+pub fn run(root: &str) -> ExitCode {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..").join(root);
+    refuse_lost_tests(
+        root.parent()
+            .filter(|_| root.ends_with("main.rs"))
+            .unwrap_or(&root),
+    );
+    let name = |test: &Test| test.path.split_once("::").map_or(test.path, |(_, name)| name);
+    let mut trials: Vec<_> = inventory::iter::<Test>()
+        .map(|test| trial(name(test), test.run))
+        .collect();
+    trials.sort_by(|one, other| one.name().cmp(other.name()));
+    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+}
+
+/// A test that may skip. It has a thread of its own, because some tests move their thread into another network namespace.
+pub fn trial(name: &str, test: impl FnOnce() + Send + 'static) -> Trial {
+    let thread = thread::Builder::new().name(name.to_owned());
+    Trial::ignorable_test(name, move || completion(thread.spawn(test)?.join()))
+}
+
+fn completion(ended: thread::Result<()>) -> Result<Completion, Failed> {
+    let Err(payload) = ended else {
+        return Ok(Completion::Completed);
+    };
+    if let Some(Skipped(why)) = payload.downcast_ref() {
+        return Ok(Completion::ignored_with(why));
+    }
+    let message = payload.downcast_ref::<String>().map(String::as_str);
+    Err(message
+        .or_else(|| payload.downcast_ref().copied())
+        .unwrap_or("it panicked")
+        .into())
+}
+
+/// Without Rust's harness, the compiler silently drops functions with its attribute.
+fn refuse_lost_tests(path: &Path) {
+    for entry in fs::read_dir(path).into_iter().flatten().flatten() {
+        refuse_lost_tests(&entry.path());
+    }
+    let source = fs::read_to_string(path).unwrap_or_default();
+    let is_lost = |line: &str| {
+        ["#[test]", "#[tokio::test"]
+            .iter()
+            .any(|start| line.trim_start().starts_with(start))
+    };
+    assert!(
+        !source.lines().any(is_lost),
+        "{} has a test that would not run: mark it with #[test_support::test]",
+        path.display()
+    );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::requirements::unsupported;
+
+    #[test]
+    fn a_skipped_test_is_counted_as_ignored() {
+        let trials = vec![
+            trial("passes", || {}),
+            trial("skips", || unsupported("no tool")),
+            trial("fails", || panic!("on purpose")),
+        ];
+        let arguments = Arguments::from_iter(["test", "--logfile=/dev/null"]);
+        let counts = libtest_mimic::run(&arguments, trials);
+        assert_eq!(
+            (counts.num_passed, counts.num_ignored, counts.num_failed),
+            (1, 1, 1)
+        );
+    }
+
+    #[test]
+    #[should_panic(expected = "has a test that would not run")]
+    fn a_test_with_the_usual_attribute_is_refused() {
+        refuse_lost_tests(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src"));
+    }
+}
