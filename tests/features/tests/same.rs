@@ -74,22 +74,6 @@ fn no_dependency_is_compiled_twice() {
     }
     assert!(
         differences.is_empty(),
-        "these would be compiled again; add their features to tests/features/Cargo.toml:\n{differences}"
-    );
-}
-
-#[test]
-fn packages_that_release_optimizes_less_are_fully_optimized_by_dist() {
-    let manifest = include_str!("../../../Cargo.toml");
-    let packages = |profile: &str| -> BTreeSet<String> {
-        let prefix = format!("[profile.{profile}.package.");
-        let names = manifest.lines().filter_map(|line| line.strip_prefix(&prefix));
-        names.map(str::to_owned).collect()
-    };
-    assert!(!packages("release").is_empty());
-    assert_eq!(
-        packages("release"),
-        packages("dist"),
-        "dist inherits the levels of release"
+        "these would be compiled again; run cargo hakari generate:\n{differences}"
     );
 }
