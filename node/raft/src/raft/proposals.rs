@@ -124,8 +124,11 @@ impl Raft {
             return Err(Refusal::LogFull);
         }
         // Committed entries also stay in memory until the own disk has written them.
-        let unwritten =
-            self.log.recent_bytes() >= self.config.recent_bytes_max + self.config.uncommitted_bytes_max;
+        let unwritten = self.log.recent_bytes()
+            >= self
+                .config
+                .recent_bytes_max
+                .saturating_add(self.config.uncommitted_bytes_max);
         if unwritten || self.log.uncommitted_bytes() >= self.config.uncommitted_bytes_max {
             return Err(Refusal::Backpressure);
         }
