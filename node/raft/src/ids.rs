@@ -67,7 +67,7 @@ macro_rules! identity {
 
             fn from_str(text: &str) -> Result<Self, BadIdentity> {
                 let bad = || BadIdentity(text.to_owned());
-                if text.len() != 16 {
+                if text.len() != 16 || !text.bytes().all(|byte| byte.is_ascii_hexdigit()) {
                     return Err(bad());
                 }
                 u64::from_str_radix(text, 16).ok().and_then(Self::new).ok_or_else(bad)
@@ -106,10 +106,7 @@ mod tests {
             "+0000000000000ab",
             "é0000000000000a",
         ] {
-            assert!(
-                text.parse::<ClusterId>().is_err() || text.starts_with('+'),
-                "{text}"
-            );
+            assert!(text.parse::<ClusterId>().is_err(), "{text}");
         }
     }
 }

@@ -43,3 +43,23 @@ impl From<Malformed> for tonic::Status {
         )
     }
 }
+
+/// Changes of single bytes for tests. Random bytes almost never decode, and so do not reach the conversions.
+#[cfg(test)]
+mod changes {
+    use proptest::prelude::*;
+    use proptest::sample::Index;
+
+    pub(super) fn few() -> impl Strategy<Value = Vec<(Index, u8)>> {
+        proptest::collection::vec(any::<(Index, u8)>(), 1..4)
+    }
+
+    /// The changed message, if it still decodes.
+    pub(super) fn apply<M: prost::Message + Default>(message: &M, changes: &[(Index, u8)]) -> Option<M> {
+        let mut bytes = message.encode_to_vec();
+        for (at, byte) in changes {
+            *at.get_mut(&mut bytes) = *byte;
+        }
+        M::decode(bytes.as_slice()).ok()
+    }
+}

@@ -400,7 +400,9 @@ mod tests {
             assert_eq!(container["readinessProbe"]["httpGet"]["path"], "/readyz");
             assert_eq!(container["volumeMounts"][0]["subPath"], name);
         }
-        for constraint in template["spec"]["topologySpreadConstraints"].as_array().unwrap() {
+        let constraints = template["spec"]["topologySpreadConstraints"].as_array().unwrap();
+        assert!(!constraints.is_empty());
+        for constraint in constraints {
             assert_eq!(constraint["whenUnsatisfiable"], "ScheduleAnyway");
             assert_eq!(constraint["nodeTaintsPolicy"], "Honor");
         }

@@ -12,13 +12,19 @@ const END: &str = "<!-- end -->";
 /// Every Markdown page that git tracks.
 ///
 /// # Errors
-/// When git does not run.
+/// When git does not run, or lists no page.
 pub fn all(root: &Path) -> Result<Vec<PathBuf>, String> {
     let output = std::process::Command::new("git")
         .args(["ls-files", "*.md"])
         .current_dir(root)
         .output()
         .map_err(|error| format!("cannot run git: {error}"))?;
+    if !output.status.success() || output.stdout.is_empty() {
+        return Err(format!(
+            "git lists no pages: {}",
+            String::from_utf8_lossy(&output.stderr).trim()
+        ));
+    }
     let names = String::from_utf8(output.stdout).map_err(|error| error.to_string())?;
     Ok(names.lines().map(PathBuf::from).collect())
 }

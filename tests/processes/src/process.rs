@@ -340,8 +340,8 @@ impl Finished {
         String::from_utf8_lossy(&self.stdout).into_owned()
     }
 
-    /// Checks the exit code. Unless it is 0, also checks that stderr is exactly one line, which contains each of
-    /// `words`.
+    /// Checks the exit code. If it is 0, the output has to contain each of `words`. Otherwise stderr has to be exactly one line, which
+    /// contains them.
     ///
     /// # Panics
     /// When a check fails.
@@ -353,7 +353,15 @@ impl Finished {
             self.text(),
             self.stderr
         );
-        if code != 0 {
+        if code == 0 {
+            let said = format!("{}\n{}", self.text(), self.stderr.join("\n"));
+            for word in words {
+                assert!(
+                    said.contains(word),
+                    "the output does not contain '{word}': {said}"
+                );
+            }
+        } else {
             let [line] = self.stderr.as_slice() else {
                 panic!(
                     "stderr has {} lines instead of a single line: {:#?}",

@@ -228,7 +228,7 @@ mod tests {
 
     #[test]
     fn secrets_are_not_in_debug_output() {
-        let keys = credentials(&[("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")]);
+        let keys = credentials(&[("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")]).unwrap();
         assert!(!format!("{keys:?}").contains("secret"));
     }
 

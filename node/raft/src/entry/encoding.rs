@@ -316,11 +316,15 @@ mod tests {
         for entry in entries() {
             let mut bytes = Vec::new();
             entry.encode(&mut bytes);
+            let data = match &entry.payload {
+                Payload::Operation(operation) => operation.data.len(),
+                _ => 0,
+            };
             for length in 0..bytes.len() {
                 let cut = Entry::decode(Bytes::copy_from_slice(&bytes[..length]));
                 // An operation's data has no separate length: the surrounding record has it.
                 assert!(
-                    cut.is_err() || entry.is_operation(),
+                    cut.is_err() || length >= bytes.len() - data,
                     "{length} of {} bytes",
                     bytes.len()
                 );

@@ -517,6 +517,15 @@ mod tests {
         }
 
         #[test]
+        fn changed_requests_never_panic(append in append_entries(), changes in crate::wire::changes::few()) {
+            let (_, from, to) = ids();
+            let request = append_entries_to_wire(envelope(), append, &mut Packer::default());
+            if let Some(request) = crate::wire::changes::apply(&request, &changes) {
+                let _ = append_entries_from_wire(from, to, request);
+            }
+        }
+
+        #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let (_, from, to) = ids();
             if let Ok(request) = v1::AppendEntriesRequest::decode(bytes.as_slice()) {

@@ -266,6 +266,18 @@ mod tests {
 
     proptest! {
         #[test]
+        fn changed_requests_never_panic(changes in crate::wire::changes::few()) {
+            let (cluster, from, to) = ids();
+            let data = SnapshotPart::Data { id: SnapshotId::of(&manifest()), offset: 8, data: vec![1; 8].into() };
+            for part in [SnapshotPart::Offer(manifest()), data] {
+                let request = install_snapshot_to_wire(cluster, InstallSnapshot { from, to, term: TERM, part });
+                if let Some(request) = crate::wire::changes::apply(&request, &changes) {
+                    let _ = install_snapshot_from_wire(from, to, request);
+                }
+            }
+        }
+
+        #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let (_, from, to) = ids();
             if let Ok(request) = v1::InstallSnapshotRequest::decode(bytes.as_slice()) {

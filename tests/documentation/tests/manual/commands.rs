@@ -10,11 +10,11 @@ use processes::reaper::Registration;
 use test_support::{cargo, requirements};
 
 /// The command that keeps the first terminal busy.
-const DEMO: &str = "cargo run --release -- demo\n";
+const DEMO: &str = "cargo run -- demo\n";
 
 #[test_support::test]
 fn commands_of_the_readme_pass() {
-    let _network = network("commands_of_the_readme_pass");
+    let _network = network();
     let blocks = blocks("README.md");
     assert_eq!(blocks[0], DEMO);
     assert!(
@@ -102,7 +102,7 @@ impl Demo {
             child,
             _registration: registration,
         };
-        run("README.md", "cargo run --release -- health --wait --timeout 60s");
+        run("README.md", "cargo run -- health --wait --timeout 60s");
         demo
     }
 

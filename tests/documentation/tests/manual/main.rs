@@ -20,7 +20,7 @@ fn generated_tables_are_up_to_date() {
             pages::generate(&root(), &text).unwrap_or_else(|why| panic!("{}: {why}", page.display()));
         assert!(
             generated == text,
-            "{} differs from the code: run `cargo run --release --bin documentation` and commit it",
+            "{} differs from the code: run `cargo run --bin documentation` and commit it",
             page.display()
         );
     }

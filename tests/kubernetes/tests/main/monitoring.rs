@@ -106,9 +106,9 @@ fn configuration(installed: &Installation) -> String {
     let mut jobs = Vec::new();
     for monitor in installed.objects("podmonitors", "").unwrap() {
         let spec = &monitor["spec"];
-        assert!(
-            list(&spec["namespaceSelector"]["matchNames"]).all(|name| name == installed.namespace()),
-            "{spec}"
+        assert_eq!(
+            spec["namespaceSelector"],
+            json!({"matchNames": [installed.namespace()]})
         );
         let pods = installed.objects("pods", &selector(&spec["selector"])).unwrap();
         for endpoint in list(&spec["podMetricsEndpoints"]) {

@@ -308,7 +308,8 @@ async fn old_objects_in_s3_are_deleted() {
             .any(|path| path.ends_with("00000000000000000001"))
     );
     for (at, code) in [(first - 1, 1), (first, 0), (last, 0)] {
-        restore(&s3, &cluster, at).await.expect(code, &["cannot restore"]);
+        let words: &[&str] = if code == 0 { &[] } else { &["cannot restore"] };
+        restore(&s3, &cluster, at).await.expect(code, words);
     }
 }
 

@@ -155,7 +155,10 @@ async fn another_members_folder_is_refused() {
     let aside = cluster.folder().join("aside");
     swap(&one, &two, &aside);
     let refused = restart(&mut cluster, "raft-node", 1).await;
-    refused.expect(1, &[&one.display().to_string(), "2"]);
+    refused.expect(
+        1,
+        &[&one.display().to_string(), "belongs to node 2, not to node 1"],
+    );
     swap(&one, &two, &aside);
     cluster.start_all();
     cluster.wait_until_ready().await;

@@ -346,8 +346,12 @@ async fn an_interrupted_submission_waits_for_its_answers() {
     .await;
     submit.signal(Signal::INT);
     cluster.node(1).process().signal(Signal::CONT);
-    submit.wait().await;
+    let ended = submit.wait().await;
     let told = submit.stderr().join("\n");
+    assert!(
+        ended.success() || told.contains("up to line 2 are committed"),
+        "{ended}: {told}"
+    );
     assert!(!told.contains("may be, too"), "{told}");
 }
 

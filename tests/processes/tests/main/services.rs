@@ -106,6 +106,7 @@ async fn http_serves_health_metrics_and_status() {
             let name = line.strip_prefix("# TYPE ")?.split(' ').next()?;
             name.starts_with("raftlog_").then_some(name)
         });
+        assert!(types.clone().next().is_some(), "{}", metrics.body);
         for name in types {
             assert!(
                 manual.contains(&format!("| `{name}` |")),
