@@ -6,6 +6,7 @@ use std::time::Instant;
 
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
+use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use kube::api::{DeleteParams, EvictParams, Patch, PatchParams, Preconditions};
 use kube::core::NamespaceResourceScope;
 use kube::{Api, Client};
@@ -250,10 +251,26 @@ impl Applier {
             delete_options: Some(DeleteParams::default().preconditions(same_uid(uid))),
             ..EvictParams::default()
         };
-        call(api.evict(pod, &parameters)).await?;
-        self.expectations
-            .deleted(Target::Pod(pod.to_owned()), uid, Instant::now());
+        let target = Target::Pod(pod.to_owned());
+        match call(api.evict(pod, &parameters)).await {
+            Ok(_) => self.expectations.deleted(target, uid, Instant::now()),
+            Err(error) if error.code() == Some(429) && self.is_eviction_admitted(pod).await? => {
+                self.delete::<Pod>(pod, uid, target, DeleteParams::default())
+                    .await?;
+            }
+            Err(error) => return Err(error),
+        }
         Ok(())
+    }
+
+    /// Whether the PodDisruptionBudget already counts the pod as evicted. The API server first charges the budget and then deletes the pod. If
+    /// the operator ends in between, the request is cancelled, and the budget refuses every eviction for two minutes, even of the same pod.
+    async fn is_eviction_admitted(&self, pod: &str) -> Result<bool, CallError> {
+        let (cluster, _ordinal) = pod.rsplit_once('-').unwrap_or_default();
+        let api: Api<PodDisruptionBudget> = Api::namespaced(self.client.clone(), &self.namespace);
+        let budget = call(api.get_opt(cluster)).await?;
+        let disrupted = budget.and_then(|budget| budget.status?.disrupted_pods);
+        Ok(disrupted.is_some_and(|pods| pods.contains_key(pod)))
     }
 }
 

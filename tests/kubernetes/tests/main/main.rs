@@ -64,6 +64,7 @@ const TESTS: &[Test] = &[
     test!(trouble::invalid_specs_are_rejected_with_the_required_change),
     test!(operators::a_killed_operator_continues_at_any_step),
     test!(operators::an_upgraded_operator_rolls_clusters_one_by_one),
+    test!(operators::an_interrupted_eviction_does_not_stall_a_rollout),
     test!(backups::a_cluster_without_volumes_is_restored_by_the_documented_commands),
     test!(deletion::volumes_kept_after_scaling_down_revive_no_removed_member),
     test!(deletion::a_cluster_recreated_at_once_starts_empty),

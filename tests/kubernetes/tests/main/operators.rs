@@ -77,6 +77,32 @@ pub(crate) fn a_killed_operator_continues_at_any_step(images: &Images) {
     });
 }
 
+/// An operator ended after the API server had charged its eviction to the budget, and before it deleted the pod.
+pub(crate) fn an_interrupted_eviction_does_not_stall_a_rollout(images: &Images) {
+    let installed = Installation::new("evicted", images);
+    let cluster = RaftCluster::create(&installed, "demo", &small(3));
+    cluster.until_ready(3);
+    let leader = cluster.text("/status/leader").unwrap();
+    let first = if leader == "demo-2" { "demo-1" } else { "demo-2" };
+    // Kubernetes forgets the eviction two minutes after this time.
+    let charged =
+        json!({"status": {"disruptionsAllowed": 0, "disruptedPods": {first: "2999-01-01T00:00:00Z"}}});
+    let patch = [
+        "patch",
+        "pdb",
+        "demo",
+        "--subresource=status",
+        "--type=merge",
+        "--patch",
+    ];
+    installed.kubectl(&[&patch[..], &[&charged.to_string()]].concat());
+    cluster.patch(&json!({"podAnnotations": {"restarted": "once"}}));
+    cluster.until_ready(3);
+    for pod in cluster.pods().unwrap() {
+        assert_eq!(pod["metadata"]["annotations"]["restarted"], "once");
+    }
+}
+
 /// Ends the other thread, even if this thread panics.
 struct Ends<'a>(&'a AtomicBool);
 
