@@ -19,11 +19,13 @@ ARG RUST_IMAGE=docker.io/library/rust:1.95-bookworm
 # Base of images with Python: Debian or Ubuntu, for its package python3-grpcio.
 ARG DEBIAN_IMAGE=docker.io/library/debian:bookworm-slim
 # The workspace's version.
-ARG VERSION=0.1.0
+ARG VERSION=0.2.0-dev
 
 FROM ${RUST_IMAGE} AS build
 WORKDIR /src
 COPY . .
+# For --version and the status, as the context has no .git: --build-arg RAFTLOG_COMMIT="$(git rev-parse HEAD)"
+ARG RAFTLOG_COMMIT
 # Without symbols, an image has a sixth of the size. Packages are named to leave out features that only tests need.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \

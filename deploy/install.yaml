@@ -19,7 +19,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
 # Only the Deployment mounts the token.
 automountServiceAccountToken: false
 ---
@@ -32,7 +32,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/name: raft-operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: 0.1.0
+    app.kubernetes.io/version: 0.2.0-dev
   name: raftclusters.raftlog.io
 spec:
   group: raftlog.io
@@ -3796,6 +3796,11 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
+              operatorVersion:
+                description: Version and commit of the operator that wrote this status.
+                  Version 0.1.0 leaves it out.
+                nullable: true
+                type: string
               ready:
                 default: ""
                 description: Ready and wanted pods, such as 5/5.
@@ -3890,7 +3895,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
 rules:
   - apiGroups: [raftlog.io]
     resources: [raftclusters]
@@ -3963,7 +3968,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -3985,7 +3990,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -4006,7 +4011,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -4027,7 +4032,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.1.0"
+    app.kubernetes.io/version: "0.2.0-dev"
 spec:
   replicas: 1
   revisionHistoryLimit: 3
@@ -4042,7 +4047,7 @@ spec:
         app.kubernetes.io/instance: raft-operator
         app.kubernetes.io/name: raft-operator
         app.kubernetes.io/part-of: raft-log-replicator
-        app.kubernetes.io/version: 0.1.0
+        app.kubernetes.io/version: 0.2.0-dev
     spec:
       serviceAccountName: raft-operator
       automountServiceAccountToken: true
@@ -4057,13 +4062,13 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "raft-operator:0.1.0"
+          image: "raft-operator:0.2.0-dev"
           imagePullPolicy: IfNotPresent
           args:
             - --leader-elect
             - "--http-listen=[::]:8080"
-            - --default-node-image=raft-node:0.1.0
-            - --default-replicator-image=raft-replicator:0.1.0
+            - --default-node-image=raft-node:0.2.0-dev
+            - --default-replicator-image=raft-replicator:0.2.0-dev
             - --certificates=true
             - --log-format=plain
           env:

@@ -36,7 +36,7 @@ spec:
         - {name: backup, mountPath: /backup}
   containers:
     - name: restore
-      image: raft-node:0.1.0
+      image: raft-node:0.2.0-dev
       command: [/raftctl, snapshot, restore, /backup/backup.snapshot, --data-dir=/volume/node, --id=1, --yes]
       securityContext: *restricted
       volumeMounts: *folders

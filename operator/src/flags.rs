@@ -7,7 +7,7 @@ use raftlog_telemetry::logging::LogFormat;
 
 /// Kubernetes operator of the Raft Log Replicator: creates, repairs, scales and upgrades RaftClusters.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "raft-operator", version)]
+#[command(name = "raft-operator", version = raftlog_version::WITH_COMMIT)]
 pub(crate) struct Flags {
     /// Namespaces to manage; repeated or comma-separated [default: all]
     #[arg(

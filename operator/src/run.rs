@@ -38,7 +38,10 @@ pub(crate) async fn run(flags: Flags, logging: &Logging) -> Result<(), String> {
         .leader_elect
         .then(|| Election::new(client.clone(), namespace));
     let mut election = election.transpose()?;
-    tracing::info!("raft-operator {} runs", env!("CARGO_PKG_VERSION"));
+    tracing::info!("raft-operator {} runs", raftlog_version::WITH_COMMIT);
+    if let Some(notice) = raftlog_version::DEBUG_NOTICE {
+        tracing::warn!("{notice}");
+    }
     let ended = tokio::select! {
         () = http => Err("the HTTP server ended".into()),
         ended = lead(client, flags, metrics, &leadership, election.as_mut()) => ended,
@@ -151,7 +154,8 @@ impl Probe for OperatorProbe {
 
     fn status(&self) -> Value {
         json!({
-            "version": env!("CARGO_PKG_VERSION"),
+            "version": raftlog_version::VERSION,
+        "git_commit": raftlog_version::COMMIT,
             "leads": self.leadership.leads.load(Ordering::Relaxed),
             "ready": self.leadership.answer(Instant::now()).why,
         })

@@ -24,7 +24,7 @@ use crate::{
 /// Exit codes: 0 success; 1 failed, unhealthy, or replicas differ; 2 invalid usage; 3 refused with nothing appended, or no
 /// leader within the timeout; 4 outcome unknown.
 #[derive(Debug, Parser)]
-#[command(name = "raftctl", version, max_term_width = 110)]
+#[command(name = "raftctl", version = raftlog_version::WITH_COMMIT, max_term_width = 110)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) common: CommonFlags,

@@ -96,6 +96,8 @@ pub(crate) struct View {
     /// HOST:PORT of its replicator for clients; empty if the node does not know it.
     pub(crate) replicator_address: String,
     pub(crate) version: String,
+    /// Empty for nodes of version 0.1.0.
+    pub(crate) git_commit: String,
     /// Size and free bytes of the volume with the node's data; 0 if they are unknown.
     pub(crate) disk_bytes: u64,
     pub(crate) disk_free_bytes: u64,
@@ -341,6 +343,7 @@ fn view(status: NodeStatus) -> View {
         peer_address: status.peer_address,
         replicator_address: replicator_address.unwrap_or_default(),
         version: status.version,
+        git_commit: status.git_commit,
         disk_bytes: status.disk_bytes,
         disk_free_bytes: status.disk_free_bytes,
         last_contacts: last_contacts.collect(),
@@ -403,6 +406,7 @@ pub(crate) mod tests {
             peer_address: format!("127.0.0.1:500{node}"),
             replicator_address: format!("127.0.0.1:600{node}"),
             version: "0.1.0".to_owned(),
+            git_commit: String::new(),
             disk_bytes: 100 << 30,
             disk_free_bytes: 75 << 30,
             last_contacts: BTreeMap::new(),

@@ -122,7 +122,7 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
             tls(view),
             number(Some(view.feature_level.into()).filter(|&level| level > 0)),
             text::levels(view.feature_level_min, view.feature_level_max),
-            view.version.clone(),
+            text::version(&view.version, &view.git_commit),
             yes_or_no(view.ready),
         ]);
     }

@@ -111,6 +111,15 @@ pub(crate) fn count(number: u64, noun: &str) -> String {
     }
 }
 
+/// A version with its commit, if that is known, as `--version` prints it.
+pub(crate) fn version(version: &str, commit: &str) -> String {
+    if commit.is_empty() {
+        version.to_owned()
+    } else {
+        format!("{version}+{commit}")
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

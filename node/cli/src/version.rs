@@ -1,5 +1,6 @@
 //! `version`: prints the version of this program.
 
+use raftlog_version::{COMMIT, VERSION, WITH_COMMIT};
 use serde::Serialize;
 
 use crate::{
@@ -10,14 +11,17 @@ use crate::{
 #[derive(Serialize)]
 struct Version {
     version: &'static str,
+    git_commit: &'static str,
 }
 
 pub(crate) fn print(format: Format) -> Result<(), Failure> {
-    let version = env!("CARGO_PKG_VERSION");
     Output::stdout().result(
         format,
-        &Version { version },
-        || format!("raftctl {version}"),
-        || version.to_owned(),
+        &Version {
+            version: VERSION,
+            git_commit: COMMIT,
+        },
+        || format!("raftctl {WITH_COMMIT}"),
+        || VERSION.to_owned(),
     )
 }

@@ -486,6 +486,9 @@ pub struct NodeStatus {
     /// Why changed certificates or access rules are not in force; empty if there is no such problem.
     #[prost(string, tag = "43")]
     pub security_problem: ::prost::alloc::string::String,
+    /// The commit of the source that the node was built from, or "unknown". Empty from version 0.1.0.
+    #[prost(string, tag = "44")]
+    pub git_commit: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SnapshotFailure {

@@ -164,11 +164,9 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Whether this program was built with the profile that the servers have.
+/// Whether this is an optimized build.
 pub(crate) fn is_optimized() -> bool {
-    let program = std::env::current_exe().unwrap_or_default();
-    let folder = program.parent().and_then(Path::file_name);
-    folder.is_some_and(|profile| profile == "dist")
+    raftlog_version::DEBUG_NOTICE.is_none()
 }
 
 /// The command that reproduces this run.

@@ -104,7 +104,9 @@ pub(crate) fn render(report: &Report) -> String {
         ));
     }
     if !report.optimized {
-        line("The load generator is not optimized, which affects all systems: run with --profile dist.");
+        line(
+            "The load generator is a debug build, which affects all systems: run with --release or --profile dist.",
+        );
     }
     for skipped in &report.skipped {
         line(&format!("SKIPPED {skipped}"));

@@ -35,6 +35,22 @@ fn all_files_have_the_same_version() {
     ] {
         assert!(read(file).contains(&line), "{file} has no {line:?}");
     }
+    let tag = "(raft-node|raft-replicator|raft-operator|key-value|ledger):[0-9]+[.][0-9a-z.-]*[0-9a-z]";
+    let tags = run(
+        "grep",
+        &[
+            "-rIoE",
+            tag,
+            "README.md",
+            "docs",
+            "deploy",
+            "charts",
+            "node/state-machine/examples",
+        ],
+    );
+    for line in tags.lines() {
+        assert!(line.ends_with(&format!(":{version}")), "{line}");
+    }
 }
 
 #[test_support::test]

@@ -81,9 +81,7 @@ fn flags_of_profile() -> Vec<String> {
         .and_then(Path::file_name)
         .and_then(|name| name.to_str());
     match profile.unwrap_or("debug") {
-        // With `--tests`, dependencies have the same features as in `cargo test --workspace`. Otherwise most of them
-        // would be compiled again.
-        "debug" => vec!["--tests".into()],
+        "debug" => Vec::new(),
         other => vec!["--profile".into(), other.into()],
     }
 }

@@ -71,6 +71,11 @@ fn main() -> ExitCode {
         }
         return ExitCode::SUCCESS;
     }
+    if !cfg!(debug_assertions) {
+        eprintln!(
+            "This build has no overflow checks and debug assertions, and finds fewer bugs: use --profile simulation."
+        );
+    }
     match (variation(&flags), flags.seed) {
         (Ok(variation), Some(seed)) if flags.minimize => minimize(&variation, seed),
         (Ok(variation), Some(seed)) => run_single(&variation, seed, flags.messages),

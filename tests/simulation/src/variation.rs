@@ -38,7 +38,7 @@ impl Variation {
     pub fn plant(&mut self, bug: Bug) -> Result<(), String> {
         let name = bug.name();
         Err(format!(
-            "this build cannot plant '{name}': use cargo run --release -p simulation --features planted-bugs"
+            "this build cannot plant '{name}': use cargo run -p simulation --features planted-bugs"
         ))
     }
 
@@ -54,7 +54,7 @@ impl Variation {
 
     /// The command that reproduces the run of a seed and prints its events.
     pub fn replay_command(&self, seed: u64) -> String {
-        let mut command = vec!["cargo run --release -p simulation".to_owned()];
+        let mut command = vec!["cargo run -p simulation".to_owned()];
         command.extend(self.bug.map(|_| "--features planted-bugs".to_owned()));
         command.push(format!("-- --seed {seed}"));
         command.extend(self.bug.map(|bug| format!("--plant {}", bug.name())));

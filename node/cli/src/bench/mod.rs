@@ -54,6 +54,9 @@ pub(crate) async fn run(common: &Common, arguments: &BenchArgs) -> Result<(), Fa
     })
     .await?;
     bar.finish_and_clear();
+    if let Some(notice) = raftlog_version::DEBUG_NOTICE {
+        eprintln!("raftctl: {notice}");
+    }
     let report = report(arguments, &outcome, floor);
     Output::stdout().result(
         common.output,

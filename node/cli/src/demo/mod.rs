@@ -21,6 +21,7 @@ use raftlog_telemetry::{
     address,
     lines::{Lines, Problem},
 };
+use raftlog_version::DEBUG_NOTICE;
 use tempfile::TempDir;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
@@ -225,6 +226,9 @@ impl Demo {
             data.display()
         );
         self.say(&line).await;
+        if let Some(notice) = DEBUG_NOTICE {
+            self.say(notice).await;
+        }
     }
 
     async fn say(&self, line: &str) {
@@ -302,6 +306,10 @@ impl Demo {
     }
 
     async fn line(&mut self, child: usize, line: String, is_error: bool) {
+        // The demo has said it once for all.
+        if DEBUG_NOTICE == Some(&line) {
+            return;
+        }
         let process = &self.children.processes()[child];
         if !is_error {
             self.progress.observe(process.role, &line);

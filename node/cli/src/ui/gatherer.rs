@@ -132,6 +132,6 @@ fn answering(address: String, view: &View) -> Member {
         executed: view.executed_index,
         disk_bytes: view.disk_bytes,
         disk_free_bytes: view.disk_free_bytes,
-        version: view.version.clone(),
+        version: crate::text::version(&view.version, &view.git_commit),
     }
 }

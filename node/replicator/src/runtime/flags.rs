@@ -17,7 +17,7 @@ use crate::core;
 /// The companion of a raft-node: receives operations from the node, executes committed operations in order,
 /// and serves them to clients.
 #[derive(Debug, Clone, Parser)]
-#[command(name = "raft-replicator", version)]
+#[command(name = "raft-replicator", version = raftlog_version::WITH_COMMIT)]
 pub(super) struct Flags {
     /// Number of its node: 1, 2, 3, ...
     #[arg(long, env = "RAFT_ID", value_name = "N", value_parser = clap::value_parser!(u32).range(1..),

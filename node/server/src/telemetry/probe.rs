@@ -163,7 +163,8 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer
         "feature_level": status.feature_level.map(FeatureLevel::get),
         "feature_level_min": status.supports.min().get(),
         "feature_level_max": status.supports.max().get(),
-        "version": env!("CARGO_PKG_VERSION"),
+        "version": raftlog_version::VERSION,
+    "git_commit": raftlog_version::COMMIT,
     })
 }
 

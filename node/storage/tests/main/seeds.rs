@@ -7,7 +7,7 @@ impl Drop for Replay {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!(
-                "replay: STORAGE_SEED={} cargo test --release -p raftlog-storage --test main",
+                "replay: STORAGE_SEED={} cargo test -p raftlog-storage --test main",
                 self.0
             );
         }

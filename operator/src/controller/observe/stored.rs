@@ -2,11 +2,16 @@
 //! that of another version, does not keep the operator from serving the spec.
 
 use kube::core::{ApiResource, DynamicObject};
+use serde_ignored::Path;
 use serde_json::{Value, json};
 
 use super::validation::validate;
 use crate::crd::RaftCluster;
+use crate::crd::spec::RaftClusterSpec;
 use crate::crd::status::RaftClusterStatus;
+
+/// Maximum number of unknown fields in a message.
+const FIELDS_LISTED_MAX: usize = 5;
 
 /// Why the operator cannot serve a RaftCluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,6 +27,23 @@ impl Refusal {
         Self {
             reason: "InvalidSpec",
             message,
+        }
+    }
+
+    fn unknown_fields(fields: &[String]) -> Self {
+        let listed = fields.get(..FIELDS_LISTED_MAX).unwrap_or(fields).join(", ");
+        let more = if fields.len() > FIELDS_LISTED_MAX {
+            " and more"
+        } else {
+            ""
+        };
+        Self {
+            reason: "UnknownFields",
+            message: format!(
+                "raft-operator {} does not know {listed}{more}, and changes nothing: upgrade the operator to the version of the CRD, or remove \
+                 these fields",
+                raftlog_version::WITH_COMMIT
+            ),
         }
     }
 
@@ -59,10 +81,31 @@ pub fn parse_cluster(object: &DynamicObject) -> Result<RaftCluster, Refusal> {
     Ok(cluster)
 }
 
+/// The CRD may be newer than this operator. To ignore a field such as `tls` would report a cluster as ready that is not what its spec says.
 fn parse(object: Value) -> Result<RaftCluster, Refusal> {
-    serde_json::from_value(object).map_err(|error| {
-        Refusal::invalid_spec(format!("the RaftCluster cannot be parsed: {error}; correct it"))
-    })
+    let invalid =
+        |error| Refusal::invalid_spec(format!("the RaftCluster cannot be parsed: {error}; correct it"));
+    let mut unknown = Vec::new();
+    if let Some(spec) = object.get("spec") {
+        let _: RaftClusterSpec =
+            serde_ignored::deserialize(spec, |path| unknown.push(field_name(&path))).map_err(invalid)?;
+    }
+    if !unknown.is_empty() {
+        return Err(Refusal::unknown_fields(&unknown));
+    }
+    serde_json::from_value(object).map_err(invalid)
+}
+
+/// A field of the spec, as `kubectl` names it.
+fn field_name(path: &Path<'_>) -> String {
+    match path {
+        Path::Root => "spec".to_owned(),
+        Path::Seq { parent, index } => format!("{}[{index}]", field_name(parent)),
+        Path::Map { parent, key } => format!("{}.{key}", field_name(parent)),
+        Path::Some { parent } | Path::NewtypeStruct { parent } | Path::NewtypeVariant { parent } => {
+            field_name(parent)
+        }
+    }
 }
 
 #[cfg(test)]
@@ -88,6 +131,33 @@ mod tests {
         }
         let object = stored(&json!({}), &json!({"leader": "demo-1"}));
         assert_eq!(parse_status(&object).leader.as_deref(), Some("demo-1"));
+    }
+
+    #[test]
+    fn fields_of_a_later_version_are_refused_by_name() {
+        for (spec, field) in [
+            (json!({"httpApi": {"enabled": false}}), "spec.httpApi,"),
+            (
+                json!({"tls": {"clients": "Require", "later": 1}}),
+                "spec.tls.later,",
+            ),
+            (
+                json!({"replicator": {"executor": {"http": {"url": "http://a", "parallel": 8}}}}),
+                "spec.replicator.executor.http.parallel,",
+            ),
+            (
+                json!({"tolerations": [{}, {"later": true}]}),
+                "spec.tolerations[1].later,",
+            ),
+            (
+                json!({"a": 1, "b": 1, "c": 1, "d": 1, "e": 1, "f": 1}),
+                "spec.e and more,",
+            ),
+        ] {
+            let refusal = parse_cluster(&stored(&spec, &json!({}))).unwrap_err();
+            assert_eq!(refusal.reason, "UnknownFields");
+            assert!(refusal.message.contains(field), "{}", refusal.message);
+        }
     }
 
     #[test]

@@ -85,7 +85,7 @@ fn publish<T: Serialize>(
     };
     let mut text = format!("{table}\n{}\n{}\n", findings.machine.summary(), findings.command);
     if !findings.optimized {
-        text.push_str("The load generator is not optimized: run with --profile dist.\n");
+        text.push_str("The load generator is a debug build: run with --release or --profile dist.\n");
     }
     let json = serde_json::to_string_pretty(&findings)
         .map_err(|error| Failure::new(format!("cannot write results as JSON: {error}")))?;

@@ -223,7 +223,6 @@ fn replace(installed: &Installation, role: &Value) {
 
 /// An older schema accepted these specs. Now the required change is reported, and other clusters are served.
 pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &Images) {
-    let test = "an_invalid_object_from_an_older_schema_is_degraded";
     let installed = Installation::alone("older", images);
     if !installed.owns_definition() {
         let why = "the definition of RaftClusters was there before, and is not the test's to change";
@@ -241,6 +240,22 @@ pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &Images
         "unreadable",
         &json!({"replicas": 1, "storage": "none"}),
     );
+    // The definition is that of a later version.
+    let later = RaftCluster::create(
+        &installed,
+        "later",
+        &json!({"replicas": 1, "tls": {"revocation": "Require"}}),
+    );
+    let degraded = later.until("Degraded", true);
+    assert_eq!(degraded.reason, "UnknownFields", "{degraded:?}");
+    assert!(degraded.message.contains("spec.tls.revocation"), "{degraded:?}");
+    assert!(!later.condition("Ready").unwrap().is && later.pods().unwrap().is_empty());
+    let version = later.text("/status/operatorVersion").unwrap();
+    assert!(
+        version.starts_with(concat!(env!("CARGO_PKG_VERSION"), "+")),
+        "{version}"
+    );
+    installed.kubectl(&["delete", "raft", "later"]);
     drop(definition);
     for (cluster, says) in [
         (&odd, "give 1, 3, 5, 7 or 9"),

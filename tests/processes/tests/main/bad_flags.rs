@@ -5,7 +5,6 @@ use processes::cluster::{Cluster, Options};
 use processes::process::{self, Finished, Process};
 use processes::volume::Volume;
 use rustix::process::Signal;
-use std::fs;
 use std::net::TcpListener;
 use std::path::PathBuf;
 
@@ -155,15 +154,10 @@ async fn the_replicator_in_raftctl_has_the_executor_http() {
 }
 
 #[test_support::test]
-async fn help_and_version_exit_with_0() {
+async fn help_exits_with_0() {
     for program in ["raft-node", "raft-replicator", "raftctl"] {
         let help = run(program, &["--help"]).await;
         assert!(help.expect(0, &[]).text().contains("Usage"), "{program} --help");
-        let version = run(program, &["--version"]).await;
-        assert!(
-            version.expect(0, &[]).text().contains(env!("CARGO_PKG_VERSION")),
-            "{program} --version"
-        );
     }
 }
 

@@ -54,5 +54,6 @@ mod traces;
 mod unary_paths;
 mod upgrades;
 mod verify;
+mod version;
 
 test_support::main!();

@@ -28,6 +28,7 @@ struct StatusBody {
     name: String,
     /// The version of this program.
     version: &'static str,
+    git_commit: &'static str,
     cluster_id: Option<String>,
     /// The member ID of the last paired node.
     member_id: Option<String>,
@@ -164,7 +165,8 @@ fn body(
     StatusBody {
         node,
         name: name.to_owned(),
-        version: env!("CARGO_PKG_VERSION"),
+        version: raftlog_version::VERSION,
+        git_commit: raftlog_version::COMMIT,
         cluster_id: status.cluster.as_ref().map(ClusterId::to_string),
         member_id: status.member.as_ref().map(MemberId::to_string),
         node_connected: status.connected.is_some(),
