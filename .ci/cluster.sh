@@ -8,7 +8,7 @@ k8s=$shared/k8s
 images=target/ci/images
 if [[ ! ${KUBECONFIG-} ]]; then export CI_OWN_CLUSTER=1; fi
 
-# Starts a cluster with the images that every test needs, made of the programs in target/release. It is left running.
+# Starts a cluster with the images that every test needs, made of the programs in target/debug. It is left running.
 step_cluster() {
   if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
   if [ ! -x "$k8s/up" ]; then
@@ -27,7 +27,7 @@ step_cluster() {
 }
 
 # The images that only some tests need.
-build_more_images() {
+step_more_images() {
   if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
   local programs
   programs=$(stripped raftctl key-value)
@@ -38,18 +38,12 @@ build_more_images() {
   build_image "$programs" raft-node node-next
   build_released_images "$programs"
   rm -r "$programs"
+  load_images key-value ledger node-next node-released replicator-released
 }
 
-load_more_images() {
-  if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
-  load_images key-value ledger node-next
-  if [ -f "$images/node-released.tar" ]; then load_images node-released replicator-released; fi
-}
-
-# Images of the first release, from which a test upgrades, where its programs are available.
+# Images of the first release, from which a test upgrades.
 build_released_images() { # PROGRAMS
   local released="$shared/released/5b0c534/bin"
-  if [ ! -d "$released" ]; then return; fi
   xz --decompress --stdout "$released/raftctl.xz" >"$1/raftctl"
   xz --decompress --stdout "$released/raft-replicator.xz" >"$1/raft-replicator"
   chmod +x "$1"/*
@@ -76,7 +70,7 @@ start_cluster() {
 stripped() { # PROGRAM...
   local folder name
   folder=$(mktemp -d)
-  for name in "$@"; do strip -o "$folder/$name" "target/release/$name" || return; done
+  for name in "$@"; do strip -o "$folder/$name" "target/debug/$name" || return; done
   echo "$folder"
 }
 

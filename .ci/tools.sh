@@ -1,10 +1,11 @@
 # Installs the tools that steps need. Sourced by .ci/run.
 
-PATH+=:$PWD/target/ci/prometheus/usr/bin
+PATH+=:$PWD/target/ci/prometheus/usr/bin:$PWD/target/ci/tools/bin
 
 step_tools() {
   local missing=() tool
-  for tool in buildah containerd ctr runc mount ip iptables-restore unshare nsenter g++ mkfs.btrfs mmdebstrap protoc grpc_python_plugin shellcheck dpkg-shlibdeps faketime; do
+  for tool in buildah containerd ctr runc mount ip iptables-restore unshare nsenter g++ mkfs.btrfs mmdebstrap protoc grpc_python_plugin shellcheck dpkg-shlibdeps faketime \
+    chromium openssl valgrind xz; do
     command -v "$tool" >/dev/null || missing+=("$tool")
   done
   # Debian's Python, even if another comes first on PATH.
@@ -14,34 +15,42 @@ step_tools() {
     apt-get -qq update
     DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends \
       buildah containerd runc mount iproute2 iptables util-linux g++ libc6-dev btrfs-progs \
-      mmdebstrap python3-grpcio python3-venv protobuf-compiler protobuf-compiler-grpc shellcheck dpkg-dev faketime >/dev/null
+      mmdebstrap python3-grpcio python3-venv protobuf-compiler protobuf-compiler-grpc shellcheck dpkg-dev faketime \
+      chromium openssl valgrind xz-utils >/dev/null
   fi
-  # Ubuntu has no such package. The test of the live page is left out there.
-  command -v chromium >/dev/null || { apt-get -qq update && apt-get -qq install -y --no-install-recommends chromium >/dev/null; } ||
-    echo "There is no Chromium."
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
+  python_linters
+  cargo_deny
+  go_binary grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4
+  go_binary versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0
   prometheus_tools
   base_image
 }
 
-# No distribution has these programs, and they are slow to compile. So only the steps that are about them install them, and their
-# tests are left out elsewhere. They are compiled into a folder that is not on PATH, because tests may be running meanwhile.
-go_programs=$PWD/target/ci/go
-compile_grpcurl() { go_program grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4; }
-compile_versitygw() { go_program versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0; }
-
-install_go_programs() {
-  if [ -d "$go_programs" ]; then install "$go_programs"/* /usr/local/bin; fi
+python_linters() {
+  if [ -x target/ci/tools/bin/mypy ]; then return; fi
+  /usr/bin/python3 -m venv target/ci/python
+  target/ci/python/bin/pip install --quiet ruff mypy
+  mkdir -p target/ci/tools/bin
+  ln -sf "$PWD"/target/ci/python/bin/{ruff,mypy} target/ci/tools/bin
 }
 
-go_program() { # NAME PACKAGE
-  if command -v "$1" >/dev/null; then return; fi
-  if command -v go >/dev/null; then
-    GOBIN=$go_programs go install "$2"
+# conda-forge saves minutes of compiling.
+cargo_deny() {
+  if command -v cargo-deny >/dev/null; then return; fi
+  if command -v micromamba >/dev/null && micromamba create --yes --quiet --prefix "$PWD/target/ci/conda" --channel conda-forge cargo-deny; then
+    ln -sf "$PWD/target/ci/conda/bin/cargo-deny" target/ci/tools/bin
   else
-    echo "SKIPPED: tests with $1, because there is no Go"
+    cargo install --quiet --locked --debug --root target/ci/tools cargo-deny
   fi
+}
+
+# Debian has no package of these.
+go_binary() { # NAME PACKAGE
+  if command -v "$1" >/dev/null; then return; fi
+  command -v go >/dev/null || fail "tests need $1, and there is no Go to build it: install Go"
+  GOBIN=$PWD/target/ci/tools/bin go install "$2"
 }
 
 # prometheus and promtool, extracted from the distribution's package: its installation would start a service.

@@ -1,0 +1,99 @@
+# The suites that follow the steps of every run, and their order. Sourced by .ci/run.
+
+# A row has a suite, the minutes that it takes at most on two cores with nothing compiled for it, and the paths that it tests.
+cluster_paths='operator/|charts/|deploy/|proto/|tests/kubernetes/'
+suites=(
+  "kubernetes_operator 16 ^($cluster_paths)"
+  "kubernetes_storage  12 ^($cluster_paths|docs/(kubernetes|backup)\.md|node/(archive|storage)/)"
+  "kubernetes_security 12 ^($cluster_paths|node/(tls|access|authority)/)"
+  "kubernetes_others   12 ^($cluster_paths|node/(cli|replicator|state-machine)/)"
+  'planted              9 ^(node/(raft|storage|server|replicator)|tests/simulation)/'
+  'fuzz                10 ^(fuzz|proto|node/(raft|storage|server|replicate-log|replicator))/'
+  'docs                 4 ^(node|proto|operator)/'
+  'instructions        10 ^(Cargo\.|proto/|node/(raft|storage|server)/)'
+  'optimized           30 ^(Cargo\.|(node|proto|operator|tests/processes)/)'
+  'packages            30 ^(Cargo\.|deploy/package|node/cli/)'
+)
+
+# The files that differ from CI_BASE. By default these are the files of the last half day's commits, because many commits arrive together.
+changed_files() {
+  local base=${CI_BASE:-$(git rev-list -1 --before="$(($(git log -1 --format=%ct) - 43200))" HEAD)}
+  if [[ $base ]]; then git diff --name-only "$base" --; else git ls-files; fi
+}
+
+suites_in_order() {
+  local files row name paths unchanged=()
+  files=$(changed_files) || return
+  for row in "${suites[@]}"; do
+    read -r name _ paths <<<"$row"
+    if grep -qE "$paths" <<<"$files"; then echo "$name"; else unchanged+=("$name"); fi
+  done
+  for name in "${unchanged[@]}"; do echo "$name"; done
+}
+
+minutes_of() { # SUITE
+  printf '%s\n' "${suites[@]}" | awk -v suite="$1" '$1 == suite { print $2 }'
+}
+
+operator_tests=(operators:: life:: failover::)
+storage_tests=(majority:: backups:: archives:: storage:: deletion::)
+security_tests=(security:: rotation:: upgrades::)
+
+step_kubernetes_operator() { kubernetes_tests "${operator_tests[@]}"; }
+step_kubernetes_storage() { kubernetes_tests "${storage_tests[@]}"; }
+step_kubernetes_security() { kubernetes_tests "${security_tests[@]}"; }
+
+# All the rest, so that a new module is never left out.
+step_kubernetes_others() {
+  local covered=(first_steps:: "${operator_tests[@]}" "${storage_tests[@]}" "${security_tests[@]}")
+  kubernetes_tests "${covered[@]/#/--skip=}"
+}
+
+# Bugs planted on purpose, each of which the simulator has to find.
+step_planted() {
+  cargo clippy -p simulation --features planted-bugs --all-targets -- -D warnings
+  run_tests cargo test --profile simulation -p simulation --features planted-bugs --test planted -- --nocapture
+}
+
+step_fuzz() {
+  run_tests fuzz/run test
+  fuzz/run 20
+}
+
+step_docs() {
+  RUSTDOCFLAGS=-Dwarnings cargo doc --workspace --no-deps
+}
+
+step_instructions() {
+  cargo bench --profile dist -p raft-node --bench instructions
+}
+
+# Builds the binaries of images and packages as deploy/Dockerfile does.
+shipped=(raftctl raft-node raft-replicator raft-operator key-value)
+build_shipped() {
+  CARGO_PROFILE_DIST_STRIP=symbols cargo build --locked --profile dist "${shipped[@]/#/--package=}"
+}
+
+# The binaries that users get pass the tests of real processes. Each may add 30 MB to the base of its image.
+step_optimized() {
+  local directory=target/ci/optimized name size
+  build_shipped
+  rm -rf "$directory"
+  mkdir -p "$directory"
+  for name in "${shipped[@]}"; do
+    size=$(stat --format %s "target/dist/$name")
+    echo "$name: $((size / 1000000)) MB"
+    ((size <= 30000000)) || fail "$name may have 30 MB: see what it links"
+    cp "target/dist/$name" "$directory"
+  done
+  # These are in no image.
+  cp target/debug/{raft-node-later,raftctl-archive} "$directory"
+  check_released check "$directory"
+  RAFT_TEST_PROGRAMS=$directory run_tests cargo test -p processes --tests
+}
+
+# The packages, and the binaries of cargo install, run without the source.
+step_packages() {
+  build_shipped
+  CARGO_TARGET_DIR=$PWD/target deploy/package-test target/dist
+}

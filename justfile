@@ -1,0 +1,38 @@
+# The commands that a contributor needs: https://just.systems. docs/development.md has the rest.
+
+_list:
+    @just --list --unsorted
+
+# Start five servers and a test client
+demo *flags:
+    cargo run -- demo {{ flags }}
+
+# Run all tests, or those whose name contains a word
+test *filter:
+    cargo test --workspace {{ filter }}
+
+# Format, then run clippy and cargo-deny
+lint:
+    cargo fmt --all
+    cargo clippy --workspace --all-targets -- -D warnings
+    cargo deny check licenses bans sources
+
+# Write the generated files again; needs Helm and cargo-hakari
+generate:
+    RAFT_GENERATE=1 cargo test -p raftlog-proto --test generated
+    cargo run --bin raft-operator -- crd > target/crd.yaml && mv target/crd.yaml operator/crd.yaml
+    deploy/generate
+    cargo run --bin documentation
+    cargo hakari generate
+
+# Simulate clusters under faults, one for each seed
+simulate seeds="0..1000":
+    cargo run --profile simulation -p simulation -- --seeds {{ seeds }}
+
+# Compare with etcd and NATS, where they are installed
+benchmark *flags:
+    cargo run --profile dist --bin benchmark -- {{ flags }}
+
+# Run CI, or some of its steps, as root
+ci *steps:
+    .ci/run {{ steps }}
