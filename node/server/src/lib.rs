@@ -82,9 +82,6 @@ pub fn command() -> clap::Command {
 /// Sets up logging and threads, and runs the node on them.
 fn start(config: Config) -> Result<(), String> {
     let logging = logging::init(config.log_format).map_err(|error| error.to_string())?;
-    if let Some(notice) = raftlog_version::DEBUG_NOTICE {
-        tracing::warn!("{notice}");
-    }
     let service = raftlog_trace::Service {
         name: PROGRAM,
         node: Some(config.node),

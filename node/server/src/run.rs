@@ -84,6 +84,9 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     // A previous process that is still stopping releases its ports before it releases the data folder.
     let listeners = bind(&config, &security).await?;
     let mut running = start((&config, guard, security), (node, disk), listeners, logging)?;
+    if let Some(notice) = raftlog_version::DEBUG_NOTICE {
+        tracing::warn!("{notice}");
+    }
     let stopped = tokio::select! {
         signal = signals.next() => Ok(signal),
         ended = running.ended() => Err(ended),

@@ -71,7 +71,40 @@ pub fn run(root: &str) -> ExitCode {
         .map(|test| trial(name(test), test.run))
         .collect();
     trials.sort_by(|one, other| one.name().cmp(other.name()));
-    libtest_mimic::run(&Arguments::from_args(), trials).exit_code()
+    run_trials(trials, None)
+}
+
+/// Runs the tests that the command line selects. `at_once` is the default of `--test-threads`, instead of the number of CPUs.
+pub fn run_trials(mut trials: Vec<Trial>, at_once: Option<usize>) -> ExitCode {
+    let (flags, filters) = split_filters(std::env::args());
+    let mut arguments = Arguments::from_iter(flags);
+    arguments.test_threads = arguments.test_threads.or(at_once);
+    let matches = |name: &str, filter: &String| {
+        if arguments.exact {
+            name == filter
+        } else {
+            name.contains(filter)
+        }
+    };
+    trials.retain(|trial| filters.is_empty() || filters.iter().any(|filter| matches(trial.name(), filter)));
+    libtest_mimic::run(&arguments, trials).exit_code()
+}
+
+/// Separates the binary's name and its flags from the filters. Rust's harness takes several filters, and `libtest_mimic` only one.
+fn split_filters(arguments: impl Iterator<Item = String>) -> (Vec<String>, Vec<String>) {
+    const WITH_VALUE: [&str; 6] = [
+        "--skip",
+        "--test-threads",
+        "--color",
+        "--format",
+        "--logfile",
+        "-Z",
+    ];
+    let mut is_expected = true;
+    arguments.partition(|argument| {
+        std::mem::replace(&mut is_expected, WITH_VALUE.contains(&argument.as_str()))
+            || argument.starts_with('-')
+    })
 }
 
 /// A test that may skip. It has a thread of its own, because some tests move their thread into another network namespace.
@@ -130,6 +163,17 @@ mod tests {
             (counts.num_passed, counts.num_ignored, counts.num_failed),
             (1, 1, 1)
         );
+    }
+
+    #[test]
+    fn any_number_of_filters_is_accepted() {
+        let (flags, filters) = split_filters(
+            "main a --skip b c --exact --skip=d e"
+                .split(' ')
+                .map(str::to_owned),
+        );
+        assert_eq!(flags, ["main", "--skip", "b", "--exact", "--skip=d"]);
+        assert_eq!(filters, ["a", "c", "e"]);
     }
 
     #[test]

@@ -122,6 +122,10 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         );
         servers.spawn(async { server.await.map_err(|error| error.to_string()) });
     }
+    // After the line with the ports, which scripts read first.
+    if let Some(notice) = raftlog_version::DEBUG_NOTICE {
+        tracing::warn!("{notice}");
+    }
     let (node, name) = (config.node, config.name);
     let probe = ReplicatorProbe {
         node,

@@ -281,7 +281,7 @@ fn a_port_in_use_leaves_the_folder_unchanged() {
     // The lock is taken before the ports, because the previous process may still hold both.
     let files = || -> BTreeMap<_, _> {
         let entries = fs::read_dir(folder.path()).unwrap().map(Result::unwrap);
-        let data = entries.filter(|entry| entry.file_name() != "lock");
+        let data = entries.filter(|entry| entry.file_name() != "LOCK");
         data.map(|entry| (entry.file_name(), fs::read(entry.path()).unwrap()))
             .collect()
     };

@@ -104,27 +104,27 @@ impl Program {
                 let _ = reads.recv();
             }
         });
+        // From here on, a panic kills the process.
+        let unknown = SocketAddr::from(([0, 0, 0, 0], 0));
+        let mut program = Self {
+            child,
+            reader: Some(reader),
+            lines,
+            clients: unknown,
+            http: unknown,
+        };
         let started = |lines: &[String]| lines.iter().any(|line| line.contains("its replicator"));
-        let all = lines.wait("the start", started);
+        let all = program.lines.wait("the start", started);
         let line = all.iter().find(|line| line.contains("its replicator")).unwrap();
         let address = |what: &str| {
             let (_, rest) = line.split_once(what)?;
             rest.split([',', ' ']).next()?.parse().ok()
         };
-        let clients = address("clients and its node on ")
+        program.clients = address("clients and its node on ")
             .or_else(|| address("clients on "))
             .unwrap();
-        let http = address("HTTP on ").unwrap();
-        (
-            Self {
-                child,
-                reader: Some(reader),
-                lines,
-                clients,
-                http,
-            },
-            held_up,
-        )
+        program.http = address("HTTP on ").unwrap();
+        (program, held_up)
     }
 
     pub(crate) fn id(&self) -> u32 {

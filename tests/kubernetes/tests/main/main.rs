@@ -8,7 +8,7 @@
 use std::process::ExitCode;
 
 use kubernetes_tests::requirements::{self, Images};
-use libtest_mimic::{Arguments, Trial};
+use libtest_mimic::Trial;
 use test_support::harness;
 
 mod archives;
@@ -87,8 +87,6 @@ const TESTS: &[Test] = &[
 ];
 
 fn main() -> ExitCode {
-    let mut arguments = Arguments::from_args();
-    arguments.test_threads.get_or_insert(AT_ONCE);
     let is_off = std::env::var_os(SWITCH).is_some_and(|value| value == "no");
     let mut trials: Vec<_> = TESTS
         .iter()
@@ -96,7 +94,7 @@ fn main() -> ExitCode {
         .collect();
     // A measurement: cargo test -p kubernetes-tests --test main -- --ignored two_hundred
     trials.push(trial(test!(many::two_hundred_clusters_need_few_resources)).with_ignored_flag(true));
-    libtest_mimic::run(&arguments, trials).exit_code()
+    harness::run_trials(trials, Some(AT_ONCE))
 }
 
 fn trial((name, test): Test) -> Trial {

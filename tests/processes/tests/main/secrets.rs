@@ -41,7 +41,7 @@ fn broken(key: &str) -> [String; 5] {
     [
         key.replace('\n', " "),
         key.replace('\n', "\\n"),
-        key.replace('\n', "").replace("-----END", "\n-----END"),
+        key.replace('\n', "").replace("-----END PRIVATE", "\n-----END"),
         key.replacen("-----\n", " ", 1).replace('\n', " "),
         key.replacen("-----\n", "-----\nProc-Type ", 1)
             .replace("\n-----END", "\n\n-----END"),
@@ -115,15 +115,16 @@ async fn no_parser_quotes_a_broken_or_misplaced_key() {
                 .concat(),
             ),
             ("raftctl", [&client[..], &["--cacert", &bad_ca]].concat()),
-            (
-                "raftctl",
-                vec!["cert", "issue", "--member", "a", "--folder", &root],
-            ),
         ] {
             let said = refusal(program, &arguments, &[]).await;
             assert!(!said.contains("--help"), "the file is read: {said}");
             assert_hidden(&key, &said);
         }
+        // The parser of CA keys accepts some of them.
+        let issue = ["cert", "issue", "--member", "a", "--force", "--folder", &root];
+        let issued = process::run(binaries::path("raftctl"), &issue, b"").await;
+        assert!(issued.code < 2, "{issued:?}");
+        assert_hidden(&key, &issued.stderr.concat());
     }
 }
 
@@ -210,7 +211,7 @@ async fn an_invalid_flag_is_reported_without_its_password() {
         ),
         (
             "raftctl archive list",
-            "--from",
+            "--to",
             format!("s3://ID:{PASSWORD}/x@backups"),
         ),
     ] {

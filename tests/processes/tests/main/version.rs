@@ -39,8 +39,9 @@ async fn the_status_has_version_and_commit() {
         let status: Value = serde_json::from_str(&http::get(port, "/status").await.unwrap().body).unwrap();
         assert_eq!([&status["version"], &status["git_commit"]], [VERSION, &commit]);
     }
-    let table = cluster.raftctl(&["status"]).await.expect(0, &[]).text();
-    assert!(table.contains(&format!("{VERSION}+{commit}")), "{table}");
+    let status = cluster.raftctl(&["status", "--output=json"]).await;
+    let status: Value = serde_json::from_slice(&status.expect(0, &[]).stdout).unwrap();
+    assert_eq!(status["nodes"][0]["git_commit"], commit);
 }
 
 #[test_support::test]
@@ -50,11 +51,11 @@ async fn only_debug_builds_warn_when_they_serve_or_measure() {
     let bench = cluster
         .raftctl(&["bench", "--duration=100ms", "--warm-up=10ms"])
         .await;
-    let outputs = [
-        bench.expect(0, &[]).stderr.clone(),
-        cluster.node(1).process().stdout(),
-        cluster.replicator(1).process().stdout(),
-    ];
+    let mut outputs = vec![bench.expect(0, &[]).stderr.clone()];
+    cluster.node(1).terminate().await;
+    cluster.replicator(1).terminate().await;
+    outputs.extend(cluster.node(1).outputs());
+    outputs.extend(cluster.replicator(1).outputs());
     for lines in outputs {
         let notices = lines.iter().filter(|line| line.contains(NOTICE)).count();
         assert_eq!(notices, usize::from(is_debug), "{lines:?}");

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use processes::{binaries, process::Process};
 
-use super::*;
+use super::{Cluster, Options, archive, eventually, json, submit, url};
 
 #[test_support::test]
 async fn archiver_finds_the_replicators_of_new_members() {
