@@ -14,19 +14,9 @@ spec:
     fsGroup: 65532
     seccompProfile: {type: RuntimeDefault}
   initContainers:
-    # Waits for the backup, and moves all data on the volume into a new folder, because a restore needs an empty folder.
     - name: upload
       image: busybox:1.37
-      command:
-        - sh
-        - -ec
-        - |
-          until [ -f /backup/backup.snapshot ]; do sleep 1; done
-          old=/volume/old-$(date +%s)
-          mkdir "$old"
-          for folder in node replicator state-machine; do
-            if [ -e "/volume/$folder" ]; then mv "/volume/$folder" "$old"; fi
-          done
+      command: [sh, -c, "until [ -f /backup/backup.snapshot ]; do sleep 1; done"]
       securityContext: &restricted
         allowPrivilegeEscalation: false
         capabilities: {drop: [ALL]}
@@ -34,6 +24,27 @@ spec:
       volumeMounts: &folders
         - {name: data, mountPath: /volume}
         - {name: backup, mountPath: /backup}
+    # A corrupt backup ends the pod before the volume is changed.
+    - name: check
+      image: raft-node:0.2.0-dev
+      command: [/raftctl, snapshot, inspect, /backup/backup.snapshot]
+      securityContext: *restricted
+      volumeMounts: *folders
+    # A restore needs an empty directory.
+    - name: move-aside
+      image: busybox:1.37
+      command:
+        - sh
+        - -ec
+        - |
+          old=/volume/old-$(date +%s)
+          mkdir "$old"
+          for folder in node replicator state-machine; do
+            if [ -e "/volume/$folder" ]; then mv "/volume/$folder" "$old"; fi
+          done
+          echo "The previous data of this volume are in its directory ${old#/volume/}."
+      securityContext: *restricted
+      volumeMounts: *folders
   containers:
     - name: restore
       image: raft-node:0.2.0-dev

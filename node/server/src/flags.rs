@@ -189,6 +189,10 @@ pub(crate) struct RecoverFlags {
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
 
+    /// Also write the node's number, its last entry and its number of operations to this file, as JSON
+    #[arg(long, value_name = "FILE")]
+    pub(crate) report: Option<PathBuf>,
+
     /// Do not ask for confirmation
     #[arg(long)]
     pub(crate) yes: bool,

@@ -47,6 +47,9 @@ pub(crate) fn recover(flags: &RecoverFlags) -> Result<(), RecoverError> {
     }
     let mut disk = FileDisk::open(folder)?;
     let member = OfflineMember::open(&mut disk).map_err(|error| with_hint(folder, &error))?;
+    if let Some(file) = &flags.report {
+        write_report(file, &member)?;
+    }
     let mut stdout = io::stdout();
     if member.is_recovered() {
         if !flags.dry_run {
@@ -74,6 +77,23 @@ pub(crate) fn recover(flags: &RecoverFlags) -> Result<(), RecoverError> {
     let alone = member.force_new_cluster(&mut disk, &mut rand::rng())?;
     writeln!(stdout, "Done.\n{}", next_steps(&member, alone))?;
     Ok(())
+}
+
+/// Writes the facts by which scripts compare data directories.
+fn write_report(file: &Path, member: &OfflineMember) -> Result<(), RecoverError> {
+    let report = serde_json::json!({
+        "node": member.node(),
+        "cluster_id": member.identity().cluster.to_string(),
+        "last_term": member.last.term,
+        "last_log_index": member.last.index,
+        "operations": member.operations,
+    });
+    std::fs::write(file, format!("{report}\n")).map_err(|error| {
+        RecoverError::Failed(format!(
+            "cannot write {}: {error}; give another --report",
+            file.display()
+        ))
+    })
 }
 
 /// The error, with the place of a removed member's data if the folder holds such data.

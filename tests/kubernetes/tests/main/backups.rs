@@ -45,6 +45,7 @@ pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(i
     );
     let failed = terminal.run(&truncated).unwrap_err();
     assert!(failed.contains("no PVC was deleted"), "{failed}");
+    assert!(!failed.contains("previous data"), "{failed}");
     assert_eq!(cluster.claim_uids(), claims);
     let restored = terminal.run(&restore).unwrap();
     assert!(

@@ -6,12 +6,12 @@ use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::requirements::Images;
 use kubernetes_tests::terminal::{Terminal, blocks};
 use kubernetes_tests::toolbox::Toolbox;
-use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::{CLIENTS, Writer};
+use serde_json::json;
 
 const REPLICAS: u32 = 5;
 
-/// The first three pods lose their volumes. The fourth is the chosen survivor.
+/// The first three pods lose their volumes. One of the others is the survivor.
 pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(images: &Images) {
     let installed = Installation::new("majority", images);
     let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
@@ -23,7 +23,6 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     let [inspect, keep] = &blocks("docs/kubernetes.md", "## Lost majority")[..] else {
         panic!("the recipe has two steps");
     };
-    let keep_survivor = keep.replace("PVC", "data-demo-3");
     let refuses = |commands: &str, why: &str| {
         let claims = cluster.claim_uids();
         let said = terminal.run(commands).unwrap_err();
@@ -31,7 +30,7 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
         assert_eq!(cluster.claim_uids(), claims, "{said}");
     };
     refuses(inspect, "needs no recovery");
-    refuses(&keep_survivor, "is not stopped");
+    refuses(&keep.replace("PVC", "data-demo-3"), "is not stopped");
 
     let degraded = cluster.lose_volumes(1..=3, "QuorumLost");
     for part in [
@@ -43,15 +42,28 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     }
     cluster.until_event("Degraded", "no leader without a majority");
 
-    // The kubelet cannot always read the output of an ended pod. It changes nothing to inspect again.
-    eventually("a report on each PVC", || {
-        let said = terminal.run(inspect).unwrap();
-        let counts = ["the last entry is", "cannot be recovered."].map(|part| said.matches(part).count());
-        (counts == [2, 3]).then_some(()).ok_or(said)
-    });
+    let said = terminal.run(inspect).unwrap();
+    let counts = ["ends with entry", "cannot be recovered."].map(|part| said.matches(part).count());
+    assert_eq!(counts, [2, 3], "{said}");
+    let survivor = said.split_whitespace().last().unwrap();
+    assert!(["data-demo-3", "data-demo-4"].contains(&survivor), "{said}");
     refuses(keep, "PVC is no PVC of RaftCluster demo");
-    refuses(&keep.replace("PVC", "data-demo-0"), "no PVC was deleted");
-    terminal.run(&keep_survivor).unwrap();
+    refuses(&keep.replace("PVC", "data-demo-0"), "does not hold most");
+    // No Kubernetes node can provide this volume.
+    let mut unreadable = installed.object("pvc", "data-demo-0").unwrap();
+    unreadable["metadata"] = json!({"name": "data-demo-5", "labels": unreadable["metadata"]["labels"]});
+    unreadable["spec"]["volumeName"] = json!("gone");
+    installed.apply(&unreadable).unwrap();
+    let keep_survivor = format!(
+        "export RECOVER_START_SECONDS=45; {}",
+        keep.replace("PVC", survivor)
+    );
+    refuses(
+        &keep_survivor,
+        "data-demo-5 cannot be read, and no PVC was deleted",
+    );
+    installed.kubectl(&["delete", "pvc", "data-demo-5"]);
+    terminal.run(&keep.replace("PVC", survivor)).unwrap();
 
     cluster.until_ready(REPLICAS);
     assert_ne!(cluster.text("/status/clusterId").unwrap(), before);

@@ -59,8 +59,19 @@ async fn a_survivor_recovers_the_cluster_after_the_loss_of_a_majority() {
     let survivor = if places[0] >= places[1] { left[0] } else { left[1] };
     let folder = cluster.node(survivor).folder().to_owned();
     recover(&folder, &[]).await.expect(2, &["--as-single-voter"]);
-    let reported = recover(&folder, &["--as-single-voter", "--dry-run"]).await;
+    let file = cluster.folder().join("report.json");
+    let report = format!("--report={}", file.display());
+    let reported = recover(&folder, &["--as-single-voter", "--dry-run", &report]).await;
     let text = reported.expect(0, &[]).text();
+    let report: serde_json::Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
+    let last = format!(
+        "the last entry is {} of term {}.",
+        report["last_log_index"], report["last_term"]
+    );
+    assert!(
+        text.contains(&last) && report["node"] == survivor,
+        "{report}: {text}"
+    );
     assert!(
         text.contains("May be lost") && text.contains("Nothing was changed"),
         "{text}"
