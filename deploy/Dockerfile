@@ -9,6 +9,8 @@
 #   docker build -f deploy/Dockerfile --target key-value       -t key-value .
 #   docker build -f deploy/Dockerfile --target ledger          -t ledger .
 #
+# Add --build-arg RAFTLOG_COMMIT="$(git rev-parse HEAD)", or --version and the status report the commit as unknown.
+#
 # Stage `build` has the programs in `/`. If they are compiled already, give their folder instead:
 #
 #   buildah bud -f deploy/Dockerfile --build-context build=target/dist --target raft-node -t raft-node .
@@ -24,7 +26,7 @@ ARG VERSION=0.2.0-dev
 FROM ${RUST_IMAGE} AS build
 WORKDIR /src
 COPY . .
-# For --version and the status, as the context has no .git: --build-arg RAFTLOG_COMMIT="$(git rev-parse HEAD)"
+# The context has no .git.
 ARG RAFTLOG_COMMIT
 # Without symbols, an image has a sixth of the size. Packages are named to leave out features that only tests need.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \

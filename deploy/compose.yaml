@@ -7,7 +7,7 @@ name: raft
 
 x-node: &node
   image: raft-node
-  build: {context: .., dockerfile: deploy/Dockerfile, target: raft-node}
+  build: {context: .., dockerfile: deploy/Dockerfile, args: [RAFTLOG_COMMIT], target: raft-node}
   networks: [raft-net]
   restart: on-failure
   # After SIGTERM, a node transfers leadership and forwards requests for two more seconds.
@@ -18,7 +18,7 @@ x-node: &node
 
 x-replicator: &replicator
   image: raft-replicator
-  build: {context: .., dockerfile: deploy/Dockerfile, target: raft-replicator}
+  build: {context: .., dockerfile: deploy/Dockerfile, args: [RAFTLOG_COMMIT], target: raft-replicator}
   networks: [raft-net]
   restart: on-failure
   stop_grace_period: 10s

@@ -3796,11 +3796,6 @@ spec:
                 format: int64
                 nullable: true
                 type: integer
-              operatorVersion:
-                description: Version and commit of the operator that wrote this status.
-                  Version 0.1.0 leaves it out.
-                nullable: true
-                type: string
               ready:
                 default: ""
                 description: Ready and wanted pods, such as 5/5.

@@ -155,7 +155,7 @@ impl Probe for OperatorProbe {
     fn status(&self) -> Value {
         json!({
             "version": raftlog_version::VERSION,
-        "git_commit": raftlog_version::COMMIT,
+            "git_commit": raftlog_version::COMMIT,
             "leads": self.leadership.leads.load(Ordering::Relaxed),
             "ready": self.leadership.answer(Instant::now()).why,
         })

@@ -385,7 +385,12 @@ fn read(path: &Path) -> Result<String, String> {
         0..=FILE_BYTES_MAX => fs::read_to_string(path),
         _ => Err(io::Error::other("it is larger than 1 MiB")),
     });
-    read.map_err(|error| format!("cannot read the access rules in {}: {error}", path.display()))
+    read.map_err(|error| {
+        format!(
+            "cannot read the access rules in {}: {error}",
+            raftlog_tls::secrets::shown_path(path)
+        )
+    })
 }
 
 fn unauthenticated(why: &str) -> Status {

@@ -182,14 +182,23 @@ fn parse_peers(given: &[String]) -> Result<BTreeMap<NodeNumber, String>, String>
         .map(|entry| entry.trim())
         .filter(|entry| !entry.is_empty())
     {
-        let (node, address) = entry
-            .split_once('=')
-            .ok_or_else(|| format!("--peer '{entry}' is not N=HOST:PORT, for example 1=node1:5001"))?;
+        let (node, address) = entry.split_once('=').ok_or_else(|| {
+            format!(
+                "--peer '{}' is not N=HOST:PORT, for example 1=node1:5001",
+                shown_value(entry)
+            )
+        })?;
         let node = node
             .parse::<NodeNumber>()
             .ok()
             .filter(|&node| node > 0)
-            .ok_or_else(|| format!("--peer '{entry}': '{node}' is not a node number: 1, 2, 3, ..."))?;
+            .ok_or_else(|| {
+                format!(
+                    "--peer '{}': '{}' is not a node number: 1, 2, 3, ...",
+                    shown_value(entry),
+                    shown_value(node)
+                )
+            })?;
         check_address("--peer", address)?;
         if let Some((other, _)) = peers.iter().find(|&(_, at)| at == address) {
             return Err(format!(
@@ -210,8 +219,9 @@ fn parse_peers(given: &[String]) -> Result<BTreeMap<NodeNumber, String>, String>
 }
 
 fn check_address(flag: &str, address: &str) -> Result<(), String> {
+    let shown = shown_value(address);
     let (host, port) = split_address(address)
-        .ok_or_else(|| format!("{flag} '{address}' is not HOST:PORT, for example node1:5001"))?;
+        .ok_or_else(|| format!("{flag} '{shown}' is not HOST:PORT, for example node1:5001"))?;
     // In a URL, these bytes would end the authority or change its meaning.
     let invalid = |byte: u8| {
         byte.is_ascii_whitespace() || byte.is_ascii_control() || b"/@?#\\\"<>{}|^`%".contains(&byte)
@@ -224,7 +234,7 @@ fn check_address(flag: &str, address: &str) -> Result<(), String> {
         || address.len() > ADDRESS_BYTES_MAX
     {
         return Err(format!(
-            "{flag} '{address}' is not HOST:PORT, for example node1:5001 or [::1]:5001"
+            "{flag} '{shown}' is not HOST:PORT, for example node1:5001 or [::1]:5001"
         ));
     }
     Ok(())

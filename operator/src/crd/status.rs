@@ -48,9 +48,6 @@ pub struct RaftClusterStatus {
     /// The images in use.
     #[serde(default)]
     pub images: Images,
-    /// Version and commit of the operator that wrote this status. Version 0.1.0 leaves it out.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub operator_version: Option<String>,
     /// Members of the cluster, as the leader reports them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["memberId"]))]

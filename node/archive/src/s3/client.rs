@@ -127,7 +127,7 @@ fn certificates(file: &Path) -> Result<Vec<Certificate>, Error> {
     let failed = |why: &dyn std::fmt::Display| {
         Error::lasting(format!(
             "cannot use the certificates in {}, which AWS_CA_BUNDLE names: {why}",
-            file.display()
+            raftlog_tls::secrets::shown_path(file)
         ))
     };
     let text = fs::read(file).map_err(|error| failed(&error))?;

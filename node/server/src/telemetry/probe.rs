@@ -164,7 +164,7 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer
         "feature_level_min": status.supports.min().get(),
         "feature_level_max": status.supports.max().get(),
         "version": raftlog_version::VERSION,
-    "git_commit": raftlog_version::COMMIT,
+        "git_commit": raftlog_version::COMMIT,
     })
 }
 

@@ -49,7 +49,6 @@ pub fn status(context: &Context<'_>, last: &RaftClusterStatus, now: Timestamp) -
         disk: fullest(context.disks),
         volume_size: context.smallest_volume().map(str::to_owned),
         images: context.desired.images(context.observed),
-        operator_version: Some(raftlog_version::WITH_COMMIT.into()),
         members: members(context, &last.members),
         tls: tls(context),
         archive: archive(context, last.archive),
@@ -120,7 +119,6 @@ pub fn refused(
     let conditions = condition::refused(refusal.reason, &refusal.message);
     RaftClusterStatus {
         observed_generation: generation,
-        operator_version: Some(raftlog_version::WITH_COMMIT.into()),
         conditions: condition::dated(conditions, &last.conditions, generation, now),
         ..last.clone()
     }

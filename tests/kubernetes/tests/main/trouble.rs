@@ -250,11 +250,6 @@ pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &Images
     assert_eq!(degraded.reason, "UnknownFields", "{degraded:?}");
     assert!(degraded.message.contains("spec.tls.revocation"), "{degraded:?}");
     assert!(!later.condition("Ready").unwrap().is && later.pods().unwrap().is_empty());
-    let version = later.text("/status/operatorVersion").unwrap();
-    assert!(
-        version.starts_with(concat!(env!("CARGO_PKG_VERSION"), "+")),
-        "{version}"
-    );
     installed.kubectl(&["delete", "raft", "later"]);
     drop(definition);
     for (cluster, says) in [

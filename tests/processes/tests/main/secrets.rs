@@ -204,6 +204,7 @@ async fn an_invalid_flag_is_reported_without_its_password() {
             "--replicator",
             format!("ftp://user:{PASSWORD}@127.0.0.1"),
         ),
+        ("raft-node", "--advertise", format!("user:{PASSWORD}@127.0.0.1:1")),
         (
             "raftctl status",
             "--endpoints",
