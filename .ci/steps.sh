@@ -53,8 +53,18 @@ step_demo() {
   $command --operations 3 --interval 1s
 }
 
+# Prints the files of the libraries that a command of cargo compiles or uses again.
+libraries() { # ARGUMENT...
+  cargo "$@" --locked --message-format=json-render-diagnostics | grep --only-matching '[^/"]*\.rlib' | sort --unique
+}
+
 step_build() {
-  cargo build --locked --workspace --bins --tests
+  local of_demo of_tests twice
+  of_demo=$(libraries build --bin raftctl)
+  of_tests=$(libraries test --workspace --no-run)
+  twice=$(comm -23 <(echo "$of_demo") <(echo "$of_tests"))
+  [ -z "$twice" ] || fail "the README's two commands do not share ${twice//$'\n'/ }: see tests/features/Cargo.toml"
+  cargo build --locked --workspace --bins
 }
 
 step_released() {

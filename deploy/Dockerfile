@@ -27,7 +27,7 @@ FROM ${RUST_IMAGE} AS build
 WORKDIR /src
 COPY . .
 # The context has no .git.
-ARG RAFTLOG_COMMIT
+ARG RAFTLOG_COMMIT=""
 # Without symbols, an image has a sixth of the size. Packages are named to leave out features that only tests need.
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/src/target \
