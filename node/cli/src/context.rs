@@ -192,7 +192,9 @@ impl Place {
         };
         serde_json::from_slice(&text).map_err(|error| {
             Failure::usage(format!(
-                "the saved clusters in {file} are invalid: {error}; correct or delete the file, or give --endpoints"
+                "the saved clusters in {file} are invalid at line {}, column {}; correct or delete the file, or give --endpoints",
+                error.line(),
+                error.column()
             ))
         })
     }

@@ -32,6 +32,8 @@ impl Endpoint {
     /// Parses a comma-separated list of at most [`ENDPOINTS_MAX`] endpoints. A range of ports stands for an endpoint per
     /// port, as in `127.0.0.1:5001..5003,other:5001`. Duplicates are removed.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, String> {
+        // A password may contain a comma.
+        refuse_secrets(text)?;
         let mut endpoints: Vec<Self> = Vec::new();
         for item in text.split(',').map(str::trim).filter(|item| !item.is_empty()) {
             let (is_tls, host, ports) = split(item)?;
@@ -113,16 +115,8 @@ impl fmt::Display for Endpoint {
 
 /// Splits an address into its scheme (whether it is `https`), the host, and the text after the last colon.
 fn split(text: &str) -> Result<(bool, &str, &str), String> {
-    let invalid = || {
-        format!(
-            "{:?} is not HOST:PORT, for example 127.0.0.1:5001",
-            shown_value(text)
-        )
-    };
-    // Later errors quote parts of the text.
-    if shown_value(text) != text {
-        return Err(invalid());
-    }
+    refuse_secrets(text)?;
+    let invalid = || not_an_address(text);
     let (is_tls, bare) = match text.trim().strip_prefix("https://") {
         Some(bare) => (true, bare),
         None => (false, text.trim().trim_start_matches("http://")),
@@ -140,6 +134,20 @@ fn split(text: &str) -> Result<(bool, &str, &str), String> {
         return Err(invalid());
     }
     Ok((is_tls, host, port))
+}
+
+/// Other errors quote parts of the text.
+fn refuse_secrets(text: &str) -> Result<(), String> {
+    let shown = shown_value(text);
+    if shown == text {
+        Ok(())
+    } else {
+        Err(not_an_address(&shown))
+    }
+}
+
+fn not_an_address(text: &str) -> String {
+    format!("{text:?} is not HOST:PORT, for example 127.0.0.1:5001")
 }
 
 fn parse_port(item: &str, port: &str) -> Result<u16, String> {

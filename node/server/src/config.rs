@@ -176,6 +176,10 @@ pub(crate) fn is_address(address: &str) -> bool {
 }
 
 fn parse_peers(given: &[String]) -> Result<BTreeMap<NodeNumber, String>, String> {
+    // A password may contain a comma, so that no entry shows what it is.
+    if given.iter().any(|entry| entry.contains('@')) {
+        return Err("--peer has a user or password: give N=HOST:PORT, for example 1=node1:5001".to_owned());
+    }
     let mut peers = BTreeMap::new();
     for entry in given
         .iter()

@@ -17,7 +17,12 @@ const KEY_MARKS: [&str; 2] = ["PRIVATE KEY-----", "LS0tLS1CRUdJT"];
 pub fn contains_secret(text: &str) -> bool {
     let is_token = |word: &str| word.starts_with("eyJ") && word.matches('.').count() == 2;
     let is_separator = |letter: char| !letter.is_ascii_alphanumeric() && !"-_.".contains(letter);
-    KEY_MARKS.iter().any(|mark| text.contains(mark)) || text.split(is_separator).any(is_token)
+    // A key without its markers: DER in Base64 begins with M, and the shortest key fills a line.
+    let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"+/=".contains(&byte);
+    let is_bare_key = |word: &str| word.starts_with('M') && word.len() >= 64 && word.bytes().all(is_base64);
+    text.split_whitespace().any(is_bare_key)
+        || KEY_MARKS.iter().any(|mark| text.contains(mark))
+        || text.split(is_separator).any(is_token)
 }
 
 /// A path that could not be read, for a message. In `--tls-key "$KEY"`, the path is the key itself.
@@ -58,6 +63,18 @@ pub fn shown_value(value: &str) -> Cow<'_, str> {
     format!("{scheme}{address}{query}").into()
 }
 
+/// Removes secrets that were sent to a server from its answer. Short words, such as `Bearer`, are not taken for secrets.
+pub fn hide<'a>(answer: &[u8], sent: impl IntoIterator<Item = &'a str>) -> String {
+    const SECRET_BYTES_MIN: usize = 8;
+    let secrets = sent
+        .into_iter()
+        .flat_map(str::split_whitespace)
+        .filter(|word| word.len() >= SECRET_BYTES_MIN);
+    secrets.fold(String::from_utf8_lossy(answer).into_owned(), |text, secret| {
+        text.replace(secret, HIDDEN)
+    })
+}
+
 /// Explains why a text is not PEM, and what to do. The parser's own message quotes the line at fault, which can be a whole key.
 pub fn pem_problem(error: &pem::Error) -> &'static str {
     match error {
@@ -90,6 +107,7 @@ mod tests {
             ("user:secret@host/?next=https://host", "[hidden]@host/?[hidden]"),
             ("-----BEGIN EC PRIVATE KEY----- secret", "[hidden]"),
             ("LS0tLS1CRUdJTiBQUklWQVRFIEtFWS0tLS0t", "[hidden]"),
+            (&format!("MC4CAQAw{}", "A/".repeat(28)), "[hidden]"),
             ("Bearer eyJhbGc.eyJzdWI.c2ln-_", "[hidden]"),
         ] {
             assert_eq!(shown_value(value), shown);

@@ -11,6 +11,7 @@ use object_store::{
     ClientOptions,
     client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
 };
+use raftlog_tls::secrets;
 use reqwest::{Body, Certificate, Client, ClientBuilder, Request, redirect};
 
 use super::failure::{self, Failure};
@@ -84,6 +85,7 @@ fn failed(error: &(dyn std::error::Error + 'static)) -> HttpError {
 #[async_trait]
 impl HttpService for Http {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let token = request.headers().get("x-amz-security-token").cloned();
         let (parts, body) = self.exchange(request).await?;
         let code = if parts.status.is_success() {
             None
@@ -93,7 +95,8 @@ impl HttpService for Http {
         match kind(parts.status, code) {
             None => Ok(http::Response::from_parts(parts, body.into())),
             Some(kind) => {
-                let failure = Failure::of_answer(parts.status, &parts.headers, &body);
+                let body = secrets::hide(&body, token.as_ref().and_then(|token| token.to_str().ok()));
+                let failure = Failure::of_answer(parts.status, &parts.headers, body.as_bytes());
                 Err(HttpError::new(kind, failure))
             }
         }
@@ -127,7 +130,7 @@ fn certificates(file: &Path) -> Result<Vec<Certificate>, Error> {
     let failed = |why: &dyn std::fmt::Display| {
         Error::lasting(format!(
             "cannot use the certificates in {}, which AWS_CA_BUNDLE names: {why}",
-            raftlog_tls::secrets::shown_path(file)
+            secrets::shown_path(file)
         ))
     };
     let text = fs::read(file).map_err(|error| failed(&error))?;

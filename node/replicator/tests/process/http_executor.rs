@@ -438,6 +438,22 @@ async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
     assert!(why.contains("Bearer [hidden] has expired"), "{why}");
 }
 
+#[test_support::test]
+async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
+    let endpoint = Endpoint::new(|_, _| Act::Answer(403, "", b"no access to /?key=correct-horse".to_vec()));
+    let (serving, folder) = (endpoint.serve(None), TempDir::new().unwrap());
+    let program = start(
+        folder.path(),
+        &format!("{}?key=correct-horse", serving.url()),
+        &[],
+    );
+    let (mut node, _) = MockNode::start(program.clients, 1).await;
+    node.feed(&Log::numbered(1).0, 1).await;
+    let status = node.executor(|status| status.failure.is_some()).await;
+    let why = status.failure.unwrap().message;
+    assert!(why.ends_with("/?key=[hidden]"), "{why}");
+}
+
 /// The environment has variables for a proxy, which are ignored.
 #[test_support::test]
 async fn the_replicator_uses_no_proxy() {

@@ -205,6 +205,12 @@ async fn an_invalid_flag_is_reported_without_its_password() {
             format!("ftp://user:{PASSWORD}@127.0.0.1"),
         ),
         ("raft-node", "--advertise", format!("user:{PASSWORD}@127.0.0.1:1")),
+        ("raft-node", "--peer", format!("1=user:{PASSWORD},x@127.0.0.1:1")),
+        (
+            "raftctl status",
+            "--endpoints",
+            format!("user:{PASSWORD},x@127.0.0.1:1"),
+        ),
         (
             "raftctl status",
             "--endpoints",
@@ -252,4 +258,31 @@ async fn the_operator_does_not_quote_a_broken_kubeconfig() {
         assert!(said.contains("KUBECONFIG"), "{said}");
         assert_hidden(PASSWORD, &said);
     }
+}
+
+#[test_support::test]
+async fn a_session_token_that_s3_repeats_is_hidden() {
+    let answer =
+        format!("<Error><Code>InvalidArgument</Code><Message>Invalid token {PASSWORD}</Message></Error>");
+    let store = axum::Router::new().fallback(async move || (axum::http::StatusCode::BAD_REQUEST, answer));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+        .await
+        .expect("a port");
+    let endpoint = format!(
+        "--endpoint=http://{}",
+        listener.local_addr().expect("its address")
+    );
+    tokio::spawn(async { axum::serve(listener, store).await });
+    let environment = [
+        ("AWS_ACCESS_KEY_ID", "id"),
+        ("AWS_SECRET_ACCESS_KEY", "key"),
+        ("AWS_SESSION_TOKEN", PASSWORD),
+    ];
+    let said = refusal(
+        "raftctl",
+        &["archive", "list", "s3://backups", &endpoint],
+        &environment,
+    )
+    .await;
+    assert!(said.contains("Invalid token [hidden]"), "{said}");
 }

@@ -1,12 +1,9 @@
 //! Headers that the user adds to each request. Errors do not repeat values, which may be secret.
 
-use raftlog_tls::secrets::HIDDEN;
 use reqwest::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
 
 /// More headers than servers accept.
 const HEADERS_MAX: usize = 100;
-/// Shorter words in a header, such as `Bearer`, are not taken for secrets.
-const SECRET_BYTES_MIN: usize = 8;
 /// Headers that the replicator sets itself. A prefix ends with `-`.
 const OWN: [&str; 7] = [
     "ce-",
@@ -54,15 +51,6 @@ pub(super) fn of_token(contents: &[u8]) -> Result<HeaderMap, String> {
     let value = is_token.then(|| secret(&format!("Bearer {token}"))).flatten();
     let value = value.ok_or("it has to contain a token, and nothing else")?;
     Ok(HeaderMap::from_iter([(AUTHORIZATION, value)]))
-}
-
-/// Removes the values of these headers from a text.
-pub(super) fn hide(text: String, headers: &HeaderMap) -> String {
-    let values = headers.values().filter_map(|value| value.to_str().ok());
-    let secrets = values
-        .flat_map(str::split_whitespace)
-        .filter(|word| word.len() >= SECRET_BYTES_MIN);
-    secrets.fold(text, |text, secret| text.replace(secret, HIDDEN))
 }
 
 fn secret(value: &str) -> Option<HeaderValue> {

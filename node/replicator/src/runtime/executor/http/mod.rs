@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
+use raftlog_tls::secrets;
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Certificate, Client, ClientBuilder, RequestBuilder, Response, Url, redirect, retry};
 use tokio::time::{Instant, timeout_at};
@@ -131,15 +132,28 @@ impl Http {
         Ok(request)
     }
 
-    /// The first line in the body of a failure. Endpoints answer "invalid token ..." and the like, so the user's headers are hidden in it.
+    /// The first line in the body of a failure. Endpoints answer "invalid token ..." and the like, so the user's headers, query and
+    /// password are hidden in it.
     async fn reason(&self, response: Response, until: Instant) -> String {
         let until = until.min(Instant::now() + REASON_TIME_MAX);
         let Body::Read(text) = body(response, REASON_BYTES_MAX, until).await else {
             return String::new();
         };
-        let sent = self.headers.iter().filter_map(FromFile::last_value);
-        let text = sent.fold(String::from_utf8_lossy(&text).into_owned(), headers::hide);
-        printable_line(text.as_bytes())
+        let headers = self
+            .headers
+            .iter()
+            .filter_map(FromFile::last_value)
+            .flat_map(HeaderMap::values);
+        let query = self
+            .url
+            .query()
+            .into_iter()
+            .flat_map(|query| query.split(['&', '=']));
+        let sent = headers
+            .filter_map(|value| value.to_str().ok())
+            .chain(query)
+            .chain(self.url.password());
+        printable_line(secrets::hide(&text, sent).as_bytes())
     }
 }
 
