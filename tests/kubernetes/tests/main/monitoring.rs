@@ -106,9 +106,11 @@ fn configuration(installed: &Installation) -> String {
     let mut jobs = Vec::new();
     for monitor in installed.objects("podmonitors", "").unwrap() {
         let spec = &monitor["spec"];
-        assert_eq!(
-            spec["namespaceSelector"],
-            json!({"matchNames": [installed.namespace()]})
+        // Without a selector, a PodMonitor looks in its own namespace.
+        let namespaces = &spec["namespaceSelector"];
+        assert!(
+            namespaces.is_null() || *namespaces == json!({"matchNames": [installed.namespace()]}),
+            "{spec}"
         );
         let pods = installed.objects("pods", &selector(&spec["selector"])).unwrap();
         for endpoint in list(&spec["podMetricsEndpoints"]) {
