@@ -53,6 +53,8 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     // last.
     let _lock = disk.lock();
     let mut signals = Signals::listen().map_err(|error| format!("cannot listen to signals: {error}"))?;
+    // A port in use ends the process before it writes anything. During a long recovery, the ports stay closed, so that clients go elsewhere.
+    drop(Listeners::bind(&config).await?);
     resume_quarantine(&config)?;
     let core_config = core::Config {
         client_port: config.listen.port(),

@@ -27,7 +27,9 @@ async fn an_operation_prints_its_lines_in_order() {
         .wait("the executes line", |lines| !executed(lines).is_empty());
     let story: Vec<&String> = lines
         .iter()
-        .filter(|line| !line.contains("its replicator"))
+        .filter(|line| {
+            !line.contains("its replicator") && Some(line.as_str()) != raftlog_version::DEBUG_NOTICE
+        })
         .collect();
     assert_eq!(
         story,
