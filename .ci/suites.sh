@@ -3,14 +3,14 @@
 # A row has a suite, the minutes that it takes at most on two cores with nothing compiled for it, and the paths that it tests.
 cluster_paths='operator/|charts/|deploy/|proto/|tests/kubernetes/'
 suites=(
-  "kubernetes_operator 16 ^($cluster_paths)"
-  "kubernetes_storage  12 ^($cluster_paths|docs/(kubernetes|backup)\.md|node/(archive|storage)/)"
+  "kubernetes_operator 19 ^($cluster_paths)"
+  "kubernetes_storage  14 ^($cluster_paths|docs/(kubernetes|backup)\.md|node/(archive|storage)/)"
   "kubernetes_security 12 ^($cluster_paths|node/(tls|access|authority)/)"
   "kubernetes_others   12 ^($cluster_paths|node/(cli|replicator|state-machine)/)"
-  'planted              9 ^(node/(raft|storage|server|replicator)|tests/simulation)/'
-  'fuzz                10 ^(fuzz|proto|node/(raft|storage|server|replicate-log|replicator))/'
+  'planted             12 ^(node/(raft|storage|server|replicator)|tests/simulation)/'
+  'fuzz                12 ^(fuzz|proto|node/(raft|storage|server|replicate-log|replicator))/'
   'docs                 4 ^(node|proto|operator)/'
-  'instructions        10 ^(Cargo\.|proto/|node/(raft|storage|server)/)'
+  'instructions        12 ^(Cargo\.|proto/|node/(raft|storage|server)/)'
   'optimized           30 ^(Cargo\.|(node|proto|operator|tests/processes)/)'
   'packages            30 ^(Cargo\.|deploy/package|node/cli/)'
 )

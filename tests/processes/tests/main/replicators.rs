@@ -185,8 +185,15 @@ async fn a_blocked_stdout_stops_only_execution() {
     );
     // The error of a linearizable query contains the executed index. A stale query is answered at that index.
     let mut node = api::operations(cluster.address(1));
-    let late = api::query(&mut node, "last", false).await;
-    let late = late.expect_err("execution is held up");
+    // The node answers 20 ms before the deadline. On a busy host, the client's own timeout, which has no reason, can come first.
+    let late = processes::wait::eventually("an answer of the node", async || {
+        let late = api::query(&mut node, "last", false).await;
+        let late = late.expect_err("execution is held up");
+        reason_of(&late)
+            .map(|_| late.clone())
+            .ok_or_else(|| late.to_string())
+    })
+    .await;
     assert_eq!(reason_of(&late).as_deref(), Some(reason::NOT_EXECUTED), "{late}");
     assert!(late.message().contains(&LINES.to_string()), "{late}");
     let stale = api::query(&mut node, "last", true)
