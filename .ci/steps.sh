@@ -35,12 +35,12 @@ check_released() { # PATH [ARGUMENT...]
 
 step_lint() {
   cargo fmt --all --check
-  fuzz/run check
+  tests/fuzz/run check
   cargo deny --locked check --hide-inclusion-graph --deny warnings licenses bans sources
   git grep -lzE '^#!.*\b(ba)?sh\b' | xargs -0 shellcheck --external-sources
   shellcheck --shell=bash .ci/*.sh
   git ls-files -z '*.py' | xargs -0 ruff check
-  (cd node/state-machine/examples/ledger && mypy --ignore-missing-imports -- *.py)
+  (cd sdk/examples/ledger && mypy --ignore-missing-imports -- *.py)
 }
 
 step_clippy() {

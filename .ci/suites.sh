@@ -4,15 +4,15 @@
 cluster_paths='operator/|charts/|deploy/|proto/|tests/kubernetes/'
 suites=(
   "kubernetes_operator 19 ^($cluster_paths)"
-  "kubernetes_storage  14 ^($cluster_paths|docs/(kubernetes|backup)\.md|node/(archive|storage)/)"
-  "kubernetes_security 12 ^($cluster_paths|node/(tls|access|authority)/)"
-  "kubernetes_others   12 ^($cluster_paths|node/(cli|replicator|state-machine)/)"
-  'planted             12 ^(node/(raft|storage|server|replicator)|tests/simulation)/'
-  'fuzz                12 ^(fuzz|proto|node/(raft|storage|server|replicate-log|replicator))/'
-  'docs                 4 ^(node|proto|operator)/'
-  'instructions        12 ^(Cargo\.|proto/|node/(raft|storage|server)/)'
-  'optimized           30 ^(Cargo\.|(node|proto|operator|tests/processes)/)'
-  'packages            30 ^(Cargo\.|deploy/package|node/cli/)'
+  "kubernetes_storage  14 ^($cluster_paths|docs/(kubernetes|backup)\.md|cli/archive/|node/storage/)"
+  "kubernetes_security 12 ^($cluster_paths|common/(net|tls|access)/)"
+  "kubernetes_others   12 ^($cluster_paths|cli/raftctl/|node/replicator/|sdk/)"
+  'planted             12 ^(node|tests/simulation)/'
+  'fuzz                12 ^(node|proto|tests/fuzz)/'
+  'docs                 4 ^(cli|common|node|operator|proto|sdk)/'
+  'instructions        12 ^(Cargo\.|proto/|node/(raft|storage|core|server)/)'
+  'optimized           30 ^(Cargo\.|(cli|common|node|operator|proto|sdk|tests/processes)/)'
+  'packages            30 ^(Cargo\.|deploy/package|cli/raftctl/)'
 )
 
 # The files that differ from CI_BASE. By default these are the files of the last half day's commits, because many commits arrive together.
@@ -56,8 +56,8 @@ step_planted() {
 }
 
 step_fuzz() {
-  run_tests fuzz/run test
-  fuzz/run 20
+  run_tests tests/fuzz/run test
+  tests/fuzz/run 20
 }
 
 step_docs() {

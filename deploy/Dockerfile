@@ -81,7 +81,7 @@ EXPOSE 8080
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/raft-operator"]
 
-# The key-value store of node/state-machine/examples. Environment variables set its address and data folder.
+# The key-value store of sdk/examples. Environment variables set its address and data folder.
 FROM ${BASE_IMAGE} AS key-value
 ARG VERSION
 LABEL org.opencontainers.image.title="key-value" \
@@ -100,10 +100,10 @@ FROM ${DEBIAN_IMAGE} AS ledger-messages
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends protobuf-compiler protobuf-compiler-grpc
 COPY proto /src/proto
-COPY node/state-machine/examples/ledger/generate /src/node/state-machine/examples/ledger/
-RUN mkdir /messages && /src/node/state-machine/examples/ledger/generate /messages
+COPY sdk/examples/ledger/generate /src/sdk/examples/ledger/
+RUN mkdir /messages && /src/sdk/examples/ledger/generate /messages
 
-# The ledger of node/state-machine/examples, in Python.
+# The ledger of sdk/examples, in Python.
 FROM ${DEBIAN_IMAGE} AS ledger
 ARG VERSION
 LABEL org.opencontainers.image.title="ledger" \
@@ -114,8 +114,8 @@ RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends python3-minimal python3-grpcio \
     && rm -rf /var/lib/apt/lists/*
 COPY --from=ledger-messages /messages /ledger
-COPY node/state-machine/examples/ledger/ledger.py node/state-machine/examples/ledger/service.py \
-     node/state-machine/examples/ledger/store.py node/state-machine/examples/ledger/commands.py /ledger/
+COPY sdk/examples/ledger/ledger.py sdk/examples/ledger/service.py \
+     sdk/examples/ledger/store.py sdk/examples/ledger/commands.py /ledger/
 # Python cannot write compiled files at runtime, as the user may not write to this folder.
 RUN python3 -m compileall -q /ledger
 COPY --chown=65532:65532 deploy/volume/raftlog /var/lib/state-machine

@@ -1,5 +1,5 @@
 # Three nodes that replicate a key-value store. A state machine beside each replicator applies every operation once, in order, and clients
-# receive the results. Operations and queries: node/state-machine/examples/key-value/README.md.
+# receive the results. Operations and queries: sdk/examples/key-value/README.md.
 apiVersion: raftlog.io/v1alpha1
 kind: RaftCluster
 metadata:

@@ -1,5 +1,5 @@
 # Three nodes that replicate a ledger. Its state machine is written in Python; any language with gRPC is suitable. Operations and queries:
-# node/state-machine/examples/ledger/README.md.
+# sdk/examples/ledger/README.md.
 apiVersion: raftlog.io/v1alpha1
 kind: RaftCluster
 metadata:

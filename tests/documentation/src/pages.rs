@@ -86,23 +86,23 @@ fn table(root: &Path, name: &str) -> Result<String, String> {
             root,
             &[
                 "node/server/src",
-                "node/access/src",
-                "node/tls/src",
-                "node/telemetry/src",
+                "common/access/src",
+                "common/tls/src",
+                "common/telemetry/src",
             ],
         )?,
         "metrics-raft-replicator" => metrics::table(
             root,
             &[
                 "node/replicator/src",
-                "node/access/src",
-                "node/tls/src",
-                "node/telemetry/src",
+                "common/access/src",
+                "common/tls/src",
+                "common/telemetry/src",
             ],
         )?,
-        "metrics-raft-operator" => metrics::table(root, &["operator/src", "node/telemetry/src"])?,
-        "metrics-archiver" => metrics::table(root, &["node/cli/src/archive"])?,
-        "metrics-tracing" => metrics::table(root, &["node/trace/src"])?,
+        "metrics-raft-operator" => metrics::table(root, &["operator/src", "common/telemetry/src"])?,
+        "metrics-archiver" => metrics::table(root, &["cli/raftctl/src/archive"])?,
+        "metrics-tracing" => metrics::table(root, &["common/trace/src"])?,
         "error-reasons" => {
             let source = fs::read_to_string(root.join("proto/src/reason.rs"));
             reasons::table(&source.map_err(|error| format!("cannot read proto/src/reason.rs: {error}"))?)?

@@ -45,7 +45,7 @@ fn all_files_have_the_same_version() {
             "docs",
             "deploy",
             "charts",
-            "node/state-machine/examples",
+            "sdk/examples",
         ],
     );
     for line in tags.lines() {

@@ -1,4 +1,4 @@
-//! Runs the Python ledger in `node/state-machine/examples`, submits transfers to it, and checks its journal and
+//! Runs the Python ledger in `sdk/examples`, submits transfers to it, and checks its journal and
 //! balances.
 
 use crate::binaries;
@@ -80,7 +80,7 @@ impl Python {
 }
 
 fn folder() -> PathBuf {
-    binaries::workspace().join(Path::new("node/state-machine/examples/ledger"))
+    binaries::workspace().join(Path::new("sdk/examples/ledger"))
 }
 
 fn succeeds(command: &mut Command) -> bool {

@@ -1,4 +1,4 @@
-//! Clients and a linearizability check for the key-value store in `node/state-machine/examples`.
+//! Clients and a linearizability check for the key-value store in `sdk/examples`.
 
 mod check;
 mod clients;

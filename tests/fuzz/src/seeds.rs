@@ -1,5 +1,5 @@
-//! The seeds of the fuzzers: valid inputs, made from the programs' own messages. `fuzz/run seeds` writes them
-//! to `fuzz/corpus`.
+//! The seeds of the fuzzers: valid inputs, made from the programs' own messages. `tests/fuzz/run seeds` writes them
+//! to `tests/fuzz/corpus`.
 
 use prost::Message as _;
 use raftlog_proto::v1;

@@ -1,5 +1,5 @@
 //! The fuzz targets. Each is a function of bytes, which must neither panic nor hang nor allocate memory
-//! without bound. `fuzz/run` builds and runs them; the documentation of each module describes its input.
+//! without bound. `tests/fuzz/run` builds and runs them; the documentation of each module describes its input.
 //!
 //! Most inputs are a list of [`chunks`], so that a fuzzer can repeat, drop and reorder events.
 
@@ -59,7 +59,7 @@ pub fn input(chunks: &[Chunk]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
-    // It has the functions that the coverage counters of `fuzz/run` call.
+    // It has the functions that the coverage counters of `tests/fuzz/run` call.
     use libfuzzer_sys as _;
 
     use super::*;
