@@ -1,6 +1,8 @@
 //! The wire contract of the Raft Log Replicator, generated from the `.proto` files beside it.
 
+#[cfg(feature = "grpc")]
 mod codec;
+#[cfg(feature = "grpc")]
 pub mod error;
 pub mod reason;
 

@@ -22,6 +22,7 @@ const FILES: [&str; 12] = [
 ];
 /// Methods that were added after the first release. Servers written before do not have them, so their traits answer for them.
 const LATER_METHODS: [&str; 2] = ["announce_addresses", "submit_many"];
+const WITH_GRPC: &str = r#"#[cfg(feature = "grpc")]"#;
 /// If this variable is set, the test writes the files instead of comparing them.
 const WRITE: &str = "RAFT_GENERATE";
 
@@ -34,6 +35,8 @@ fn generated_code_is_up_to_date() {
     tonic_prost_build::configure()
         .bytes(".")
         .codec_path("crate::codec::Codec")
+        .client_mod_attribute(".", WITH_GRPC)
+        .server_mod_attribute(".", WITH_GRPC)
         .out_dir(fresh.path())
         .compile_fds(descriptors)
         .unwrap();

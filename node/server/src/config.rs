@@ -16,7 +16,7 @@ use raftlog_tls::{Files, Modes};
 use raftlog_trace::OtlpEndpoint;
 
 use crate::flags::{Flags, REPLICATOR, REPLICATOR_PORT};
-use crate::node::SnapshotPolicy;
+use raftlog_core::SnapshotPolicy;
 
 /// Lowest minimum election timeout: below it, scheduling delays alone would cause elections.
 const ELECTION_TIMEOUT_MIN: Duration = Duration::from_millis(20);

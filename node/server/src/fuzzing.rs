@@ -1,4 +1,4 @@
-//! For fuzz targets and benchmarks outside of this crate: decodes messages from sockets into inputs of the [`crate::node`], as the
+//! For fuzz targets and benchmarks outside of this crate: decodes messages from sockets into inputs of the [`raftlog_core`], as the
 //! services do. `None` if the services refuse a message.
 
 use bytes::Bytes;
@@ -14,11 +14,11 @@ use crate::grpc::operation;
 use crate::grpc::runs::Reorder;
 use crate::grpc::submit_stream::Requests;
 use crate::handle::StreamResult;
-use crate::node::{
-    Committed, FromReplicator, Input, MembershipChange, PeerReport, ReplicatorEvent, RequestId, SnapshotId,
-};
 use crate::peers::header;
 use crate::wire;
+use raftlog_core::{
+    Committed, FromReplicator, Input, MembershipChange, PeerReport, ReplicatorEvent, RequestId, SnapshotId,
+};
 
 /// The kinds of messages between members.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

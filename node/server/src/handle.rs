@@ -13,7 +13,7 @@ use raftlog_telemetry::volume::{Volume, VolumeSpace};
 use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::node::{
+use raftlog_core::{
     BootstrapRefusal, Committed, Input, MembershipChange, MembershipRefusal, Proposed, Query, QueryRefusal,
     QueryResult, Refusal, SnapshotChunk, SnapshotId, SnapshotRefusal, Status, StreamEnd, StreamId,
     TakenSnapshot, ToReplicator, TransferRefusal, Transferred,

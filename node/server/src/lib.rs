@@ -1,6 +1,6 @@
 //! `raft-node`: one Raft server.
 //!
-//! [`node`] is the pure core: consensus, the log and snapshots. It takes inputs and returns outputs, without I/O and without a clock.
+//! [`raftlog_core`] is the pure core: consensus, the log and snapshots. It takes inputs and returns outputs, without I/O and without a clock.
 //! The other modules run it:
 //!
 //! - `flags` and `config` read and check the command line. `recover` is the subcommand of that name.
@@ -20,7 +20,6 @@ pub mod fuzzing;
 mod grpc;
 mod handle;
 mod lifecycle;
-pub mod node;
 mod peers;
 mod recover;
 mod replicator;

@@ -9,7 +9,7 @@ use raftlog_storage::{FileDisk, OpenError, quarantine};
 
 use crate::confirm::{Answer, confirm};
 use crate::flags::RecoverFlags;
-use crate::node::{MemberIdentity, OfflineMember};
+use raftlog_core::{MemberIdentity, OfflineMember};
 
 /// The node was not recovered.
 pub(crate) enum RecoverError {

@@ -38,7 +38,6 @@ use crate::grpc::raft::{RaftService, VERIFICATIONS_MAX};
 use crate::grpc::serve::{self, Services};
 use crate::handle::{COMMANDS_MAX, Handle};
 use crate::lifecycle::Lifecycle;
-use crate::node::{Bounds, Node, NodeConfig, Role};
 use crate::peers::addresses::Addresses;
 use crate::peers::announce::Announcer;
 use crate::peers::connect::Dialer;
@@ -50,6 +49,7 @@ use crate::telemetry::lines::Stories;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::probe::NodeProbe;
 use crate::telemetry::waiting;
+use raftlog_core::{Bounds, Node, NodeConfig, Role};
 
 /// The file in the data folder with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";

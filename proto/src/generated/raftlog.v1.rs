@@ -803,6 +803,7 @@ impl WaitFor {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod operations_client {
     #![allow(
         unused_variables,
@@ -1052,6 +1053,7 @@ pub mod operations_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod operations_server {
     #![allow(
         unused_variables,
@@ -1801,6 +1803,7 @@ pub mod install_snapshot_response {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod raft_client {
     #![allow(
         unused_variables,
@@ -2050,6 +2053,7 @@ pub mod raft_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod raft_server {
     #![allow(
         unused_variables,
@@ -2632,6 +2636,7 @@ pub struct WatchStatusResponse {
     pub status: ::core::option::Option<NodeStatus>,
 }
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod cluster_client {
     #![allow(
         unused_variables,
@@ -2882,6 +2887,7 @@ pub mod cluster_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod cluster_server {
     #![allow(
         unused_variables,
@@ -3716,6 +3722,7 @@ impl QueryRefusal {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod replicator_client {
     #![allow(
         unused_variables,
@@ -3837,6 +3844,7 @@ pub mod replicator_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod replicator_server {
     #![allow(
         unused_variables,
@@ -4153,6 +4161,7 @@ pub struct ResultHashes {
     pub hashes: ::prost::alloc::vec::Vec<u64>,
 }
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod operation_log_client {
     #![allow(
         unused_variables,
@@ -4330,6 +4339,7 @@ pub mod operation_log_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod operation_log_server {
     #![allow(
         unused_variables,
@@ -4636,6 +4646,7 @@ pub mod operation_log_server {
     }
 }
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod result_log_client {
     #![allow(
         unused_variables,
@@ -4756,6 +4767,7 @@ pub mod result_log_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod result_log_server {
     #![allow(
         unused_variables,
@@ -5093,6 +5105,7 @@ pub struct StateMachineQueryResponse {
     pub applied_index: u64,
 }
 /// Generated client implementations.
+#[cfg(feature = "grpc")]
 pub mod state_machine_client {
     #![allow(
         unused_variables,
@@ -5301,6 +5314,7 @@ pub mod state_machine_client {
     }
 }
 /// Generated server implementations.
+#[cfg(feature = "grpc")]
 pub mod state_machine_server {
     #![allow(
         unused_variables,

@@ -16,7 +16,7 @@ use raftlog_raft::replicated_state::running_hash;
 use raftlog_raft::time::Time;
 use raftlog_raft::{Raft, RoleName};
 use raftlog_server::fuzzing::{self, PeerMessage};
-use raftlog_server::node::{
+use raftlog_core::{
     Bounds, Input, InstallSnapshot, Node, NodeConfig, Output, PeerReport, Proposal, Proposed, Query,
     ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
 };

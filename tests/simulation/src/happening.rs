@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::hash::{Hash as _, Hasher};
 use std::time::Duration;
 
+use raftlog_core::{
+    Committed, Input, InstallSnapshot, InstallSnapshotResponse, PeerReport, Refusal, RequestId, SnapshotPart,
+};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
 use raftlog_raft::message::{Body, Message};
 use raftlog_raft::time::Time;
-use raftlog_server::node::{
-    Committed, Input, InstallSnapshot, InstallSnapshotResponse, PeerReport, Refusal, RequestId, SnapshotPart,
-};
 
 use crate::client::ClientNumber;
 use crate::fault::Fault;

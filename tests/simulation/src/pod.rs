@@ -2,11 +2,11 @@
 
 use std::collections::VecDeque;
 
+use raftlog_core::{Node, ReadCounts, ReplicatorEvent};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{LogIndex, MemberId, Term};
 use raftlog_raft::time::Time;
 use raftlog_replicator::core::{Replicator, StreamId};
-use raftlog_server::node::{Node, ReadCounts, ReplicatorEvent};
 use replicate_log::{Operation, ToReplicator};
 
 use crate::clock::Clock;

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use raftlog_core::SavedSnapshot;
 use raftlog_raft::membership::Member;
 use raftlog_replicator::core::STATE_HEADER_BYTES;
-use raftlog_server::node::SavedSnapshot;
 use serde::Serialize;
 
 use crate::{args::Common, failure::Failure, output::Output, text};

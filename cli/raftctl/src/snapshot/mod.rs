@@ -8,7 +8,7 @@ mod standard_output;
 use std::path::Path;
 
 use indicatif::{ProgressBar, ProgressStyle};
-use raftlog_server::node::SavedSnapshot;
+use raftlog_core::SavedSnapshot;
 
 use crate::{
     args::{Common, SnapshotCommand},

@@ -7,11 +7,9 @@ use std::{
 };
 
 use raftlog_client::Endpoint;
+use raftlog_core::{MemberIdentity, SavedSnapshot};
 use raftlog_raft::membership::Member;
-use raftlog_server::{
-    confirm::{Answer, confirm},
-    node::{MemberIdentity, SavedSnapshot},
-};
+use raftlog_server::confirm::{Answer, confirm};
 use raftlog_storage::{FileDisk, LOCK_FILE};
 use serde::Serialize;
 

@@ -21,17 +21,17 @@ use crate::driver::disk_thread::Completion;
 use crate::driver::formation::Formation;
 use crate::driver::responses::Responses;
 use crate::handle::{Command, StreamResult};
-use crate::node::{
-    BootstrapRefusal, Committed, FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse,
-    MembershipChange, MembershipRefusal, Node, Notice, Output, Proposal, Proposed, Query, QueryRefusal,
-    QueryResult, Refusal, ReplicatorEvent, RequestId, SnapshotRefusal, Status, StreamEnd, TakenSnapshot,
-    ToReplicator, TransferRefusal, Transferred,
-};
 use crate::peers::outbox::{Outbox, Outgoing, Sent};
 use crate::telemetry::commits::{self, Commits};
 use crate::telemetry::lines;
 use crate::telemetry::metrics::Metrics;
 use crate::wire::{self, Envelope};
+use raftlog_core::{
+    BootstrapRefusal, Committed, FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse,
+    MembershipChange, MembershipRefusal, Node, Notice, Output, Proposal, Proposed, Query, QueryRefusal,
+    QueryResult, Refusal, ReplicatorEvent, RequestId, SnapshotRefusal, Status, StreamEnd, TakenSnapshot,
+    ToReplicator, TransferRefusal, Transferred,
+};
 
 /// Maximum number of commands in a batch.
 const BATCH_INPUTS_MAX: usize = 1_024;

@@ -10,10 +10,10 @@ use tokio::task::{AbortHandle, JoinSet};
 use tonic::transport::Channel;
 
 use crate::handle::Handle;
-use crate::node::{Input, PeerReport};
 use crate::peers::connect::Dialer;
 use crate::peers::reach;
 use crate::wire;
+use raftlog_core::{Input, PeerReport};
 
 /// Timeout of a call, including the connection attempt.
 const CALL_TIMEOUT: Duration = Duration::from_secs(1);

@@ -21,11 +21,11 @@ use crate::grpc::refusal;
 use crate::grpc::status_watch;
 use crate::handle::{Command, Handle};
 use crate::lifecycle::Lifecycle;
-use crate::node::{Leader, MembershipRefusal, Role, TakenSnapshot};
 use crate::peers::addresses::Addresses;
 use crate::peers::reach;
 use crate::telemetry::metrics::Metrics;
 use crate::wire;
+use raftlog_core::{Leader, MembershipRefusal, Role, TakenSnapshot};
 
 /// Maximum time for a snapshot, and the default if the caller sets no deadline.
 const SNAPSHOT_WITHIN_MAX: Duration = Duration::from_hours(1);

@@ -7,7 +7,7 @@ use tonic::Status;
 
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::refusal;
-use crate::node::SnapshotId;
+use raftlog_core::SnapshotId;
 
 /// Maximum number of concurrent downloads: each reads from the disk to which the log is written.
 pub(crate) const DOWNLOADS_MAX: usize = 4;

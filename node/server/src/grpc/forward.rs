@@ -18,9 +18,9 @@ use tonic::{Code, Request, Status};
 use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
 use crate::handle::Handle;
-use crate::node::Leader;
 use crate::peers::addresses::Addresses;
 use crate::peers::connect;
+use raftlog_core::Leader;
 
 /// Marks a forwarded request: its value is the node that forwarded it.
 const FORWARDED_BY: &str = "raftlog-forwarded-by";

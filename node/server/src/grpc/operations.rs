@@ -24,11 +24,11 @@ use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
 use crate::handle::Handle;
 use crate::lifecycle::Lifecycle;
-use crate::node::{Committed, Input, Leader, Proposed, Refusal, Role};
 use crate::replicator::results::Results;
 use crate::telemetry::lines::{Forward, Stories, Submit};
 use crate::telemetry::metrics::Metrics;
 use crate::wire;
+use raftlog_core::{Committed, Input, Leader, Proposed, Refusal, Role};
 
 /// Operations up to this length are copied out of the buffer in which they arrived.
 pub(crate) const COPIED_BYTES_MAX: usize = 32 << 10;

@@ -1,4 +1,4 @@
-//! Queries of clients: validation, timeouts and metrics. The [`crate::node`] processes them.
+//! Queries of clients: validation, timeouts and metrics. The [`raftlog_core`] processes them.
 
 use std::time::{Duration, Instant};
 
@@ -9,8 +9,8 @@ use tonic::{Code, Status};
 
 use crate::grpc::operations::OperationsService;
 use crate::grpc::refusal;
-use crate::node::{Query, QueryResult};
 use crate::telemetry::metrics::Metrics;
+use raftlog_core::{Query, QueryResult};
 
 /// Timeout of a query if the caller sets no deadline.
 const WAIT_DEFAULT: Duration = Duration::from_secs(10);

@@ -14,13 +14,13 @@ use tonic::{Request, Response, Status, Streaming};
 use crate::grpc::refusal;
 use crate::handle::{Command, Handle};
 use crate::lifecycle::Lifecycle;
-use crate::node::Input;
 use crate::peers::addresses::Addresses;
 use crate::peers::reach;
 use crate::peers::{header, snapshot_stream};
 use crate::telemetry::lines;
 use crate::telemetry::metrics::{Metrics, Reason};
 use crate::wire;
+use raftlog_core::Input;
 
 /// Maximum number of responses queued for a leader.
 const QUEUED_RESPONSES_MAX: usize = 256;

@@ -4,7 +4,7 @@ use raftlog_proto::{error, reason};
 use raftlog_raft::ids::OperationIndex;
 use tonic::{Code, Status};
 
-use crate::node::{
+use raftlog_core::{
     BootstrapRefusal, Leader, MembershipRefusal, QueryRefusal, QueryRefused, Refusal, ReplicatorView,
     SnapshotRefusal, TransferRefusal, WhyRefused,
 };
@@ -302,7 +302,7 @@ mod tests {
     use raftlog_proto::v1;
 
     use super::*;
-    use crate::node::Progress;
+    use raftlog_core::Progress;
 
     #[test]
     fn obstacles_to_execution_are_named() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use raftlog_proto::v1::IndexRun;
 
 use crate::handle::StreamResult;
-use crate::node::{Committed, Refusal};
+use raftlog_core::{Committed, Refusal};
 
 /// The results that arrived before the results of earlier operations.
 #[derive(Debug, Default)]

@@ -9,7 +9,7 @@ use tonic::Status;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
-use crate::node::Refusal;
+use raftlog_core::Refusal;
 
 /// A session with the client that uses it, unless that client may use every session.
 pub(crate) struct Claim(Option<Arc<str>>);

@@ -11,7 +11,7 @@ use crate::grpc::operations::{OperationsService, Route, unshared};
 use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
 use crate::handle::{Command, StreamResult};
-use crate::node::Refusal;
+use raftlog_core::Refusal;
 
 /// Maximum number of operations in a message.
 const OPERATIONS_MAX: usize = 1_024;

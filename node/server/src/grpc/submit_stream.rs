@@ -22,7 +22,7 @@ use crate::grpc::refusal;
 use crate::grpc::runs::{Ready, Reorder};
 use crate::grpc::sessions::Claim;
 use crate::handle::{Command, Handle, StreamResult};
-use crate::node::{Input, Leader, StreamId};
+use raftlog_core::{Input, Leader, StreamId};
 
 /// Maximum number of operations of a stream in progress.
 const WINDOW_OPERATIONS: usize = 4_096;

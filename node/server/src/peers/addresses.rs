@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
 
-use crate::node::Unreachable;
 use crate::peers::connect::Dialer;
+use raftlog_core::Unreachable;
 
 /// Maximum length of the reason why a member cannot be reached.
 const WHY_CHARS_MAX: usize = 300;

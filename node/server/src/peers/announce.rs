@@ -14,10 +14,10 @@ use tonic::Code;
 
 use crate::config::Config;
 use crate::handle::Handle;
-use crate::node::{Input, Role, Status};
 use crate::peers::addresses::Addresses;
 use crate::peers::reach::reach;
 use crate::wire;
+use raftlog_core::{Input, Role, Status};
 
 /// Time until the first repetition, which doubles after each.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);

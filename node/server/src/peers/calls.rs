@@ -7,9 +7,9 @@ use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{ClusterId, MemberId};
 use tonic::transport::Channel;
 
-use crate::node::Input;
 use crate::peers::{connect, header};
 use crate::wire;
+use raftlog_core::Input;
 
 /// The inputs for the core that follow from a call, or the reason why the connection is broken.
 pub(super) type CallResult = Result<Vec<Input>, String>;

@@ -15,7 +15,6 @@ use tonic::transport::Channel;
 use tonic::{Request, Streaming};
 
 use crate::handle::Handle;
-use crate::node::Input;
 use crate::peers::addresses::Addresses;
 use crate::peers::backoff::Backoff;
 use crate::peers::calls::{CallResult, compare_hash, request_vote, timeout_now};
@@ -24,6 +23,7 @@ use crate::peers::snapshot_stream::{self, SnapshotStream};
 use crate::peers::{header, reach};
 use crate::telemetry::metrics::{Metrics, Peer};
 use crate::wire;
+use raftlog_core::Input;
 
 /// Maximum number of concurrent unary calls to a peer: votes are requested one at a time.
 const CALLS_MAX: usize = 4;

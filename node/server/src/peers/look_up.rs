@@ -10,8 +10,8 @@ use raftlog_raft::membership::Member;
 use tokio::task::JoinSet;
 
 use crate::handle::Handle;
-use crate::node::Status;
 use crate::peers::addresses::Addresses;
+use raftlog_core::Status;
 
 /// Time between lookups.
 const INTERVAL: Duration = Duration::from_mins(1);

@@ -10,10 +10,10 @@ use raftlog_raft::membership::{Configuration, Member};
 use tokio::sync::{mpsc, watch};
 
 use crate::handle::Handle;
-use crate::node::Unreachable;
 use crate::peers::addresses::Addresses;
 use crate::peers::link::Link;
 use crate::telemetry::metrics::{Metrics, Peer};
+use raftlog_core::Unreachable;
 
 /// Maximum number of messages queued for a peer. The node bounds the bytes of entries in flight; this bounds the rest.
 const QUEUED_MESSAGES_MAX: usize = 256;

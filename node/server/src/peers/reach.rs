@@ -11,10 +11,10 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
 use crate::handle::Handle;
-use crate::node::Status;
 use crate::peers::addresses::Addresses;
 use crate::peers::connect::Dialer;
 use crate::wire::Announced;
+use raftlog_core::Status;
 
 /// Each address has this part of the timeout before the next is tried as well.
 const HEAD_START_PART: u32 = 4;

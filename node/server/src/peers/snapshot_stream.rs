@@ -13,9 +13,9 @@ use tonic::Request;
 use tonic::transport::Channel;
 
 use crate::handle::Handle;
-use crate::node::Input;
 use crate::peers::header;
 use crate::wire;
+use raftlog_core::Input;
 
 /// Maximum number of messages queued for the connection: more than the node has in flight to a follower.
 const QUEUED_MESSAGES_MAX: usize = 32;

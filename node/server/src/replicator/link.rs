@@ -18,12 +18,12 @@ use tonic::{Code, Streaming};
 
 use crate::config::Config;
 use crate::handle::{Command, Handle};
-use crate::node::{Input, ReplicatorEvent, StreamEnd};
 use crate::peers::backoff::Backoff;
 use crate::peers::connect::Dialer;
 use crate::replicator::results::Results;
 use crate::telemetry::lines::{Replicate, Stories};
 use crate::telemetry::metrics::Metrics;
+use raftlog_core::{Input, ReplicatorEvent, StreamEnd};
 
 /// Maximum number of messages queued for the replicator; the node bounds their bytes.
 const QUEUED_MESSAGES_MAX: usize = 256;

@@ -7,7 +7,7 @@ use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::time::Time;
 use raftlog_trace::{Kind, Span, TraceContext, operations};
 
-use crate::node::{Node, Role, Status};
+use raftlog_core::{Node, Role, Status};
 
 /// Observes uncommitted operations. The leader's limit for those also bounds the queues here.
 #[derive(Default)]

@@ -12,7 +12,7 @@ use prometheus_client::registry::Registry;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_telemetry::volume::VolumeSpace;
 
-use crate::node::{Role, Status};
+use raftlog_core::{Role, Status};
 
 /// An unsigned gauge.
 pub(crate) type Level = Gauge<u64, AtomicU64>;

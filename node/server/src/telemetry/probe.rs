@@ -26,9 +26,9 @@ use serde_json::{Value, json};
 use crate::config::Config;
 use crate::handle::Handle;
 use crate::lifecycle::Lifecycle;
-use crate::node::Status;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::readiness::readiness;
+use raftlog_core::Status;
 
 /// Answers the HTTP requests of a node.
 pub(crate) struct NodeProbe {

@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 
 use raftlog_telemetry::http::Answer;
 
-use crate::node::{MemberProgress, Role, SnapshotFailure, Status, Unreachable};
+use raftlog_core::{MemberProgress, Role, SnapshotFailure, Status, Unreachable};
 
 /// Maximum number of unreachable members in the reason.
 const UNREACHABLE_SHOWN_MAX: usize = 8;
@@ -156,7 +156,7 @@ pub(crate) mod tests {
     use raftlog_raft::ids::{ClusterId, MemberId};
 
     use super::*;
-    use crate::node::{Leader, Progress, ReadCounts, ReplicatorView};
+    use raftlog_core::{Leader, Progress, ReadCounts, ReplicatorView};
 
     pub(crate) fn follower() -> Status {
         Status {
@@ -197,13 +197,13 @@ pub(crate) mod tests {
                 client_port: 6001,
             },
             elected_by: None,
-            disks: crate::node::Disks::default(),
-            kept: crate::node::Kept::default(),
+            disks: raftlog_core::Disks::default(),
+            kept: raftlog_core::Kept::default(),
             snapshot_failure: None,
             waiting_for: None,
             was_removed: false,
             reads: ReadCounts::default(),
-            sessions: crate::node::SessionUse::default(),
+            sessions: raftlog_core::SessionUse::default(),
             memory_bytes: 0,
             disk_bytes: 0,
             disk_segments: 0,

@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::PROGRAM;
 use crate::config::Config;
-use crate::node::Status;
+use raftlog_core::Status;
 
 /// Time for nodes that start together to form a cluster, before the first report and between reports.
 const FORMING: Duration = Duration::from_secs(5);

@@ -8,7 +8,7 @@ use raftlog_raft::membership::{Configuration, Member, OldVoter};
 use super::Malformed;
 use super::raft::header;
 use crate::config::is_address;
-use crate::node::{Leader, MembershipChange, RequestId};
+use raftlog_core::{Leader, MembershipChange, RequestId};
 
 /// Maximum length of an address.
 const ADDRESS_BYTES_MAX: usize = 512;

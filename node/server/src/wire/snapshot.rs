@@ -8,7 +8,7 @@ use raftlog_storage::snapshots::{DATA_BYTES_MAX, METADATA_BYTES_MAX, Manifest, W
 
 use super::Malformed;
 use super::raft::{header, term};
-use crate::node::{InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId, SnapshotPart};
+use raftlog_core::{InstallSnapshot, InstallSnapshotResponse, SnapshotAnswer, SnapshotId, SnapshotPart};
 
 /// Maximum bytes of data in a message.
 const PART_BYTES_MAX: usize = 1 << 20;

@@ -8,8 +8,8 @@ use raftlog_telemetry::volume::VolumeSpace;
 use super::Malformed;
 use super::member::{configuration_from_wire, configuration_to_wire, leader_to_wire, members_from_wire};
 use crate::config::Config;
-use crate::node::{PeerReport, Role, Status};
 use crate::telemetry::readiness;
+use raftlog_core::{PeerReport, Role, Status};
 
 /// Converts a status, and adds the values that the core does not have: names, addresses, readiness and the space of the volume.
 pub(crate) fn status_to_wire(

@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_client::pure::{Queue, Sequences, Ticket};
+use raftlog_core::{Committed, Refusal};
 use raftlog_raft::entry::{Operation, SessionStamp};
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::planted::Bug;
 use raftlog_raft::time::Time;
-use raftlog_server::node::{Committed, Refusal};
 
 use super::Cluster;
 use crate::client::Request;

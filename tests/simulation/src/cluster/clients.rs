@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use raftlog_core::{Committed, Refusal, RequestId};
 use raftlog_raft::entry::Operation;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_server::node::{Committed, Refusal, RequestId};
 use rand::RngExt;
 
 use super::Cluster;

@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_core::RequestId;
 use raftlog_raft::Raft;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::time::Time;
-use raftlog_server::node::RequestId;
 
 use super::Cluster;
 use crate::client::Request;

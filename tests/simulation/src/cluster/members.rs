@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use raftlog_core::{Change, Input, MembershipChange};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
-use raftlog_server::node::{Change, Input, MembershipChange};
 use rand::RngExt;
 use rand::seq::IndexedRandom as _;
 

@@ -19,13 +19,13 @@ use std::hash::{DefaultHasher, Hasher as _};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
+use raftlog_core::{Refusal, RequestId};
 use raftlog_raft::RoleName;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Bug;
 use raftlog_raft::time::Time;
-use raftlog_server::node::{Refusal, RequestId};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use raftlog_core::Input;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_server::node::Input;
 use rand::RngExt;
 use rand::seq::SliceRandom as _;
 

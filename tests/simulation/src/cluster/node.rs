@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_core::{
+    Input, Notice, Output, PeerReport, Proposal, Query, ReplicatorEvent, RequestId, StreamEnd,
+};
 use raftlog_raft::Raft;
 use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::message::{AppendEntries, Body, Message, VoteAnswer};
 use raftlog_raft::time::Time;
-use raftlog_server::node::{
-    Input, Notice, Output, PeerReport, Proposal, Query, ReplicatorEvent, RequestId, StreamEnd,
-};
 use raftlog_storage::Op;
 use replicate_log::{StartAction, ToReplicator};
 

@@ -6,7 +6,7 @@ use raftlog_raft::log::Log;
 use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_raft::{Raft, RoleName};
 
-use raftlog_server::node::Bounds;
+use raftlog_core::Bounds;
 
 use super::Cluster;
 use crate::coverage::Seen;

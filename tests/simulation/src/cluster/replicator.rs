@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_core::ReplicatorEvent;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
 use raftlog_replicator::core::{
     Effect, Event, FetchId, Notice, ReadIndexId, Refusal, Run, Snapshot, SnapshotState, StreamId,
 };
-use raftlog_server::node::ReplicatorEvent;
 use rand::RngExt;
 use replicate_log::{
     FromReplicator, Leading, Malformed, Operation, SnapshotChunk, StateSnapshot, ToReplicator,

@@ -1,0 +1,157 @@
+//! Members that catch up with this leader: new members, and members that were away. They need entries that this leader would compact
+//! meanwhile, and then they would start from one snapshot after another. So the leader keeps its log back to the snapshot that a member is
+//! receiving, and after that back to the last entry that the member holds, until it has caught up.
+//!
+//! The log's budget is the limit: once the log is nearly full, it is compacted, and the member gets a newer snapshot. Nor is the log kept for
+//! a member that does not answer or makes no progress.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog_raft::ids::{LogIndex, MemberId};
+use raftlog_raft::time::Time;
+use raftlog_raft::{Progress, Raft};
+
+use crate::snapshot::sender::{Sending, SnapshotSender};
+
+/// The log is not kept for a member that has not answered for this long.
+const ABSENT_MAX: Duration = Duration::from_secs(30);
+/// The log is not kept for a member that answers, but has received nothing for this long.
+const STANDSTILL_MAX: Duration = Duration::from_mins(10);
+/// The members' progress is checked this often, and before the log is compacted.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct CatchingUp {
+    members: BTreeMap<MemberId, Need>,
+    next_check: Time,
+    /// The log would be compacted up to this entry if no member needed it.
+    held_back: Option<LogIndex>,
+}
+
+/// The part of the log that a member needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Need {
+    reached: Reached,
+    /// When it reached that.
+    since: Time,
+    /// Whether the log is kept for it.
+    is_kept: bool,
+}
+
+/// How far a member has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Reached {
+    /// It needs the entries after this entry.
+    after: LogIndex,
+    /// Bytes of the snapshot that it is receiving; `u64::MAX` if it receives entries.
+    received: u64,
+}
+
+/// The observed state of a member.
+enum Seen {
+    At(Reached),
+    /// The member may resume from its last position.
+    Unknown,
+    /// It needs nothing that the log would lose.
+    Nothing,
+}
+
+impl CatchingUp {
+    /// Checks the progress of all members if that is due.
+    pub(super) fn check(&mut self, now: Time, raft: &Raft, sender: &mut SnapshotSender) {
+        if now >= self.next_check {
+            sender.end_unrequested(now, absent_max(raft));
+            self.check_now(now, raft, sender);
+        }
+    }
+
+    pub(super) fn check_now(&mut self, now: Time, raft: &Raft, sender: &SnapshotSender) {
+        self.next_check = now + CHECK_INTERVAL;
+        let base = raft.log().base().position.index;
+        let mut members = BTreeMap::new();
+        // Only a leader knows any progress.
+        for (id, progress) in raft.progress() {
+            let before = self.members.get(&id).copied();
+            let need = match (seen(now, raft, (id, progress), sender.sending(id)), before) {
+                (Seen::At(reached), Some(before)) if reached <= before.reached => before,
+                (Seen::At(reached), _) => Need {
+                    reached,
+                    since: now,
+                    is_kept: true,
+                },
+                (Seen::Unknown, Some(before)) => before,
+                (Seen::Unknown, None) | (Seen::Nothing, _) => continue,
+            };
+            let answers = now < progress.acknowledged_at + absent_max(raft);
+            let is_kept = answers && now < need.since + STANDSTILL_MAX;
+            // Otherwise it needs a snapshot.
+            if need.reached.after >= base {
+                members.insert(id, Need { is_kept, ..need });
+            }
+        }
+        self.members = members;
+    }
+
+    /// The members for which the log is kept, each with the last entry that it does not need.
+    fn kept(&self) -> impl Iterator<Item = (MemberId, LogIndex)> {
+        let kept = self.members.iter().filter(|(_, need)| need.is_kept);
+        kept.map(|(&id, need)| (id, need.reached.after))
+    }
+
+    /// Members need the entries after this entry.
+    pub(super) fn needed_after(&self) -> Option<LogIndex> {
+        self.kept().map(|(_, after)| after).min()
+    }
+
+    /// Whether the log is kept for that member.
+    pub(super) fn is_kept_for(&self, member: MemberId) -> bool {
+        self.members.get(&member).is_some_and(|need| need.is_kept)
+    }
+
+    /// Records up to which entry the log would be compacted if no member needed it.
+    pub(super) fn hold_back(&mut self, through: Option<LogIndex>) {
+        self.held_back = through;
+    }
+
+    /// Number of entries that would be compacted if that member did not need them.
+    pub(super) fn held_back_for(&self, member: MemberId) -> u64 {
+        let kept = self.kept().find(|(id, _)| *id == member);
+        let held_back = self.held_back.zip(kept);
+        held_back.map_or(0, |(through, (_, after))| through.saturating_sub(after))
+    }
+
+    /// The members that need entries up to this entry.
+    pub(super) fn members_before(&self, entry: LogIndex) -> Vec<MemberId> {
+        let before = self.kept().filter(|(_, after)| *after < entry);
+        before.map(|(id, _)| id).collect()
+    }
+}
+
+/// With long election timeouts, members answer rarely.
+fn absent_max(raft: &Raft) -> Duration {
+    ABSENT_MAX.max(raft.config().election_timeout_max * 3)
+}
+
+fn seen(now: Time, raft: &Raft, (id, progress): (MemberId, &Progress), sending: Option<Sending>) -> Seen {
+    match sending {
+        Some(Sending::Refused) => Seen::Nothing,
+        Some(Sending::To { last, received }) => Seen::At(Reached {
+            after: last.max(progress.match_index),
+            received,
+        }),
+        None if raft.is_caught_up(now, id) || raft.has_full_log(id) => Seen::Nothing,
+        // The member has just installed a snapshot, or is about to be offered a snapshot.
+        None if progress.needs_snapshot() => Seen::Unknown,
+        None if progress.match_index > 0 => Seen::At(Reached {
+            after: progress.match_index,
+            received: u64::MAX,
+        }),
+        // This leader is new, or the member.
+        None if !progress.has_answered() => Seen::At(Reached {
+            after: raft.log().base().position.index,
+            received: 0,
+        }),
+        None => Seen::Unknown,
+    }
+}

@@ -1,0 +1,223 @@
+//! Whether this node's replicator executes operations. Members report it to their leader, and a leader hands over if its own replicator does
+//! not execute and that of another member does.
+
+use std::time::Duration;
+
+use raftlog_proto::v1::ExecutorStatus;
+use raftlog_raft::Raft;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::time::Time;
+
+use super::replicator::ReplicatorLink;
+use crate::api::Progress;
+
+/// The replicator and its executor have this long to start. Until they have worked, a failure counts only after that.
+const START_MAX: Duration = Duration::from_mins(1);
+/// An executor that completes nothing for this long, although operations wait, counts as failing even if it reports no failure.
+const STANDSTILL_MAX: Duration = Duration::from_secs(30);
+
+/// The health of execution, as far as it depends on earlier reports.
+#[derive(Debug, Default)]
+pub(super) struct ExecutionHealth {
+    started: Option<Time>,
+    /// The executor has worked since the node started.
+    has_worked: bool,
+    fails_since: Option<Time>,
+    /// The last executed operation while others wait, and since when.
+    standstill: Option<(OperationIndex, Time)>,
+    /// If only the leader's replicator executes: the execution mark at which this replicator failed as it last executed for all. Beside a
+    /// follower it executes nothing that could show whether it works again. So it counts as failing until any leader's replicator gets
+    /// further. Otherwise leadership would go round in circles when all replicators fail at the same operation.
+    failed_at: Option<OperationIndex>,
+}
+
+/// The replicator as the node knows it.
+#[derive(Debug, Clone, Copy)]
+struct Reports<'a> {
+    connected: bool,
+    progress: Progress,
+    /// `None` until the replicator has reported it, and for replicators of old versions.
+    executor: Option<&'a ExecutorStatus>,
+    /// Present where only the leader's replicator executes.
+    for_all: Option<ForAll>,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct ForAll {
+    /// This replicator executes for all now.
+    executes: bool,
+    mark: OperationIndex,
+}
+
+impl ExecutionHealth {
+    /// Since when the replicator cannot execute; `None` while it can. The time is in the future while the replicator may still be starting.
+    fn update(&mut self, now: Time, reports: Reports<'_>) -> Option<Time> {
+        let started = *self.started.get_or_insert(now);
+        let fails = self.fails(now, reports);
+        self.has_worked |= !fails && reports.executor.is_some();
+        let since = if self.has_worked {
+            now
+        } else {
+            now.max(started + START_MAX)
+        };
+        self.fails_since = fails.then(|| self.fails_since.unwrap_or(since));
+        self.fails_since
+    }
+
+    fn fails(&mut self, now: Time, reports: Reports<'_>) -> bool {
+        let is_broken =
+            |executor: &ExecutorStatus| !executor.connected || executor.stopped || executor.failure.is_some();
+        let is_broken = !reports.connected || reports.executor.is_some_and(is_broken);
+        match reports.for_all {
+            None => self.stands_still(now, reports) || is_broken,
+            Some(ForAll { executes: true, mark }) => {
+                self.failed_at = is_broken.then_some(mark);
+                is_broken
+            }
+            Some(ForAll { mark, .. }) => {
+                self.failed_at = self.failed_at.filter(|failed_at| mark <= *failed_at);
+                is_broken || self.failed_at.is_some()
+            }
+        }
+    }
+
+    fn stands_still(&mut self, now: Time, reports: Reports<'_>) -> bool {
+        let executed = reports.progress.executed_index;
+        let waits = reports.connected && executed < reports.progress.commit_index;
+        let before = self.standstill.filter(|(last, _)| *last == executed);
+        self.standstill = waits.then(|| before.unwrap_or((executed, now)));
+        self.standstill
+            .is_some_and(|(_, since)| now >= since + STANDSTILL_MAX)
+    }
+}
+
+impl ReplicatorLink {
+    /// Since when the replicator cannot execute; `None` while it can.
+    pub(super) fn execution_fails_since(&mut self, now: Time, raft: &Raft) -> Option<Time> {
+        let feed = &self.feed;
+        let leading_term = feed.reported_progress().leading_term;
+        let for_all = || ForAll {
+            executes: leading_term.is_some() && raft.executes_in() == leading_term,
+            mark: raft.execution_mark(),
+        };
+        let reports = Reports {
+            connected: feed.is_connected(),
+            progress: feed.reported_progress(),
+            executor: feed.executor_status(),
+            for_all: feed.is_on_leader().then(for_all),
+        };
+        self.health.update(now, reports)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_proto::v1::ExecutorFailure;
+
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn status(works: bool) -> ExecutorStatus {
+        ExecutorStatus {
+            connected: true,
+            failure: (!works).then(ExecutorFailure::default),
+            ..ExecutorStatus::default()
+        }
+    }
+
+    fn reports(
+        executor: &ExecutorStatus,
+        executed: OperationIndex,
+        committed: OperationIndex,
+    ) -> Reports<'_> {
+        Reports {
+            connected: true,
+            progress: Progress {
+                executed_index: executed,
+                commit_index: committed,
+                ..Progress::default()
+            },
+            executor: Some(executor),
+            for_all: None,
+        }
+    }
+
+    #[test]
+    fn failure_counts_from_its_beginning_unless_the_replicator_has_just_started() {
+        let (works, fails) = (status(true), status(false));
+        let (works, fails) = (reports(&works, 1, 1), reports(&fails, 1, 1));
+        let away = Reports {
+            connected: false,
+            ..works
+        };
+        let of_old_version = Reports {
+            executor: None,
+            ..works
+        };
+        let start = Time(0);
+        let after = |seconds: u32| start + SECOND * seconds;
+        // The reports at consecutive seconds, and since when the last of them says that the replicator fails.
+        let cases: [(&str, &[Reports<'_>], Option<Time>); 7] = [
+            ("works", &[works, works], None),
+            ("fails", &[works, fails, fails], Some(after(1))),
+            ("is away", &[works, works, away], Some(after(2))),
+            ("recovers", &[works, fails, works], None),
+            ("fails again", &[works, fails, works, fails], Some(after(3))),
+            ("starts", &[away, away, fails], Some(start + START_MAX)),
+            ("reports nothing", &[away, of_old_version], None),
+        ];
+        for (name, reports, expected) in cases {
+            let mut health = ExecutionHealth::default();
+            let mut fails_since = None;
+            for (second, report) in (0..).zip(reports) {
+                fails_since = health.update(after(second), *report);
+            }
+            assert_eq!(fails_since, expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn executor_that_completes_nothing_counts_as_failing() {
+        let status = status(true);
+        let mut health = ExecutionHealth::default();
+        let mut now = Time(0);
+        let mut fails = |executed, committed, seconds: u32| {
+            now = now + SECOND * seconds;
+            health
+                .update(now, reports(&status, executed, committed))
+                .is_some()
+        };
+        assert!(!fails(5, 5, 0));
+        assert!(!fails(5, 5, 600), "nothing waits");
+        assert!(!fails(5, 9, 10));
+        assert!(!fails(6, 9, 29), "it is slow");
+        assert!(!fails(6, 12, 29));
+        assert!(fails(6, 12, 1));
+        assert!(!fails(7, 12, 1));
+    }
+
+    /// Only the replicator of the leader executes.
+    #[test]
+    fn replicator_that_failed_for_all_counts_as_failing_until_another_gets_further() {
+        let (works, fails) = (status(true), status(false));
+        let mut health = ExecutionHealth::default();
+        let mut now = Time(0);
+        let mut fails_with = |executor, executes, mark| {
+            now = now + SECOND * 60;
+            let for_all = Some(ForAll { executes, mark });
+            let reports = Reports {
+                for_all,
+                ..reports(executor, mark, mark + 1)
+            };
+            health.update(now, reports).is_some()
+        };
+        assert!(!fails_with(&works, false, 3), "it waits for its turn");
+        assert!(!fails_with(&works, true, 4));
+        assert!(fails_with(&fails, true, 4));
+        assert!(fails_with(&works, false, 4), "it has nothing to execute");
+        assert!(!fails_with(&works, false, 5));
+        assert!(fails_with(&fails, true, 5));
+        assert!(!fails_with(&works, true, 5), "it has its turn again");
+    }
+}

@@ -1,0 +1,208 @@
+//! Keeps the log within its budget: compacts it up to a snapshot that members which catch up can do without, requests the leader's snapshot
+//! if the replicator does not execute, and refuses submissions when nothing more can be compacted.
+
+use raftlog_raft::ids::{LogIndex, MemberId};
+use raftlog_raft::log::Log;
+use raftlog_raft::planted::Bug;
+use raftlog_storage::snapshots::{Manifest, Snapshots};
+
+use super::ClusterMember;
+use super::log_io::{ReadPurpose, ReadRange};
+use super::snapshot_check::SnapshotCheck;
+use crate::api::{Output, ToReplicator};
+use crate::log_budget::LogBudget;
+use crate::log_size::LogSize;
+use crate::snapshot::contents;
+use crate::store::Store;
+use raftlog_raft::time::Time;
+
+#[derive(Debug)]
+pub(super) struct LogRetention {
+    pub(super) budget: LogBudget,
+    pub(super) size: LogSize,
+    pub(super) snapshot_check: SnapshotCheck,
+}
+
+impl LogRetention {
+    pub(super) fn new(budget: LogBudget, size: LogSize) -> Self {
+        Self {
+            budget,
+            size,
+            snapshot_check: SnapshotCheck::default(),
+        }
+    }
+
+    /// Whether less than a sixth of the budget is left: not enough for the entries between two snapshots.
+    pub(super) fn is_nearly_full(&self) -> bool {
+        self.size.total() >= self.budget.log_bytes_max() / 6 * 5
+    }
+
+    fn is_full(&self) -> bool {
+        self.size.total() >= self.budget.log_bytes_max()
+    }
+
+    /// The snapshot to compact the log up to: the older of two, so that the log still follows a snapshot if the newer snapshot turns out
+    /// to be damaged. When the log is nearly full, the newest.
+    fn compaction_target<'a>(&self, snapshots: &'a Snapshots) -> Option<&'a Manifest> {
+        if self.budget.log_bytes_max() == u64::MAX {
+            // The node keeps its whole log, even if snapshots were requested.
+            return None;
+        }
+        let mut stored = snapshots.manifests();
+        match (stored.next(), stored.next()) {
+            (Some(_), Some(newest)) if self.is_nearly_full() => Some(newest),
+            (Some(older), Some(_)) => Some(older),
+            (Some(only), None) if self.is_nearly_full() => Some(only),
+            _ => None,
+        }
+    }
+
+    /// The snapshot to compact the log up to instead of `target`, so that the entries after `needed` stay: an earlier snapshot, or none.
+    /// When the log is nearly full and no earlier snapshot would make room, it is still `target`.
+    fn target_within<'a>(
+        &self,
+        snapshots: &'a Snapshots,
+        target: &'a Manifest,
+        needed: LogIndex,
+        base: LogIndex,
+    ) -> Option<&'a Manifest> {
+        if target.index <= needed {
+            return Some(target);
+        }
+        let mut stored = snapshots.manifests().rev();
+        let earlier = stored.find(|manifest| manifest.index <= needed && manifest.index > base);
+        earlier.or(self.is_nearly_full().then_some(target))
+    }
+}
+
+/// Whether a snapshot could replace entries of the log. Every snapshot ends with an operation. So a log without operations, which
+/// elections alone may have filled, has to accept the first operation.
+fn can_be_compacted(log: &Log) -> bool {
+    log.replicated_state().operation_index > 0 && log.last().index > log.base().position.index
+}
+
+impl ClusterMember {
+    /// Compacts the log if it can, and keeps the limit on its size.
+    pub(super) fn retain_log(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) {
+        self.log_retention.size.set_overhead(store.wal.bytes_besides());
+        if let Some(base) = self
+            .log_retention
+            .snapshot_check
+            .begin(&self.raft, &store.snapshots)
+        {
+            let range = ReadRange::one(base.position.index);
+            self.read(now, ReadPurpose::CheckSnapshot(base), range, store);
+        }
+        self.catching_up
+            .check(now, &self.raft, &mut self.transfers.sender);
+        self.compact(now, store, outputs);
+        self.request_leaders_snapshot(store);
+        self.limit_log(now, outputs);
+    }
+
+    fn compact(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) {
+        self.catching_up.hold_back(None);
+        let base = self.raft.log().base().position.index;
+        let target = self.log_retention.compaction_target(&store.snapshots);
+        let Some(target) = target.filter(|target| target.index > base) else {
+            return;
+        };
+        let target = match self.needed_by_members(now, target.index) {
+            Some(needed) => {
+                self.catching_up.hold_back(Some(target.index));
+                self.log_retention
+                    .target_within(&store.snapshots, target, needed, base)
+            }
+            None => Some(target),
+        };
+        let Some(target) = target else { return };
+        let index = target.index;
+        let held = self.raft.commit().min(self.raft.persisted_index());
+        let index_max = held
+            .min(self.snapshot_builder.applied_through())
+            .min(self.log_retention.snapshot_check.checked_through());
+        if index > index_max {
+            return;
+        }
+        let left_behind = self.catching_up.members_before(index);
+        if !left_behind.is_empty() {
+            outputs.push(self.leaves_behind(&left_behind));
+        }
+        let Ok(base) = contents::base(target) else { return };
+        self.raft.compact_to(base);
+        let is_beyond = self.raft.config().planted.has(Bug::CompactedBeyondSnapshot);
+        store.wal.compact(if is_beyond { held } else { index });
+        self.log_retention.size.compact(index);
+        if self.replicator.feed.executed().is_some() {
+            self.report_compacted(outputs);
+        }
+    }
+
+    /// Members that catch up need the entries after this entry, when the log is to be compacted up to `target`. Nothing is kept for them
+    /// while the log of any member is full: that member needs a snapshot, and gets one only of entries that this leader has compacted.
+    fn needed_by_members(&mut self, now: Time, target: LogIndex) -> Option<LogIndex> {
+        if self
+            .catching_up
+            .needed_after()
+            .is_none_or(|after| target <= after)
+        {
+            self.catching_up
+                .check_now(now, &self.raft, &self.transfers.sender);
+        }
+        let is_full = self.raft.progress().any(|(id, _)| self.raft.has_full_log(id));
+        self.catching_up.needed_after().filter(|_| !is_full)
+    }
+
+    /// The line for members whose next entries are compacted.
+    fn leaves_behind(&self, members: &[MemberId]) -> Output {
+        let nodes = members
+            .iter()
+            .map(|&member| self.membership.node_of(member).to_string());
+        self.notice(format!(
+            "has {} bytes of log and compacts it, although Node {} still needs a part to catch up, and gets a newer snapshot instead",
+            self.log_retention.size.total(),
+            nodes.collect::<Vec<_>>().join(" and Node ")
+        ))
+    }
+
+    /// Tells the replicator which operations this node will not need from it again.
+    pub(super) fn report_compacted(&self, outputs: &mut Vec<Output>) {
+        let index = self.raft.log().base().operation_index;
+        if index > 0 {
+            outputs.push(Output::Replicator(ToReplicator::SnapshotKept { index }));
+        }
+    }
+
+    /// If the log is nearly full because the replicator does not execute, a snapshot of the leader replaces entries, and the replicator is
+    /// restored from it later. The same helps a replicator that waits for a newer snapshot than this node has.
+    fn request_leaders_snapshot(&mut self, store: &Store) {
+        let newest = store.snapshots.newest().map_or(0, |newest| newest.index);
+        let is_needed = self.log_retention.is_nearly_full() || self.replicator.feed.waits_for_snapshot();
+        self.raft.request_snapshot(is_needed.then_some(newest));
+    }
+
+    /// Refuses submissions while the log has reached its limit and the replicator has to execute more before it can be compacted.
+    fn limit_log(&mut self, now: Time, outputs: &mut Vec<Output>) {
+        let is_full = self.log_retention.is_full() && can_be_compacted(self.raft.log());
+        if is_full == self.raft.log_full() {
+            return;
+        }
+        self.raft.set_log_full(now, is_full);
+        let bytes = self.log_retention.size.total();
+        let line = if let (true, Some(failure)) = (is_full, self.snapshot_failure()) {
+            format!(
+                "has {bytes} bytes of log, as much as it keeps, and no snapshot can take their place, as all attempts fail: {}: it \
+                 hands leadership over, or refuses submissions until one succeeds",
+                failure.message
+            )
+        } else if is_full {
+            format!(
+                "has {bytes} bytes of log, as much as it keeps, and its replicator has to execute more before a snapshot can take \
+                 their place: it hands leadership over, or refuses submissions until then"
+            )
+        } else {
+            "has let go of log that is in a snapshot, and has room for more".to_owned()
+        };
+        outputs.push(self.notice(line));
+    }
+}

@@ -1,0 +1,308 @@
+//! Queries to the executor of this node's replicator. A query that must not be stale first gets its read index from the leader, and then
+//! waits until the replicator has executed the operations up to that index. Only then is it sent. So queries are linearizable through any
+//! node.
+//!
+//! When the replicator disconnects, all queries that wait for it are refused, because another node can answer them sooner.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use raftlog_proto::QUERIES_MAX;
+use raftlog_raft::effect::RequestId;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_raft::time::Time;
+
+use crate::api::{Leader, Output, Query, QueryRefusal, QueryRefused, QueryResult, ToReplicator, WhyRefused};
+
+/// Queries without an answer, [`QUERIES_MAX`] at most. A query that was sent to the replicator counts until the replicator answers, even
+/// after its client has timed out.
+#[derive(Debug, Default)]
+pub(super) struct Queries {
+    pending: BTreeMap<RequestId, PendingQuery>,
+}
+
+#[derive(Debug)]
+struct PendingQuery {
+    query: Bytes,
+    deadline: Time,
+    stage: Stage,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Stage {
+    /// Waits for the read index.
+    ReadIndex,
+    /// Waits until the replicator has executed this operation.
+    Executing(OperationIndex),
+    /// Was sent to the replicator, which had executed this operation.
+    Sent(OperationIndex),
+    /// Was sent to the replicator, and timed out since.
+    TimedOut,
+}
+
+impl Queries {
+    /// Accepts a query, unless too many are pending.
+    pub(super) fn begin(&mut self, query: Query) -> Result<(), QueryRefusal> {
+        let Query {
+            id,
+            query,
+            allow_stale,
+            until,
+        } = query;
+        if self.pending.len() >= QUERIES_MAX {
+            return Err(QueryRefusal::Backpressure);
+        }
+        let stage = if allow_stale {
+            Stage::Executing(0)
+        } else {
+            Stage::ReadIndex
+        };
+        let pending = PendingQuery {
+            query,
+            deadline: until,
+            stage,
+        };
+        self.pending.insert(id, pending);
+        Ok(())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.pending.is_empty()
+    }
+
+    /// When the next query times out.
+    pub(super) fn deadline(&self) -> Time {
+        let deadlines = self.pending.values().map(|query| query.deadline);
+        deadlines.min().unwrap_or(Time::NEVER)
+    }
+
+    /// Takes the read index of a query, or the leader, if known, when the leader did not answer.
+    pub(super) fn read_ready(
+        &mut self,
+        id: RequestId,
+        index: Result<OperationIndex, Option<Leader>>,
+    ) -> Option<Output> {
+        let query = self.pending.get_mut(&id)?;
+        if query.stage != Stage::ReadIndex {
+            return None;
+        }
+        match index {
+            Ok(index) => {
+                query.stage = Stage::Executing(index);
+                None
+            }
+            Err(leader) => {
+                self.pending.remove(&id);
+                Some(refused(id, QueryRefusal::NoLeader { leader }))
+            }
+        }
+    }
+
+    /// Sends the queries that the replicator can answer now. `executed` is `None` while it is not fed.
+    pub(super) fn poll(&mut self, executed: Option<OperationIndex>, outputs: &mut Vec<Output>) {
+        let Some(executed) = executed else {
+            return self.replicator_lost(outputs);
+        };
+        for (&id, pending) in &mut self.pending {
+            if matches!(pending.stage, Stage::Executing(index) if index <= executed) {
+                pending.stage = Stage::Sent(executed);
+                let query = std::mem::take(&mut pending.query);
+                outputs.push(Output::Replicator(ToReplicator::Query { id, query }));
+            }
+        }
+    }
+
+    /// The replicator disconnected, or is not fed.
+    pub(super) fn replicator_lost(&mut self, outputs: &mut Vec<Output>) {
+        self.pending.retain(|&id, query| match query.stage {
+            Stage::ReadIndex => true,
+            Stage::Executing(_) | Stage::Sent(_) => {
+                outputs.push(refused(id, QueryRefusal::NoReplicator));
+                false
+            }
+            Stage::TimedOut => false,
+        });
+    }
+
+    /// Takes the replicator's answer. An error ends the stream.
+    pub(super) fn response(
+        &mut self,
+        id: RequestId,
+        (index, term): (OperationIndex, Term),
+        result: Result<Bytes, QueryRefused>,
+    ) -> Result<Option<Output>, String> {
+        let stage = self.pending.get(&id).map(|query| query.stage);
+        let response = match stage {
+            // The state machine restarted after the query was sent, and executes operations again.
+            Some(Stage::Sent(executed)) if index < executed => {
+                let message = format!(
+                    "the executor restarted and has executed operations up to index {index} so far, but {executed} before: try again later"
+                );
+                let why = WhyRefused::Busy;
+                Some(refused(id, QueryRefusal::Executor(QueryRefused { why, message })))
+            }
+            Some(Stage::Sent(_)) => Some(Output::QueryAnswered {
+                id,
+                result: result
+                    .map(|result| QueryResult { result, index, term })
+                    .map_err(QueryRefusal::Executor),
+            }),
+            Some(Stage::TimedOut) => None,
+            Some(Stage::ReadIndex | Stage::Executing(_)) | None => {
+                return Err("the replicator answered a query that it was not asked".to_owned());
+            }
+        };
+        self.pending.remove(&id);
+        Ok(response)
+    }
+
+    /// Refuses the queries whose deadline has passed.
+    pub(super) fn expire(&mut self, now: Time, executed: Option<OperationIndex>, outputs: &mut Vec<Output>) {
+        self.pending.retain(|&id, query| {
+            if now < query.deadline {
+                return true;
+            }
+            let why = match query.stage {
+                Stage::ReadIndex => QueryRefusal::NotReadInTime,
+                Stage::Executing(index) => QueryRefusal::NotExecutedInTime { index, executed },
+                Stage::Sent(_) => QueryRefusal::NotAnsweredInTime,
+                Stage::TimedOut => return true,
+            };
+            let was_sent = why == QueryRefusal::NotAnsweredInTime;
+            outputs.push(refused(id, why));
+            (query.stage, query.deadline) = (Stage::TimedOut, Time::NEVER);
+            was_sent
+        });
+    }
+}
+
+fn refused(id: RequestId, why: QueryRefusal) -> Output {
+    let result = Err(why);
+    Output::QueryAnswered { id, result }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn query(id: RequestId, allow_stale: bool) -> Query {
+        Query {
+            id,
+            query: "last".into(),
+            allow_stale,
+            until: Time(1_000 + id),
+        }
+    }
+
+    /// The outputs as short texts.
+    fn summary(outputs: impl IntoIterator<Item = Output>) -> Vec<String> {
+        let summary = |output| match output {
+            Output::Replicator(ToReplicator::Query { id, query }) => {
+                format!("send {id} {}", String::from_utf8_lossy(&query))
+            }
+            Output::QueryAnswered {
+                id,
+                result: Ok(answer),
+            } => {
+                format!("{id} at {} of {}", answer.index, answer.term)
+            }
+            Output::QueryAnswered { id, result: Err(why) } => format!("{id} {why:?}"),
+            other => panic!("{other:?}"),
+        };
+        outputs.into_iter().map(summary).collect()
+    }
+
+    fn poll(queries: &mut Queries, executed: Option<OperationIndex>) -> Vec<String> {
+        let mut outputs = Vec::new();
+        queries.poll(executed, &mut outputs);
+        summary(outputs)
+    }
+
+    /// Pending queries, each with whether it may be stale.
+    fn pending(ids: &[(RequestId, bool)]) -> Queries {
+        let mut queries = Queries::default();
+        for (id, allow_stale) in ids {
+            queries.begin(query(*id, *allow_stale)).unwrap();
+        }
+        queries
+    }
+
+    #[test]
+    fn query_is_sent_once_the_replicator_has_executed_its_read_index() {
+        let mut queries = pending(&[(1, false), (2, true)]);
+        assert_eq!(poll(&mut queries, Some(0)), ["send 2 last"]);
+        assert_eq!(queries.read_ready(1, Ok(7)).map(|_| ()), None);
+        assert!(poll(&mut queries, Some(6)).is_empty());
+        assert_eq!(poll(&mut queries, Some(8)), ["send 1 last"]);
+        assert!(poll(&mut queries, Some(9)).is_empty(), "it is sent once");
+        let respond = |queries: &mut Queries, id, index| {
+            let response = queries.response(id, (index, 3), Ok("x".into()));
+            response.map(summary)
+        };
+        assert_eq!(respond(&mut queries, 2, 0).unwrap(), ["2 at 0 of 3"]);
+        // The state machine restarted: it had executed operation 8 when the query was sent.
+        let restarted = respond(&mut queries, 1, 7).unwrap();
+        assert!(
+            restarted[0].contains("up to index 7 so far, but 8 before"),
+            "{restarted:?}"
+        );
+        assert!(respond(&mut queries, 1, 8).unwrap_err().contains("not asked"));
+    }
+
+    #[test]
+    fn query_is_refused_without_a_leader_or_a_replicator() {
+        let mut queries = pending(&[(1, false), (2, false), (3, true), (4, false)]);
+        let no_leader = queries.read_ready(1, Err(None));
+        assert_eq!(summary(no_leader), ["1 NoLeader { leader: None }"]);
+        assert!(queries.read_ready(2, Ok(5)).is_none());
+        assert_eq!(poll(&mut queries, Some(4)), ["send 3 last"]);
+        assert_eq!(poll(&mut queries, None), ["2 NoReplicator", "3 NoReplicator"]);
+        // Query 4 still waited for the leader when the replicator disconnected.
+        assert!(queries.read_ready(4, Ok(5)).is_none());
+        assert_eq!(poll(&mut queries, Some(5)), ["send 4 last"]);
+        assert!(queries.response(3, (5, 1), Ok("x".into())).is_err());
+    }
+
+    #[test]
+    fn queries_time_out_and_count_until_the_replicator_answers() {
+        let mut queries = pending(&[(1, false), (2, false), (3, true)]);
+        assert!(queries.read_ready(2, Ok(9)).is_none());
+        poll(&mut queries, Some(4));
+        assert_eq!(queries.deadline(), Time(1_001));
+        let expire = |queries: &mut Queries, at| {
+            let mut outputs = Vec::new();
+            queries.expire(Time(at), Some(4), &mut outputs);
+            summary(outputs)
+        };
+        assert!(expire(&mut queries, 1_000).is_empty());
+        assert_eq!(
+            expire(&mut queries, 1_003),
+            [
+                "1 NotReadInTime",
+                "2 NotExecutedInTime { index: 9, executed: Some(4) }",
+                "3 NotAnsweredInTime"
+            ]
+        );
+        assert_eq!((queries.pending.len(), queries.deadline()), (1, Time::NEVER));
+        assert!(queries.read_ready(1, Ok(9)).is_none(), "it has timed out");
+        assert!(matches!(queries.response(3, (4, 1), Ok("x".into())), Ok(None)));
+        assert!(queries.pending.is_empty());
+    }
+
+    #[test]
+    fn number_of_pending_queries_is_limited() {
+        let mut queries = Queries::default();
+        for id in 1..=QUERIES_MAX as u64 {
+            queries.begin(query(id, true)).unwrap();
+        }
+        poll(&mut queries, Some(1));
+        queries.expire(Time(1 << 40), Some(1), &mut Vec::new());
+        assert_eq!(
+            queries.begin(query(1_000, true)),
+            Err(QueryRefusal::Backpressure),
+            "unanswered queries count after they have timed out"
+        );
+        queries.response(1, (1, 1), Ok("x".into())).unwrap();
+        assert_eq!(queries.begin(query(1_000, true)), Ok(()));
+    }
+}

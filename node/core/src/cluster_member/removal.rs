@@ -1,0 +1,148 @@
+//! Records that a voter has reported this member's removal from the cluster.
+//!
+//! Only the version on disk counts, because the next start acts on it. It is cleared once a later configuration that lists the member is
+//! committed and on disk: the member was added again.
+
+use raftlog_raft::ids::LogIndex;
+use raftlog_raft::time::Time;
+
+use crate::store::FULL_DISK_RETRY_INTERVAL;
+
+/// Versions of committed configurations that do not list this member; 0 for none.
+#[derive(Debug, Default)]
+pub(in crate::node) struct Removal {
+    /// The latest that a voter has reported.
+    reported: LogIndex,
+    /// The version on disk.
+    stored: LogIndex,
+    /// The version that is being written to disk.
+    storing: Option<LogIndex>,
+    retry_at: Time,
+}
+
+/// Versions of configurations in the member's own log.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct LoggedVersions {
+    /// The latest configuration.
+    pub(super) latest: LogIndex,
+    /// The latest configuration that lists the member, is committed and on disk; 0 for none.
+    pub(super) member_since: LogIndex,
+}
+
+impl Removal {
+    /// `stored` is the version on disk.
+    pub(in crate::node) fn new(stored: Option<LogIndex>) -> Self {
+        Self {
+            stored: stored.unwrap_or_default(),
+            ..Self::default()
+        }
+    }
+
+    /// Whether there is nothing to store or to clear.
+    pub(super) fn is_empty(&self) -> bool {
+        self.reported == 0 && self.stored == 0
+    }
+
+    /// A voter has reported a removal.
+    pub(super) fn report(&mut self, version: LogIndex) {
+        self.reported = self.reported.max(version);
+    }
+
+    /// The version on disk, unless the log has a later configuration.
+    ///
+    /// A member becomes a voter only after it has received the configuration that lists it. So a member that has no configuration later
+    /// than the configuration that removed it does not count in any majority.
+    pub(super) fn version(&self, latest: LogIndex) -> Option<LogIndex> {
+        Some(self.stored).filter(|version| *version > latest)
+    }
+
+    /// The version to write to disk now, if it has to change.
+    pub(super) fn next(&mut self, now: Time, logged: LoggedVersions) -> Option<LogIndex> {
+        let if_later = |version: LogIndex, than| if version > than { version } else { 0 };
+        let wanted = if_later(self.reported, logged.latest).max(if_later(self.stored, logged.member_since));
+        if wanted == self.stored || self.storing.is_some() || now < self.retry_at {
+            return None;
+        }
+        self.storing = Some(wanted);
+        self.storing
+    }
+
+    /// The write completed, or failed because the disk is full.
+    pub(super) fn write_done(&mut self, now: Time, is_on_disk: bool) {
+        let stored = self.storing.take();
+        if is_on_disk {
+            self.stored = stored.unwrap_or(self.stored);
+        } else {
+            self.retry_at = now + FULL_DISK_RETRY_INTERVAL;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: Time = Time(5_000_000);
+
+    fn logged(latest: LogIndex, member_since: LogIndex) -> LoggedVersions {
+        LoggedVersions { latest, member_since }
+    }
+
+    #[test]
+    fn reported_removal_counts_once_it_is_on_disk() {
+        let mut removal = Removal::new(None);
+        assert_eq!(removal.next(NOW, logged(3, 3)), None);
+        removal.report(2);
+        assert_eq!(
+            removal.next(NOW, logged(3, 3)),
+            None,
+            "the voter's configuration is older"
+        );
+        removal.report(7);
+        assert_eq!(removal.next(NOW, logged(3, 3)), Some(7));
+        assert_eq!(removal.version(3), None);
+        assert_eq!(
+            removal.next(NOW, logged(3, 3)),
+            None,
+            "the write has not completed"
+        );
+        removal.write_done(NOW, true);
+        assert_eq!(removal.version(3), Some(7));
+        assert_eq!(removal.next(NOW, logged(3, 3)), None);
+    }
+
+    #[test]
+    fn write_to_a_full_disk_is_retried_later() {
+        let mut removal = Removal::new(None);
+        removal.report(7);
+        assert!(removal.next(NOW, logged(3, 3)).is_some());
+        removal.write_done(NOW, false);
+        assert_eq!(removal.version(3), None);
+        assert_eq!(removal.next(NOW, logged(3, 3)), None);
+        assert_eq!(
+            removal.next(NOW + FULL_DISK_RETRY_INTERVAL, logged(3, 3)),
+            Some(7)
+        );
+    }
+
+    #[test]
+    fn removal_is_cleared_once_the_member_was_added_again() {
+        let mut removal = Removal::new(Some(7));
+        assert_eq!(removal.version(9), None, "the log has a later configuration");
+        assert_eq!(
+            removal.next(NOW, logged(9, 3)),
+            None,
+            "that configuration may still be truncated"
+        );
+        assert_eq!(removal.version(3), Some(7), "it was truncated");
+        assert_eq!(removal.next(NOW, logged(9, 9)), Some(0));
+        removal.write_done(NOW, true);
+        assert_eq!(removal.version(3), None);
+        removal.report(7);
+        assert_eq!(
+            removal.next(NOW, logged(9, 9)),
+            None,
+            "the voter's configuration is older"
+        );
+    }
+}

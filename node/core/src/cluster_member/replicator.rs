@@ -1,0 +1,249 @@
+//! The connection between a member and its replicator: the reports of the replicator, and the feed to it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use raftlog_raft::Raft;
+use raftlog_raft::effect::RequestId;
+use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
+use raftlog_raft::planted::Bug;
+use raftlog_raft::time::Time;
+
+use super::ClusterMember;
+use super::execution_health::ExecutionHealth;
+use super::feed_pace::FeedPace;
+use super::log_io::{ReadPurpose, ReadRange};
+use super::snapshots::builder_progress;
+use crate::api::{FromReplicator, Output, ReplicatorEvent, StreamEnd, ToReplicator};
+use crate::feed::{Feed, Step, View};
+use crate::snapshot::contents::Contents;
+use crate::store::Store;
+
+/// ReadIndex requests of the replicator that can be pending at the same time. Further requests are refused.
+const READS_MAX: usize = 1_024;
+/// IDs of the replicator's reads start here. Those of the runtime's requests are lower.
+const FIRST_READ_ID: RequestId = 1 << 63;
+
+#[derive(Debug)]
+pub(super) struct ReplicatorLink {
+    pub(super) feed: Feed,
+    pub(super) pace: FeedPace,
+    reads: ReplicatorReads,
+    pub(super) health: ExecutionHealth,
+    /// When the next execution mark may be appended.
+    pub(super) next_mark: Time,
+}
+
+impl ReplicatorLink {
+    pub(super) fn new(cluster: ClusterId) -> Self {
+        Self {
+            feed: Feed::new(cluster),
+            pace: FeedPace::default(),
+            reads: ReplicatorReads::default(),
+            health: ExecutionHealth::default(),
+            next_mark: Time::default(),
+        }
+    }
+
+    pub(super) fn deadline(&self, raft: &Raft) -> Time {
+        self.mark_deadline(raft).min(self.pace.deadline())
+    }
+
+    /// Takes the core's answer to a read; the message to the replicator, if the replicator requested the
+    /// read.
+    pub(super) fn read_ready(
+        &mut self,
+        id: RequestId,
+        index: Option<OperationIndex>,
+    ) -> Option<ToReplicator> {
+        self.reads.read_ready(id, index)
+    }
+
+    /// Whether a client reads at the replicator, which does not know yet that the read index is committed.
+    fn is_read_awaited(&self) -> bool {
+        let commit = self.feed.commit_sent();
+        commit.is_some_and(|commit| commit < self.reads.read_index)
+    }
+}
+
+/// Reads of the replicator's clients that wait for the leader's ReadIndex.
+#[derive(Debug)]
+struct ReplicatorReads {
+    /// By the ID in the core, the replicator's own.
+    pending: BTreeMap<RequestId, u64>,
+    last_id: RequestId,
+    /// The highest index that a client of this replicator has to see. The replicator must learn at once that it is committed.
+    read_index: OperationIndex,
+}
+
+impl Default for ReplicatorReads {
+    fn default() -> Self {
+        Self {
+            pending: BTreeMap::new(),
+            last_id: FIRST_READ_ID,
+            read_index: 0,
+        }
+    }
+}
+
+impl ReplicatorReads {
+    /// The ID in the core for a new read; `None` if too many are pending.
+    fn begin(&mut self, id: u64) -> Option<RequestId> {
+        if self.pending.len() >= READS_MAX {
+            return None;
+        }
+        self.last_id += 1;
+        self.pending.insert(self.last_id, id);
+        Some(self.last_id)
+    }
+
+    fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>) -> Option<ToReplicator> {
+        let id = self.pending.remove(&id)?;
+        self.read_index = self.read_index.max(index.unwrap_or(0));
+        Some(ToReplicator::ReadAnswer { id, index })
+    }
+}
+
+impl ClusterMember {
+    pub(in crate::node) fn replicator_event(
+        &mut self,
+        now: Time,
+        event: ReplicatorEvent,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) {
+        match event {
+            ReplicatorEvent::Opened => self.replicator.feed.opened(),
+            ReplicatorEvent::Received(message) => self.replicator_message(now, message, store, outputs),
+            ReplicatorEvent::RestoreTaken => self.replicator.feed.restore_taken(),
+            ReplicatorEvent::Closed => {
+                self.replicator.feed.closed();
+                self.snapshot_builder.stream_closed(&mut store.snapshots);
+                self.replicator.reads.pending.clear();
+                self.queries.replicator_lost(outputs);
+            }
+        }
+    }
+
+    fn replicator_message(
+        &mut self,
+        now: Time,
+        message: FromReplicator,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) {
+        match message {
+            FromReplicator::Position(position) => self.replicator.feed.position(position),
+            FromReplicator::Progress(progress) => self.replicator.feed.progress(progress),
+            FromReplicator::Executor(status) => self.replicator.feed.executor(Arc::new(status)),
+            FromReplicator::ReadIndex { id } => match self.replicator.reads.begin(id) {
+                Some(read) => self.raft.read_index(now, read),
+                None => outputs.push(Output::Replicator(ToReplicator::ReadAnswer { id, index: None })),
+            },
+            FromReplicator::QueryAnswer {
+                id,
+                index,
+                term,
+                result,
+            } => match self.queries.response(id, (index, term), result) {
+                Ok(response) => outputs.extend(response),
+                Err(why) => self.close_stream(why, store, outputs),
+            },
+            FromReplicator::Snapshot(chunk) => {
+                let progress = builder_progress(&self.raft, &self.log_retention.size, &self.replicator.feed);
+                let received = self
+                    .snapshot_builder
+                    .chunk(chunk, progress, &mut store.snapshots, now);
+                if let Err(why) = received {
+                    self.close_stream(why, store, outputs);
+                }
+            }
+            // The runtime passes results directly to the clients that wait for them.
+            FromReplicator::Results(_) => {}
+        }
+    }
+
+    /// Ends the stream after a message that breaks the protocol or contradicts the log.
+    pub(super) fn close_stream(&mut self, why: String, store: &mut Store, outputs: &mut Vec<Output>) {
+        self.replicator.feed.closed();
+        self.snapshot_builder.stream_closed(&mut store.snapshots);
+        outputs.push(Output::EndReplicatorStream(StreamEnd::Close { why }));
+    }
+
+    /// Feeds the replicator; whether entries were read from memory, so that there may be more to do.
+    pub(super) fn poll_feed(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
+        let view = View {
+            snapshot: newest_contents(store),
+            may_wait: self.replicator.pace.may_wait(now) && !self.is_read_waiting(),
+            ..view(&self.raft)
+        };
+        let had_news = self.replicator.feed.has_news(view);
+        let is_delayed = had_news && view.may_wait;
+        self.replicator.pace.observe(now, view.committed(), is_delayed);
+        let mut has_read = false;
+        for step in self.replicator.feed.poll(view) {
+            match step {
+                Step::Send(message) => {
+                    let is_start = matches!(message, ToReplicator::Start { .. });
+                    outputs.push(Output::Replicator(message));
+                    if is_start {
+                        self.report_compacted(outputs);
+                    }
+                }
+                Step::End(end) => outputs.push(Output::EndReplicatorStream(end)),
+                Step::ReadState(at, offset) => {
+                    if !self.snapshot_reads.restore(at, offset, &mut store.snapshots) {
+                        self.replicator.feed.state_read(None);
+                    }
+                }
+                Step::Read(first, last, bytes_max) => {
+                    let range = ReadRange {
+                        first,
+                        last,
+                        bytes_max,
+                    };
+                    has_read |= self.read(now, ReadPurpose::Feed, range, store);
+                }
+            }
+        }
+        if had_news && !self.replicator.feed.has_news(self::view(&self.raft)) {
+            self.replicator.pace.reported(now);
+        }
+        has_read
+    }
+
+    pub(in crate::node) fn execution_awaited(&mut self, now: Time) {
+        self.replicator.pace.awaited(now);
+    }
+
+    /// Whether a read waits for this replicator to learn of commits: a query until the replicator has executed the operations before it,
+    /// and a client that reads there until the replicator knows its read index to be committed.
+    fn is_read_waiting(&self) -> bool {
+        !self.queries.is_empty() || self.replicator.is_read_awaited()
+    }
+}
+
+/// The part of the log that the feed may see, without the snapshots.
+pub(super) fn view(raft: &Raft) -> View<'_> {
+    let planted = raft.config().planted;
+    View {
+        log: raft.log(),
+        commit: raft.commit(),
+        persisted: if planted.has(Bug::ExecutedBeyondPersisted) {
+            raft.log().last().index
+        } else {
+            raft.persisted_index()
+        },
+        snapshot: None,
+        may_wait: false,
+        planted,
+        executes_in: raft.executes_in(),
+        mark: raft.execution_mark(),
+    }
+}
+
+/// The newest snapshot: the last entry that it covers, and its contents.
+pub(super) fn newest_contents(store: &Store) -> Option<(LogIndex, Contents)> {
+    let newest = store.snapshots.newest()?;
+    Some((newest.index, Contents::of(newest).ok()?))
+}

@@ -1,0 +1,140 @@
+//! Snapshots that this member takes, and reads of those on its disk.
+
+use std::time::Duration;
+
+use raftlog_raft::Raft;
+use raftlog_raft::effect::RequestId;
+use raftlog_raft::time::Time;
+use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
+
+use super::ClusterMember;
+use super::log_io::{ReadPurpose, ReadRange};
+use super::replicator::view;
+use super::snapshot_reads::Reader;
+use crate::api::{Output, SnapshotId};
+use crate::feed::Feed;
+use crate::log_size::LogSize;
+use crate::notice::Notice;
+use crate::snapshot::builder::{Progress, Step};
+use crate::store::Store;
+
+impl ClusterMember {
+    /// Takes a request for a snapshot of everything that is executed now.
+    pub(in crate::node) fn take_snapshot(&mut self, now: Time, id: RequestId, within: Duration) {
+        let feed = &self.replicator.feed;
+        let mut executed = feed.executed_by_now();
+        // A replicator that keeps up would have executed the commits whose report is delayed.
+        if executed == feed.commit_sent() && self.replicator.pace.is_delaying() {
+            executed = executed.map(|_| view(&self.raft).committed());
+        }
+        self.snapshot_builder.request(now, id, within, executed);
+    }
+
+    /// Takes a client's request for data of a snapshot.
+    pub(in crate::node) fn read_snapshot(
+        &mut self,
+        id: RequestId,
+        snapshot: SnapshotId,
+        offset: u64,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) {
+        if !self
+            .snapshot_reads
+            .download(id, snapshot, offset, &mut store.snapshots)
+        {
+            outputs.push(Output::SnapshotRead { id, data: None });
+        }
+    }
+
+    /// Takes an event of the snapshots on disk.
+    pub(in crate::node) fn snapshot_event(
+        &mut self,
+        now: Time,
+        event: SnapshotEvent,
+        store: &Store,
+        outputs: &mut Vec<Output>,
+    ) {
+        let (id, data) = match event {
+            SnapshotEvent::Saved(index) => {
+                if let Some((index, took)) = self.snapshot_builder.saved(index, now) {
+                    let bytes = store.snapshots.newest().map_or(0, |newest| newest.whole.bytes);
+                    outputs.push(Output::Notice(Notice::SnapshotTaken {
+                        node: self.raft.config().node,
+                        index,
+                        bytes,
+                        took,
+                    }));
+                }
+                return;
+            }
+            SnapshotEvent::Full(_) => return self.schedule_disk_retry(now, store),
+            SnapshotEvent::Synced(_) => return,
+            SnapshotEvent::Read { id, data } => (id, Some(data)),
+            SnapshotEvent::Gone { id } => (id, None),
+            SnapshotEvent::Damaged { id, damage } => {
+                outputs.push(self.notice(format!("goes on without a snapshot: {damage}")));
+                (id, None)
+            }
+        };
+        match self.snapshot_reads.read_done(id) {
+            Some(Reader::Replicator) => self.replicator.feed.state_read(data),
+            Some(Reader::Client(id)) => outputs.push(Output::SnapshotRead { id, data }),
+            None => {}
+        }
+    }
+
+    /// Whether the next snapshot takes the place of a snapshot that a member is receiving, whose transfer would begin again.
+    fn would_displace_sent_snapshot(&self, store: &Store) -> bool {
+        let is_next_displaced = store.snapshots.manifests().count() >= SNAPSHOTS_MAX;
+        let oldest = store.snapshots.manifests().next().filter(|_| is_next_displaced);
+        oldest.is_some_and(|oldest| {
+            let mut receivers = self.transfers.sender.receivers(oldest.index);
+            receivers.any(|member| self.catching_up.is_kept_for(member))
+        })
+    }
+
+    /// Continues the snapshot that is being built, or begins a snapshot; whether entries were read from memory, so that there may be more
+    /// to do.
+    pub(super) fn poll_builder(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
+        let responses = self.snapshot_builder.responses(&store.snapshots);
+        outputs.extend(
+            responses
+                .into_iter()
+                .map(|(id, result)| Output::SnapshotTaken { id, result }),
+        );
+        if self.transfers.receiver.is_under_way() {
+            return false;
+        }
+        let progress = Progress {
+            only_requested: self.would_displace_sent_snapshot(store) && !self.log_retention.is_nearly_full(),
+            ..builder_progress(&self.raft, &self.log_retention.size, &self.replicator.feed)
+        };
+        let mut has_read = false;
+        for step in self.snapshot_builder.poll(progress, &mut store.snapshots, now) {
+            match step {
+                Step::Send(message) => outputs.push(Output::Replicator(message)),
+                Step::Read(first, last, bytes_max) => {
+                    let range = ReadRange {
+                        first,
+                        last,
+                        bytes_max,
+                    };
+                    has_read |= self.read(now, ReadPurpose::BuildSnapshot, range, store);
+                }
+                Step::Refuse(why) => self.close_stream(why, store, outputs),
+            }
+        }
+        has_read
+    }
+}
+
+pub(super) fn builder_progress<'a>(raft: &'a Raft, log_size: &'a LogSize, feed: &Feed) -> Progress<'a> {
+    Progress {
+        log: raft.log(),
+        log_size,
+        committed: raft.commit().min(raft.persisted_index()),
+        executed: feed.executed(),
+        only_requested: false,
+    }
+}

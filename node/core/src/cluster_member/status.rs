@@ -1,0 +1,146 @@
+//! The part of a node's status that a member of a cluster knows.
+
+use std::sync::Arc;
+
+use raftlog_raft::RoleName;
+use raftlog_raft::ids::MemberId;
+use raftlog_raft::time::Time;
+
+use super::ClusterMember;
+use super::replicator::newest_contents;
+use crate::api::{Disks, Kept, MemberProgress, Role, SessionUse, SnapshotFailure, Status};
+use crate::store::Store;
+
+impl ClusterMember {
+    pub(in crate::node) fn fill_status(&self, now: Time, store: &Store, status: &mut Status) {
+        let (raft, log) = (&self.raft, self.raft.log());
+        status.cluster_id = Some(self.membership.cluster);
+        status.bootstrap = Some(Arc::clone(&self.membership.bootstrap));
+        status.configuration = Arc::clone(&self.membership.configuration);
+        status.parent = log.replicated_state().parent;
+        status.role = match raft.role() {
+            RoleName::Follower => Role::Follower,
+            RoleName::PreCandidate => Role::PreCandidate,
+            RoleName::Candidate => Role::Candidate,
+            RoleName::Leader => Role::Leader,
+            RoleName::Learner => Role::Learner,
+        };
+        status.term = raft.term();
+        status.feature_level = Some(raft.committed_feature_level());
+        status.leader = self.leader();
+        status.leader_is_live = raft.has_live_leader(now);
+        status.commit_index = log.operation_index_at(raft.commit());
+        status.last_index = log.replicated_state().operation_index;
+        status.execution_mark = raft.execution_mark();
+        status.persisted_index = log.operation_index_at(raft.persisted_index());
+        status.commit_log_index = raft.commit();
+        status.last_log_index = log.last().index;
+        status.running_hash = log.replicated_state().running_hash;
+        status.commit_hash = log.running_hash_at(raft.commit());
+        status.is_member = raft.committed_configuration().member(raft.id()).is_some();
+        status.progress = self.member_progress(now);
+        status.replicator = self.replicator.feed.view();
+        status.elected_by = raft.elected_by();
+        status.kept = self.kept(store);
+        status.snapshot_failure = self.snapshot_failure();
+        status.reads = raft.read_counts();
+        status.sessions = self.session_use();
+        status.disks = Disks {
+            full: raft.disk_full(),
+            stalled: raft.disk_stalled(),
+            lack_room: raft.space_refusal(now).is_some(),
+        };
+        status.memory_bytes = u64::try_from(log.recent_bytes()).unwrap_or(u64::MAX);
+        status.was_removed = self.removed_by().is_some();
+        status.waiting_for = self.problem();
+    }
+
+    fn session_use(&self) -> SessionUse {
+        let number = |number: usize| u64::try_from(number).unwrap_or(u64::MAX);
+        let log = self.raft.log();
+        SessionUse {
+            count: number(log.replicated_state().sessions.len()),
+            bytes: number(log.session_bytes()),
+            evicted: log.sessions_evicted(),
+            answers_forgotten: log.session_answers_forgotten(),
+        }
+    }
+
+    fn kept(&self, store: &Store) -> Kept {
+        let snapshots = store.snapshots.manifests();
+        Kept {
+            first_index: self.raft.log().base().operation_index + 1,
+            snapshot_index: newest_contents(store).map_or(0, |(_, contents)| contents.place.index),
+            snapshot_bytes: snapshots.map(|manifest| manifest.whole.bytes).sum(),
+            log_bytes: self.log_retention.size.total(),
+            log_full: self.raft.log_full(),
+        }
+    }
+
+    /// Why this member gets no new snapshots: the executor's state cannot be copied, or the copy cannot be stored here.
+    pub(super) fn snapshot_failure(&self) -> Option<SnapshotFailure> {
+        let executor = self.replicator.feed.executor_status();
+        let reported = executor.and_then(|executor| executor.snapshot_failure.as_ref());
+        let of_executor = reported.map(|failure| SnapshotFailure {
+            message: failure.message.clone(),
+            attempts: failure.attempts,
+        });
+        of_executor.or_else(|| self.snapshot_builder.failure().cloned())
+    }
+
+    /// Why this member cannot take part in full, for people.
+    fn problem(&self) -> Option<String> {
+        let supports = self.raft.config().supports;
+        if let Some(Err(why)) = self
+            .raft
+            .unsupported_feature_level()
+            .map(|level| supports.check(level))
+        {
+            return Some(format!("cannot follow its leader: {why}"));
+        }
+        if let Some(why) = self.raft.rejection() {
+            return Some(format!(
+                "refuses the entries of its leader: {why}: one of the two logs is damaged; compare the replicas with \
+                 'raftctl verify' before you restart either node"
+            ));
+        }
+        if self.raft.is_suspect() {
+            return Some(
+                "the end of its log was damaged; until a leader has sent the committed entries again, its vote counts only if \
+                 all other voters vote for the same candidate"
+                    .to_owned(),
+            );
+        }
+        if let Some(version) = self.removed_by() {
+            return Some(format!(
+                "was removed from the cluster with configuration {version}: stop it permanently, or start it again, which moves \
+                 its data aside, and add it as a new member"
+            ));
+        }
+        if self.replicator.feed.waits_for_snapshot() {
+            return Some(
+                "its replicator's executor needs a newer snapshot than this node has, and waits for the leader's snapshot"
+                    .to_owned(),
+            );
+        }
+        let held = self.raft.log().replicated_state().operation_index;
+        self.replicator.feed.waits_for().map(|index| {
+            format!("its replicator has committed operations up to index {index}, but this node's log ends at index {held}")
+        })
+    }
+
+    fn member_progress(&self, now: Time) -> Vec<MemberProgress> {
+        let of = |(member_id, progress): (MemberId, &raftlog_raft::Progress)| MemberProgress {
+            member_id,
+            node: self.membership.node_of(member_id),
+            match_log_index: progress.match_index,
+            last_contact: now - progress.acknowledged_at,
+            in_flight_bytes: u64::try_from(progress.in_flight_bytes()).unwrap_or(u64::MAX),
+            caught_up: self.raft.is_caught_up(now, member_id),
+            supports: progress.supports,
+            execution_fails: progress.execution_fails,
+            log_kept_entries: self.catching_up.held_back_for(member_id),
+        };
+        self.raft.progress().map(of).collect()
+    }
+}

@@ -1,0 +1,237 @@
+//! Snapshots between members: a leader sends them to followers, and a follower installs them.
+
+use raftlog_raft::ids::MemberId;
+use raftlog_raft::replicated_state::ReplicatedState;
+use raftlog_raft::time::Time;
+use raftlog_raft::{Installed, RoleName};
+use raftlog_storage::snapshots::{Manifest, SnapshotEvent};
+
+use super::ClusterMember;
+use crate::api::{
+    InstallSnapshot, InstallSnapshotResponse, Output, SnapshotAnswer, SnapshotId, SnapshotPart,
+};
+use crate::recovery::REPLACE;
+use crate::snapshot::contents::{self, Contents};
+use crate::snapshot::receiver::{SnapshotReceiver, Step};
+use crate::snapshot::sender::{Outcome, SnapshotSender};
+use crate::store::Store;
+
+#[derive(Debug, Default)]
+pub(super) struct Transfers {
+    pub(super) sender: SnapshotSender,
+    pub(super) receiver: SnapshotReceiver,
+}
+
+impl ClusterMember {
+    /// The core reports that a follower needs entries that this log no longer holds.
+    pub(super) fn send_snapshot(
+        &mut self,
+        now: Time,
+        member: MemberId,
+        store: &Store,
+        outputs: &mut Vec<Output>,
+    ) {
+        let base = self.raft.log().base().position.index;
+        let sender = &mut self.transfers.sender;
+        let Some((part, is_first)) = sender.request(now, member, base, &store.snapshots) else {
+            return;
+        };
+        if let (SnapshotPart::Offer(manifest), true) = (&part, is_first) {
+            self.catching_up
+                .check_now(now, &self.raft, &self.transfers.sender);
+            let node = self.membership.node_of(member);
+            outputs.push(self.notice(format!("sends a snapshot {} to Node {node}", extent(manifest))));
+        }
+        outputs.push(self.install_snapshot(member, part));
+    }
+
+    /// Takes a part of a leader's snapshot. An error stops the node.
+    pub(in crate::node) fn snapshot_message(
+        &mut self,
+        now: Time,
+        message: InstallSnapshot,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) -> Result<(), String> {
+        let steps = self
+            .transfers
+            .receiver
+            .message(now, message, &mut self.raft, &mut store.snapshots);
+        if self.transfers.receiver.is_under_way() {
+            self.snapshot_builder.displaced();
+        }
+        steps
+            .into_iter()
+            .try_for_each(|step| self.take_step(now, step, store, outputs))
+    }
+
+    /// Takes a follower's response to a part of this leader's snapshot.
+    pub(in crate::node) fn snapshot_response(
+        &mut self,
+        now: Time,
+        response: InstallSnapshotResponse,
+        outputs: &mut Vec<Output>,
+    ) {
+        let InstallSnapshotResponse {
+            from,
+            term,
+            id,
+            answer,
+            ..
+        } = response;
+        self.raft.observe_peer_term(now, term);
+        let node = self.membership.node_of(from);
+        let line = match self.transfers.sender.response(from, id, answer) {
+            Outcome::UnderWay => return,
+            Outcome::Done => format!("is done with sending a snapshot to Node {node}"),
+            Outcome::Refused(why) => format!("sent a snapshot to Node {node}, which refuses it: {why}"),
+        };
+        outputs.push(self.notice(line));
+    }
+
+    /// Parts of a snapshot that were sent to that member may be lost.
+    pub(in crate::node) fn snapshot_stream_broken(&mut self, member: MemberId) {
+        self.transfers.sender.interrupted(member);
+    }
+
+    /// Takes an event of the snapshots on disk that concerns a transfer. An error stops the node.
+    pub(in crate::node) fn transfer_event(
+        &mut self,
+        now: Time,
+        event: &SnapshotEvent,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) -> Result<(), String> {
+        let (read, data) = match event {
+            SnapshotEvent::Read { id, data } => (*id, Some(data.clone())),
+            SnapshotEvent::Gone { id } | SnapshotEvent::Damaged { id, .. } => (*id, None),
+            _ => (0, None),
+        };
+        if let Some((member, part)) = self.transfers.sender.read_done(read, data) {
+            outputs.push(self.install_snapshot(member, part));
+        }
+        match self.transfers.receiver.snapshot_event(event, &store.snapshots) {
+            Some(step) => self.take_step(now, step, store, outputs),
+            None => Ok(()),
+        }
+    }
+
+    /// Continues transfers that waited for the disk; whether there may be more to do. An error stops the node.
+    pub(super) fn poll_transfers(
+        &mut self,
+        now: Time,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) -> Result<bool, String> {
+        if self.raft.role() == RoleName::Leader {
+            self.transfers.sender.poll(&mut store.snapshots);
+        } else {
+            self.transfers.sender.stop();
+        }
+        let Some(step) = self
+            .transfers
+            .receiver
+            .poll(now, &self.raft, &mut store.snapshots)
+        else {
+            return Ok(false);
+        };
+        self.take_step(now, step, store, outputs)?;
+        Ok(true)
+    }
+
+    fn take_step(
+        &mut self,
+        now: Time,
+        step: Step,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) -> Result<(), String> {
+        match step {
+            Step::Respond(to, id, answer) => outputs.push(self.install_snapshot_response(to, id, answer)),
+            Step::Install(from, manifest, replicated_state) => {
+                self.install(now, from, &manifest, *replicated_state, store, outputs)?;
+            }
+            Step::Stop(why) => return Err(why),
+        }
+        Ok(())
+    }
+
+    /// The leader's snapshot is on disk: the core starts from it, unless the log has caught up meanwhile.
+    fn install(
+        &mut self,
+        now: Time,
+        leader: MemberId,
+        manifest: &Manifest,
+        replicated_state: ReplicatedState,
+        store: &mut Store,
+        outputs: &mut Vec<Output>,
+    ) -> Result<(), String> {
+        let position = contents::position(manifest);
+        let committed = self.raft.log().operation_index_at(self.raft.commit());
+        let builder_state = replicated_state.clone();
+        let installed = self.raft.snapshot_installed(now, position, replicated_state);
+        let installed = installed.and_then(|installed| match installed {
+            Installed::LogReplaced if store.wal.last_index() >= position.index => {
+                Err(format!("the log on disk holds another entry {}", position.index))
+            }
+            installed => Ok(installed),
+        });
+        let installed = installed.map_err(|why| {
+            let file = store.snapshots.file(position.index);
+            format!("{file} contradicts the log: {why}: the snapshot or the log is damaged; {REPLACE}")
+        })?;
+        let node = self.membership.node_of(leader);
+        if installed == Installed::LogReplaced {
+            // Later appends reach the disk only together with this compaction.
+            store.wal.compact(position.index);
+            // The replicator may have been fed uncommitted operations that the snapshot does not contain.
+            self.replicator.feed.truncated(committed);
+            self.log_retention.size.reset(position.index);
+            self.snapshot_builder.reset(builder_state, position.index);
+            outputs.push(self.notice(format!(
+                "starts from a snapshot {} of Leader {node}",
+                extent(manifest)
+            )));
+        }
+        // The core no longer reports that it wanted the snapshot, so the size of the log decides.
+        if installed == Installed::Unchanged && self.log_retention.is_nearly_full() {
+            outputs.push(self.notice(format!(
+                "keeps a snapshot {} of Leader {node} in the place of its log, as its replicator does not execute",
+                extent(manifest)
+            )));
+        }
+        outputs.push(self.install_snapshot_response(
+            leader,
+            SnapshotId::of(manifest),
+            SnapshotAnswer::Installed,
+        ));
+        Ok(())
+    }
+
+    fn install_snapshot(&self, to: MemberId, part: SnapshotPart) -> Output {
+        Output::InstallSnapshot(InstallSnapshot {
+            from: self.raft.id(),
+            to,
+            term: self.raft.term(),
+            part,
+        })
+    }
+
+    fn install_snapshot_response(&self, to: MemberId, id: SnapshotId, answer: SnapshotAnswer) -> Output {
+        Output::InstallSnapshotResponse(InstallSnapshotResponse {
+            from: self.raft.id(),
+            to,
+            term: self.raft.term(),
+            id,
+            answer,
+        })
+    }
+}
+
+/// How far a snapshot reaches, for a line of the log.
+fn extent(manifest: &Manifest) -> String {
+    Contents::of(manifest).map_or_else(
+        |_| format!("up to entry {}", manifest.index),
+        |contents| format!("up to index {}", contents.place.index),
+    )
+}

@@ -1,0 +1,124 @@
+//! Sends operations and the commit index to the replicator, with a limit on the bytes in flight.
+
+use std::collections::VecDeque;
+
+use raftlog_raft::entry::{Entry, Payload};
+use raftlog_raft::ids::OperationIndex;
+use replicate_log::Operation;
+
+use super::read_back::ReadBack;
+use super::{BATCH_BYTES_MAX, Step, View};
+use crate::api::ToReplicator;
+
+/// Operations that were sent and that the replicator has not reported as received, in bytes of [`Entry::weight`].
+const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
+
+#[derive(Debug)]
+pub(super) struct Feeding {
+    /// The next operation to send.
+    next: OperationIndex,
+    commit_sent: OperationIndex,
+    /// The last operation and the size of each message that the replicator has not reported as received.
+    in_flight: VecDeque<(OperationIndex, usize)>,
+    in_flight_bytes: usize,
+}
+
+/// The next operation was compacted.
+pub(super) struct Compacted;
+
+impl Feeding {
+    /// Continues after operation `agreed`, up to which both logs are equal. The replicator received `commit` at the start.
+    pub(super) fn after(agreed: OperationIndex, commit: OperationIndex) -> Self {
+        Self {
+            next: agreed + 1,
+            commit_sent: commit.min(agreed),
+            in_flight: VecDeque::new(),
+            in_flight_bytes: 0,
+        }
+    }
+
+    pub(super) fn commit_sent(&self) -> OperationIndex {
+        self.commit_sent
+    }
+
+    /// The replicator has received the operations up to this operation.
+    pub(super) fn received(&mut self, last: OperationIndex) {
+        while let Some((_, bytes)) = self.in_flight.pop_front_if(|(end, _)| *end <= last) {
+            self.in_flight_bytes -= bytes;
+        }
+    }
+
+    /// The log was truncated after this operation.
+    pub(super) fn truncated(&mut self, last: OperationIndex) {
+        self.next = self.next.min(last + 1);
+        while let Some((_, bytes)) = self.in_flight.pop_back_if(|(end, _)| *end > last) {
+            self.in_flight_bytes -= bytes;
+        }
+    }
+
+    /// Feeds one message; whether there may be another.
+    pub(super) fn feed_next(
+        &mut self,
+        view: View<'_>,
+        read_back: &mut ReadBack,
+        steps: &mut Vec<Step>,
+    ) -> Result<bool, Compacted> {
+        let mut operations = Vec::new();
+        let mut bytes = 0;
+        if self.next <= view.committed() && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX {
+            let first = view.log.log_index_of(self.next).ok_or(Compacted)?;
+            (operations, bytes) = if let Some(entries) = read_back.take_from(first) {
+                replicated(entries.iter())
+            } else if let Some(entries) = view.log.cached(first, view.persisted, BATCH_BYTES_MAX) {
+                replicated(entries)
+            } else {
+                let last = view.log.committed().min(view.persisted);
+                steps.extend(read_back.request(first, last));
+                return Ok(false);
+            };
+        }
+        let has_operations = !operations.is_empty();
+        steps.extend(self.message(operations, bytes, view.committed()).map(Step::Send));
+        Ok(has_operations)
+    }
+
+    /// The message with these operations; `None` if it would contain nothing new for the replicator.
+    fn message(
+        &mut self,
+        operations: Vec<Operation>,
+        bytes: usize,
+        committed: OperationIndex,
+    ) -> Option<ToReplicator> {
+        let end = operations
+            .last()
+            .map_or(self.next - 1, |operation| operation.index);
+        let commit = committed.min(end);
+        if operations.is_empty() && commit <= self.commit_sent {
+            return None;
+        }
+        if !operations.is_empty() {
+            self.next = end + 1;
+            self.in_flight.push_back((end, bytes));
+            self.in_flight_bytes += bytes;
+        }
+        self.commit_sent = self.commit_sent.max(commit);
+        Some(ToReplicator::Feed { operations, commit })
+    }
+}
+
+/// The operations among these entries, and the weight of all entries.
+fn replicated<'a>(entries: impl ExactSizeIterator<Item = &'a Entry>) -> (Vec<Operation>, usize) {
+    let (mut operations, mut bytes) = (Vec::with_capacity(entries.len()), 0);
+    for entry in entries {
+        bytes += entry.weight();
+        if let Payload::Operation(operation) = &entry.payload {
+            operations.push(Operation {
+                index: entry.operation_index,
+                term: entry.term,
+                running_hash: entry.running_hash,
+                data: operation.data.clone(),
+            });
+        }
+    }
+    (operations, bytes)
+}

@@ -1,0 +1,90 @@
+//! Informs a replicator that executes only while its node leads whether the node leads, and of the execution mark: how far the
+//! replicators of leaders have executed according to the log. The replicator continues after the mark. So it never receives a mark above
+//! the commit index that it knows.
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::planted::Bug;
+
+use super::{Feed, State, Step, View};
+use crate::api::{Leading, ToReplicator};
+
+impl Feed {
+    /// Whether the replicator executes only while its node leads.
+    pub(in crate::node) fn is_on_leader(&self) -> bool {
+        self.leading.is_some()
+    }
+
+    /// The last operation that is durably executed, while the replicator is fed: after a crash the replicator still knows it, and so does
+    /// the replicator of the next leader.
+    pub(in crate::node) fn executed(&self) -> Option<OperationIndex> {
+        let durable = self.progress.durable_executed_index;
+        let executed = self
+            .leading
+            .map_or(durable, |leading| durable.min(leading.execute_after));
+        self.is_fed().then_some(executed)
+    }
+
+    /// The last operation that the replicator has executed, durably or not, while it is fed.
+    pub(in crate::node) fn executed_by_now(&self) -> Option<OperationIndex> {
+        let executed = self.progress.executed_index;
+        let executed = match self.leading {
+            // The replicator has not reported progress since it received the latest message about leadership. Its earlier progress
+            // may exceed the mark that it continues after.
+            Some(leading) if leading.leads != self.progress.leading_term => {
+                executed.min(leading.execute_after)
+            }
+            _ => executed,
+        };
+        self.is_fed().then_some(executed)
+    }
+
+    /// The last operation that this leader's replicator has executed in this leader's term, as far as the log may record it.
+    pub(in crate::node) fn executed_for_all(&self, view: View<'_>) -> Option<OperationIndex> {
+        let term = view.executes_in?;
+        let leading = self.leading.filter(|_| self.is_fed())?;
+        if leading.leads != Some(term) || self.progress.leading_term != Some(term) {
+            return None;
+        }
+        let executed = if view.planted.has(Bug::MarkedBeforeExecuted) {
+            self.progress.commit_index
+        } else {
+            self.progress.durable_executed_index
+        };
+        Some(executed.min(view.committed()))
+    }
+
+    /// Tells a replicator that follows no marks which operations it must not execute again, before it learns of their commit.
+    pub(super) fn send_executed_by_parent(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+        if self.is_on_leader() || matches!(self.state, State::Closed | State::Opened) {
+            return;
+        }
+        let execute_after = view.log.replicated_state().executed_by_parent();
+        if execute_after > self.progress.executed_index.max(self.executed_by_parent) {
+            self.executed_by_parent = execute_after;
+            steps.push(Step::Send(ToReplicator::Leading(Leading {
+                leads: None,
+                execute_after,
+            })));
+        }
+    }
+
+    /// Reports a change of leadership at once, but a new mark only after the replicator has executed up to the previous mark. So messages do
+    /// not pile up for a replicator that does not read them.
+    pub(super) fn send_leading(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+        let State::Feeding(feeding) = &self.state else {
+            return;
+        };
+        let Some(last) = self.leading else { return };
+        let known = feeding.commit_sent();
+        let now = Leading {
+            // A replicator must know all marked operations before it begins to execute.
+            leads: view.executes_in.filter(|_| view.mark <= known),
+            execute_after: view.mark.min(known),
+        };
+        let has_reached_last = self.progress.executed_index >= last.execute_after;
+        if now.leads != last.leads || (now.execute_after > last.execute_after && has_reached_last) {
+            self.leading = Some(now);
+            steps.push(Step::Send(ToReplicator::Leading(now)));
+        }
+    }
+}

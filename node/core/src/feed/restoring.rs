@@ -1,0 +1,100 @@
+//! Sends the state of a snapshot to the replicator, one chunk at a time.
+
+use bytes::Bytes;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
+
+use super::Step;
+use crate::api::ToReplicator;
+use crate::snapshot::Contents;
+
+#[derive(Debug)]
+pub(super) struct Restoring {
+    /// The last entry that the snapshot covers.
+    last: LogIndex,
+    contents: Contents,
+    /// Bytes of the state that were sent.
+    offset: u64,
+    chunk: Chunk,
+}
+
+/// The state of the current chunk.
+#[derive(Debug)]
+enum Chunk {
+    /// Has to be read.
+    Unread,
+    Reading,
+    Read(Bytes),
+    /// Was sent, and the stream has not taken it.
+    Sent,
+    /// Cannot be read, because the snapshot was removed.
+    Removed,
+    /// The last chunk was taken. The replicator has to report that it has restored the state.
+    Complete,
+}
+
+impl Restoring {
+    pub(super) fn new(last: LogIndex, contents: Contents) -> Self {
+        Self {
+            last,
+            contents,
+            offset: 0,
+            chunk: Chunk::Unread,
+        }
+    }
+
+    pub(super) fn is_snapshot_removed(&self) -> bool {
+        matches!(self.chunk, Chunk::Removed)
+    }
+
+    pub(super) fn next_step(&mut self) -> Option<Step> {
+        let data = match std::mem::replace(&mut self.chunk, Chunk::Sent) {
+            Chunk::Unread if self.contents.state_bytes > 0 => {
+                self.chunk = Chunk::Reading;
+                return Some(Step::ReadState(self.last, self.offset));
+            }
+            // An empty state is sent as one empty chunk.
+            Chunk::Unread => Bytes::new(),
+            Chunk::Read(data) => data,
+            unchanged => {
+                self.chunk = unchanged;
+                return None;
+            }
+        };
+        let offset = self.offset;
+        self.offset += data.len() as u64;
+        Some(Step::Send(ToReplicator::Restore { offset, data }))
+    }
+
+    /// Takes the data of a read; `None` if the snapshot was removed.
+    pub(super) fn chunk_read(&mut self, data: Option<Bytes>) {
+        if !matches!(self.chunk, Chunk::Reading) {
+            return;
+        }
+        let Some(data) = data else {
+            self.chunk = Chunk::Removed;
+            return;
+        };
+        // The replicated state follows the replicator's state in the same data.
+        let left = self.contents.state_bytes - self.offset;
+        let length = data.len().min(usize::try_from(left).unwrap_or(usize::MAX));
+        self.chunk = Chunk::Read(data.slice(..length));
+    }
+
+    /// The stream has taken the chunk that was sent.
+    pub(super) fn chunk_taken(&mut self) {
+        if matches!(self.chunk, Chunk::Sent) {
+            self.chunk = if self.offset < self.contents.state_bytes {
+                Chunk::Unread
+            } else {
+                Chunk::Complete
+            };
+        }
+    }
+
+    /// The last operation in the snapshot, once all chunks were taken and the replicator has executed that far.
+    pub(super) fn restored_through(&self, executed: OperationIndex) -> Option<OperationIndex> {
+        let last = self.contents.place.index;
+        let is_restored = matches!(self.chunk, Chunk::Complete) && executed >= last;
+        is_restored.then_some(last)
+    }
+}

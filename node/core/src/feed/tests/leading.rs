@@ -1,0 +1,93 @@
+//! Replicators that execute only while their node leads.
+
+use raftlog_raft::ids::{OperationIndex, Term};
+
+use super::{empty_position, log, place, position, started, view};
+use crate::api::{Position, Progress, ToReplicator};
+use crate::feed::{Step, View};
+
+/// The term and the mark of each [`ToReplicator::Leading`].
+fn leading_messages(steps: &[Step]) -> Vec<(Option<Term>, OperationIndex)> {
+    let leading = |step: &Step| match step {
+        Step::Send(ToReplicator::Leading(leading)) => Some((leading.leads, leading.execute_after)),
+        _ => None,
+    };
+    steps.iter().filter_map(leading).collect()
+}
+
+/// The progress of a replicator that has received five operations.
+fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Progress {
+    Progress {
+        last_index: 5,
+        commit_index: 5,
+        executed_index,
+        durable_executed_index: executed_index,
+        leading_term,
+    }
+}
+
+#[test]
+fn leadership_is_reported_at_once_and_a_mark_after_the_previous_mark_is_reached() {
+    let log = log(5);
+    let on_leader = Position {
+        on_leader: true,
+        ..empty_position()
+    };
+    let view = |committed, mark, executes_in| View {
+        executes_in,
+        mark,
+        ..view(&log, committed)
+    };
+    let (mut feed, steps) = started(on_leader, &log, 0);
+    assert!(
+        leading_messages(&steps).is_empty(),
+        "a replicator assumes that its node does not lead"
+    );
+    // The marked operations are not all on this node's disk yet.
+    assert_eq!(leading_messages(&feed.poll(view(2, 3, None))), [(None, 2)]);
+    assert!(
+        leading_messages(&feed.poll(view(3, 3, None))).is_empty(),
+        "the replicator has not reached the mark before"
+    );
+    feed.progress(executed(2, None));
+    assert_eq!(leading_messages(&feed.poll(view(3, 3, None))), [(None, 3)]);
+    assert_eq!(leading_messages(&feed.poll(view(5, 4, Some(2)))), [(Some(2), 4)]);
+    assert_eq!(leading_messages(&feed.poll(view(5, 4, None))), [(None, 4)]);
+    assert_eq!(leading_messages(&feed.poll(view(5, 4, Some(3)))), [(Some(3), 4)]);
+
+    let (mut feed, _) = started(empty_position(), &log, 0);
+    let steps = feed.poll(view(5, 3, Some(2)));
+    assert!(leading_messages(&steps).is_empty(), "it executes on every node");
+    assert_eq!(feed.executed_for_all(view(5, 3, Some(2))), None);
+}
+
+#[test]
+fn only_operations_executed_in_the_leaders_own_term_are_marked() {
+    let log = log(5);
+    let on_leader = Position {
+        on_leader: true,
+        ..position(place(&log, 5), place(&log, 5))
+    };
+    let (mut feed, _) = started(on_leader, &log, 5);
+    let view = |executes_in| View {
+        executes_in,
+        mark: 2,
+        ..view(&log, 5)
+    };
+    // The replicator has executed up to 4 in an earlier term.
+    feed.progress(executed(4, None));
+    feed.poll(view(Some(7)));
+    assert_eq!(feed.executed_for_all(view(Some(7))), None);
+    assert_eq!((feed.executed(), feed.executed_by_now()), (Some(2), Some(2)));
+    feed.progress(executed(3, Some(7)));
+    assert_eq!(feed.executed_for_all(view(Some(7))), Some(3));
+    assert_eq!((feed.executed(), feed.executed_by_now()), (Some(2), Some(3)));
+    assert_eq!(
+        feed.executed_for_all(view(Some(8))),
+        None,
+        "the replicator does not know that term"
+    );
+    assert_eq!(feed.executed_for_all(view(None)), None);
+    feed.closed();
+    assert_eq!(feed.executed_for_all(view(Some(7))), None);
+}

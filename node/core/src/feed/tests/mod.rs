@@ -1,0 +1,112 @@
+//! Tests of the feed with a log in memory. The replicator is played by the test.
+
+mod feeding;
+mod leading;
+mod start;
+
+use raftlog_raft::entry::{Operation, Payload};
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_raft::log::Log;
+use raftlog_raft::planted::Planted;
+use raftlog_raft::replicated_state::ReplicatedState;
+
+use super::{Feed, Step, View};
+use crate::api::{Place, Position};
+
+/// A log of term 1 with a no-op and this many operations, all on disk.
+fn log(operations: u64) -> Log {
+    let mut log = Log::new(ReplicatedState::default(), 1 << 20);
+    push(&mut log, 1, Payload::Noop);
+    for _ in 0..operations {
+        push(&mut log, 1, operation("op"));
+    }
+    log
+}
+
+fn operation(data: impl Into<bytes::Bytes>) -> Payload {
+    Payload::Operation(Operation {
+        data: data.into(),
+        session: None,
+    })
+}
+
+fn push(log: &mut Log, term: u64, payload: Payload) {
+    let index = log.last().index + 1;
+    log.push(log.replicated_state().next_entry(index, term, payload));
+}
+
+/// The whole log is on disk, and this many operations are committed.
+fn view(log: &Log, committed: OperationIndex) -> View<'_> {
+    let commit = if committed == 0 {
+        0
+    } else {
+        log.log_index_of(committed).unwrap()
+    };
+    View {
+        log,
+        commit,
+        persisted: log.last().index,
+        snapshot: None,
+        may_wait: false,
+        planted: Planted::default(),
+        executes_in: None,
+        mark: 0,
+    }
+}
+
+/// The place of an operation in the log; the default for 0.
+fn place(log: &Log, index: OperationIndex) -> Place {
+    let entry = log.log_index_of(index).and_then(|at| log.entry(at));
+    entry.map_or(Place::default(), |entry| Place {
+        index,
+        term: entry.term,
+        running_hash: entry.running_hash,
+    })
+}
+
+/// A place with an operation that is in no other log.
+fn other_place(index: OperationIndex) -> Place {
+    Place {
+        index,
+        term: 1,
+        running_hash: 7,
+    }
+}
+
+fn cluster(raw: u64) -> ClusterId {
+    ClusterId::new(raw).unwrap()
+}
+
+/// The position of a replicator that has executed all operations that it knows to be committed.
+fn position(last: Place, commit: Place) -> Position {
+    Position {
+        cluster_id: Some(cluster(1)),
+        member_id: None,
+        first_index: 1,
+        last,
+        commit,
+        executed: commit,
+        needs_state: false,
+        on_leader: false,
+        client_port: 0,
+    }
+}
+
+fn empty_position() -> Position {
+    position(Place::default(), Place::default())
+}
+
+/// A feed whose replicator has sent this position.
+fn connected(position: Position) -> Feed {
+    let mut feed = Feed::new(cluster(1));
+    feed.opened();
+    feed.position(position);
+    feed
+}
+
+/// The same, and its first steps.
+fn started(position: Position, log: &Log, committed: OperationIndex) -> (Feed, Vec<Step>) {
+    let mut feed = connected(position);
+    let steps = feed.poll(view(log, committed));
+    (feed, steps)
+}

@@ -1,0 +1,240 @@
+//! The operation after which a replicator continues.
+
+use bytes::Bytes;
+use raftlog_raft::ids::MemberId;
+use raftlog_raft::log::Log;
+use raftlog_raft::replicated_state::ReplicatedState;
+
+use super::{
+    cluster, connected, empty_position, log, operation, other_place, place, position, push, started, view,
+};
+use crate::api::{Place, Position, StartAction, StateSnapshot, StreamEnd, ToReplicator};
+use crate::feed::{Step, View};
+use crate::snapshot::{Contents, Origin};
+
+/// The contents of a snapshot up to this operation.
+fn contents(log: &Log, index: u64) -> Contents {
+    Contents {
+        place: place(log, index),
+        state_bytes: 4,
+        origin: Origin {
+            cluster: cluster(1),
+            member: MemberId::new(1).unwrap(),
+        },
+    }
+}
+
+/// All operations are committed, and there is a snapshot up to this operation.
+fn view_with_snapshot(log: &Log, index: u64) -> View<'_> {
+    View {
+        snapshot: Some((log.log_index_of(index).unwrap(), contents(log, index))),
+        ..view(log, log.replicated_state().operation_index)
+    }
+}
+
+fn start_action(steps: &[Step]) -> Option<StartAction> {
+    steps.iter().find_map(|step| match step {
+        Step::Send(ToReplicator::Start { action, .. }) => Some(*action),
+        _ => None,
+    })
+}
+
+#[test]
+fn replicator_continues_after_the_last_operation_that_both_logs_share() {
+    let log = log(5);
+    let cases = [
+        ("empty", empty_position(), StartAction::ResumeFrom(1)),
+        (
+            "shorter log",
+            position(place(&log, 3), place(&log, 2)),
+            StartAction::ResumeFrom(4),
+        ),
+        (
+            "equal log",
+            position(place(&log, 5), place(&log, 5)),
+            StartAction::ResumeFrom(6),
+        ),
+        (
+            "other uncommitted operations",
+            position(other_place(4), place(&log, 2)),
+            StartAction::CutTo(2),
+        ),
+        (
+            "more uncommitted operations",
+            position(other_place(9), place(&log, 2)),
+            StartAction::CutTo(2),
+        ),
+        (
+            "more committed operations",
+            position(other_place(9), other_place(8)),
+            StartAction::WaitUntil(8),
+        ),
+        (
+            "needs a state that the leader has not sent to this new member",
+            Position {
+                needs_state: true,
+                ..position(other_place(9), other_place(8))
+            },
+            StartAction::WaitUntil(8),
+        ),
+    ];
+    for (name, position, action) in cases {
+        let (_, steps) = started(position, &log, 5);
+        let start = Step::Send(ToReplicator::Start { action, commit: 5 });
+        assert_eq!(steps.first(), Some(&start), "{name}");
+    }
+}
+
+#[test]
+fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log() {
+    let log = log(5);
+    let lost = Position {
+        needs_state: true,
+        ..position(place(&log, 5), place(&log, 5))
+    };
+    let view_with_snapshot = view_with_snapshot(&log, 3);
+    let mut feed = connected(lost);
+    let restore = StartAction::Restore(StateSnapshot {
+        place: place(&log, 3),
+        size: 4,
+    });
+    assert_eq!(start_action(&feed.poll(view_with_snapshot)), Some(restore));
+    feed.state_read(Some(Bytes::from_static(b"1234")));
+    feed.poll(view_with_snapshot);
+    feed.restore_taken();
+    feed.position(position(place(&log, 5), place(&log, 5)));
+    let action = start_action(&feed.poll(view_with_snapshot));
+    assert_eq!(
+        action,
+        Some(StartAction::ResumeFrom(6)),
+        "no operation is fed again"
+    );
+
+    let (_, steps) = started(lost, &log, 5);
+    assert!(
+        matches!(&steps[..], [Step::End(StreamEnd::Close { why })] if why.contains("member replace")),
+        "without a snapshot: {steps:?}"
+    );
+}
+
+#[test]
+fn snapshot_that_ends_before_the_replicators_log_is_not_restored() {
+    let log = log(5);
+    for (snapshot, first_index, waits) in [
+        (3, 4, false),
+        (3, 5, true),
+        (4, 5, false),
+        (4, 0, true),
+        (5, 0, false),
+    ] {
+        let mut feed = connected(Position {
+            needs_state: true,
+            first_index,
+            ..position(place(&log, 5), place(&log, 5))
+        });
+        let action = start_action(&feed.poll(view_with_snapshot(&log, snapshot)));
+        assert_eq!(
+            (
+                action == Some(StartAction::WaitUntil(5)),
+                feed.waits_for_snapshot()
+            ),
+            (waits, waits),
+            "snapshot up to {snapshot}, log from {first_index}: {action:?}"
+        );
+    }
+}
+
+/// The first place that is compared is the operation with which feeding begins.
+#[test]
+fn entries_read_for_comparison_are_not_fed() {
+    let whole = log(5);
+    let mut evicted = Log::new(ReplicatedState::default(), 1);
+    for index in 1..=whole.last().index {
+        evicted.push(whole.entry(index).unwrap().clone());
+    }
+    evicted.commit_to(evicted.last().index);
+    evicted.evict(evicted.last().index);
+    let other = Place {
+        running_hash: 7,
+        ..place(&whole, 4)
+    };
+    let (mut feed, mut steps) = started(position(other, place(&whole, 3)), &evicted, 5);
+    let mut fed = Vec::new();
+    while let Some(step) = steps.pop() {
+        match step {
+            Step::Read(first, last, _) => {
+                assert!(steps.is_empty());
+                feed.entries_read(whole.entries(first, last, 1 << 20).unwrap());
+                steps = feed.poll(view(&evicted, 5));
+                steps.reverse();
+            }
+            Step::Send(ToReplicator::Feed { operations, .. }) => {
+                fed.extend(operations.iter().map(|operation| operation.index));
+            }
+            Step::Send(ToReplicator::Start { action, .. }) => assert_eq!(action, StartAction::CutTo(3)),
+            other => panic!("{other:?}"),
+        }
+    }
+    assert_eq!(fed, [4, 5]);
+}
+
+#[test]
+fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused() {
+    let log = log(5);
+    let foreign = Position {
+        cluster_id: Some(cluster(2)),
+        ..empty_position()
+    };
+    let own_hash = format!("{:016x}", place(&log, 3).running_hash);
+    for (name, position, parts) in [
+        ("another cluster", foreign, ["cluster 0000000000000002", "folder"]),
+        (
+            "other committed operations",
+            position(other_place(3), other_place(3)),
+            ["0000000000000007", &own_hash],
+        ),
+    ] {
+        let (_, steps) = started(position, &log, 5);
+        let [Step::End(StreamEnd::Close { why })] = &steps[..] else {
+            panic!("{name}: {steps:?}");
+        };
+        for part in parts {
+            assert!(why.contains(part), "{name}: {why} does not contain {part}");
+        }
+    }
+}
+
+#[test]
+fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
+    let log = log(5);
+    let (feed, steps) = started(position(other_place(3), other_place(3)), &log, 2);
+    let action = StartAction::WaitUntil(3);
+    assert_eq!(steps, [Step::Send(ToReplicator::Start { action, commit: 2 })]);
+    assert_eq!(feed.waits_for(), Some(3));
+}
+
+#[test]
+fn last_and_commit_place_are_compared_after_both_have_left_memory() {
+    let mut log = log(5);
+    let commit = place(&log, 2);
+    let entries = log.entries(1, 6, usize::MAX).unwrap();
+    log.commit_to(6);
+    while log.entry(6).is_some() {
+        push(&mut log, 1, operation(vec![0; 1 << 20]));
+        log.commit_to(log.last().index);
+        log.evict(log.last().index);
+    }
+    let (mut feed, mut steps) = started(position(other_place(4), commit), &log, 5);
+    for _ in 0..4 {
+        if let [Step::Read(first, last, _)] = steps[..] {
+            let read = entries
+                .iter()
+                .filter(|entry| (first..=last).contains(&entry.log_index));
+            feed.entries_read(read.cloned().collect());
+            steps = feed.poll(view(&log, 5));
+        }
+    }
+    let action = StartAction::CutTo(2);
+    let start = Step::Send(ToReplicator::Start { action, commit: 5 });
+    assert_eq!(steps.first(), Some(&start));
+}

@@ -1,0 +1,431 @@
+//! How a new node joins or forms a cluster. It asks all initial peers for their state. If a peer belongs to a cluster that lists this
+//! member, the node joins it. If all peers answer and none belongs to a cluster, the node with the lowest number forms a cluster.
+//!
+//! The first start deliberately needs all initial peers: a node that has lost its disk is a new member, and must not help to form a second
+//! cluster beside its old cluster.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
+use raftlog_raft::membership::Member;
+use raftlog_raft::time::Time;
+
+use crate::api::PeerReport;
+
+/// Between two rounds of requests to all peers: the interval doubles from the first of these to the second.
+const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(200);
+const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(2);
+
+#[derive(Debug)]
+pub(in crate::node) struct Formation {
+    own: Member,
+    peers: BTreeMap<NodeNumber, String>,
+    /// The node has initial peers. Without them it waits to be bootstrapped or added.
+    has_peers: bool,
+    /// A member with this data folder was removed from a cluster, so this node does not form another cluster.
+    was_removed: bool,
+    /// The reports of the current round.
+    reports: BTreeMap<NodeNumber, PeerReport>,
+    /// The reports of the round before, for [`Formation::waiting_for`].
+    last_reports: BTreeMap<NodeNumber, PeerReport>,
+    due: Time,
+    round_interval: Duration,
+}
+
+/// The result of a round.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::node) enum Decision {
+    Wait,
+    /// Form a cluster of these members, under a new cluster ID.
+    Form(Vec<Member>),
+    /// Join this cluster, which lists this member and was formed with these.
+    Join(ClusterId, Vec<Member>),
+}
+
+impl Formation {
+    /// `peers` are the initial voters, including this node. Without any, the node waits to be bootstrapped or added.
+    pub(in crate::node) fn new(own: Member, mut peers: BTreeMap<NodeNumber, String>, now: Time) -> Self {
+        let has_peers = !peers.is_empty();
+        peers.remove(&own.node);
+        Self {
+            own,
+            peers,
+            has_peers,
+            was_removed: false,
+            reports: BTreeMap::new(),
+            last_reports: BTreeMap::new(),
+            due: now,
+            round_interval: ROUND_INTERVAL_MIN,
+        }
+    }
+
+    /// A member with this data folder was removed from a cluster: this node must not form another cluster.
+    pub(in crate::node) fn forbid_forming(&mut self) {
+        self.was_removed = true;
+    }
+
+    /// When [`Formation::begin_round`] is due.
+    pub(in crate::node) fn due(&self) -> Time {
+        if self.has_peers { self.due } else { Time::NEVER }
+    }
+
+    /// Begins a round and returns the peers to ask. Only reports of one round count together, because older reports may be
+    /// outdated.
+    pub(in crate::node) fn begin_round(&mut self, now: Time) -> Vec<(NodeNumber, String)> {
+        self.due = now + self.round_interval;
+        self.round_interval = (self.round_interval * 2).min(ROUND_INTERVAL_MAX);
+        if !self.reports.is_empty() {
+            self.last_reports = std::mem::take(&mut self.reports);
+        }
+        self.peers
+            .iter()
+            .map(|(&node, address)| (node, address.clone()))
+            .collect()
+    }
+
+    /// Takes a peer's answer.
+    pub(in crate::node) fn report(&mut self, node: NodeNumber, report: PeerReport) {
+        if self.peers.contains_key(&node) {
+            self.reports.insert(node, report);
+        }
+    }
+
+    /// Decides by the reports of this round.
+    pub(in crate::node) fn decide(&self) -> Decision {
+        for report in self.reports.values() {
+            // The cluster lists this member if it missed the Bootstrap request, or was added since.
+            if let PeerReport::Formed {
+                cluster_id,
+                member_ids,
+                bootstrap,
+            } = report
+                && member_ids.contains(&self.own.id)
+                && !bootstrap.is_empty()
+            {
+                return Decision::Join(*cluster_id, bootstrap.clone());
+            }
+        }
+        let mut members = vec![self.own.clone()];
+        for &node in self.peers.keys() {
+            match self.reports.get(&node) {
+                Some(PeerReport::Unformed {
+                    member_id,
+                    peer_address,
+                    client_address,
+                }) if members.iter().all(|member| member.id != *member_id) => {
+                    members.push(Member {
+                        id: *member_id,
+                        node,
+                        peer_address: peer_address.clone(),
+                        client_address: client_address.clone(),
+                        voter: true,
+                    });
+                }
+                _ => return Decision::Wait,
+            }
+        }
+        let lowest = self.peers.keys().all(|&node| self.own.node < node);
+        if lowest && self.has_peers && !self.was_removed {
+            Decision::Form(members)
+        } else {
+            Decision::Wait
+        }
+    }
+
+    /// The reason why the node waits, for people.
+    pub(in crate::node) fn waiting_for(&self) -> String {
+        if !self.has_peers {
+            return "belongs to no cluster and has no --peer; it waits to be bootstrapped or added"
+                .to_owned();
+        }
+        let reports = if self.reports.len() < self.peers.len() {
+            &self.last_reports
+        } else {
+            &self.reports
+        };
+        let mut missing = Vec::new();
+        let mut duplicates = Vec::new();
+        let mut removed = Vec::new();
+        let mut seen: Vec<(NodeNumber, MemberId)> = vec![(self.own.node, self.own.id)];
+        for (&node, address) in &self.peers {
+            match reports.get(&node) {
+                Some(PeerReport::Formed {
+                    cluster_id,
+                    member_ids,
+                    ..
+                }) => {
+                    return self.not_listed(*cluster_id, node, member_ids);
+                }
+                Some(PeerReport::Unformed { member_id, .. }) => {
+                    if let Some((other, _)) = seen.iter().find(|(_, id)| id == member_id) {
+                        duplicates.push(format!("nodes {other} and {node} are both member {member_id}"));
+                    }
+                    seen.push((node, *member_id));
+                }
+                Some(PeerReport::WasRemoved) => removed.push(format!("Node {node}")),
+                _ => missing.push(format!("Node {node} at {address}")),
+            }
+        }
+        if self.was_removed {
+            return "belongs to no cluster: it was removed from its cluster (the folder removed-... beside its data holds the old \
+                data), so it does not form a new cluster with its peers; it waits to be added as a new member"
+                .to_owned();
+        }
+        if !removed.is_empty() {
+            return format!(
+                "belongs to no cluster, and does not form a new cluster with nodes that were removed from a cluster: {}; it \
+                 waits to be added as a new member",
+                removed.join(", ")
+            );
+        }
+        if !duplicates.is_empty() {
+            return format!(
+                "{}: one of the data folders is a copy: empty it",
+                duplicates.join(", ")
+            );
+        }
+        if !missing.is_empty() {
+            return format!(
+                "belongs to no cluster yet; the first start needs all initial peers; missing: {}",
+                missing.join(", ")
+            );
+        }
+        let lowest = self
+            .peers
+            .keys()
+            .min()
+            .map_or(self.own.node, |&node| node.min(self.own.node));
+        format!(
+            "belongs to no cluster yet; all initial peers have answered, and Node {lowest} forms the cluster"
+        )
+    }
+
+    fn not_listed(&self, cluster: ClusterId, node: NodeNumber, members: &[MemberId]) -> String {
+        let own_id = self.own.id;
+        if members.contains(&own_id) {
+            return format!(
+                "Node {node} lists member {own_id} in cluster {cluster}; it waits to receive the log"
+            );
+        }
+        format!(
+            "Node {node} belongs to cluster {cluster}, which does not list member {own_id}: this data folder is new or was \
+             emptied, so this node is a new member; it waits to be added as a new member"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn member(node: NodeNumber) -> Member {
+        Member {
+            id: MemberId::new(u64::from(node) * 11).unwrap(),
+            node,
+            peer_address: format!("node{node}:5002"),
+            client_address: format!("node{node}:5001"),
+            voter: true,
+        }
+    }
+
+    fn unformed(node: NodeNumber) -> PeerReport {
+        let Member {
+            id,
+            peer_address,
+            client_address,
+            ..
+        } = member(node);
+        PeerReport::Unformed {
+            member_id: id,
+            peer_address,
+            client_address,
+        }
+    }
+
+    fn cluster() -> ClusterId {
+        ClusterId::new(99).unwrap()
+    }
+
+    fn formed(nodes: &[NodeNumber]) -> PeerReport {
+        let bootstrap: Vec<Member> = nodes.iter().map(|&node| member(node)).collect();
+        let member_ids = bootstrap.iter().map(|member| member.id).collect();
+        PeerReport::Formed {
+            cluster_id: cluster(),
+            member_ids,
+            bootstrap,
+        }
+    }
+
+    /// Node 1 was added to a cluster of nodes 2 and 3.
+    fn added() -> PeerReport {
+        PeerReport::Formed {
+            cluster_id: cluster(),
+            member_ids: (1..=3).map(|node| member(node).id).collect(),
+            bootstrap: vec![member(2), member(3)],
+        }
+    }
+
+    fn formed_without_bootstrap() -> PeerReport {
+        PeerReport::Formed {
+            cluster_id: cluster(),
+            member_ids: vec![member(1).id],
+            bootstrap: Vec::new(),
+        }
+    }
+
+    fn formation(node: NodeNumber, reports: &[(NodeNumber, PeerReport)]) -> Formation {
+        let peers = (1..=3).map(|node| (node, format!("node{node}:5002"))).collect();
+        let mut formation = Formation::new(member(node), peers, Time(0));
+        assert_eq!(
+            formation.begin_round(Time(0)).len(),
+            2,
+            "a node does not ask itself"
+        );
+        for (node, report) in reports {
+            formation.report(*node, report.clone());
+        }
+        formation
+    }
+
+    #[test]
+    fn lowest_node_forms_the_cluster_and_listed_members_join_it() {
+        let all: Vec<Member> = (1..=3).map(member).collect();
+        let join = Decision::Join(cluster(), all.clone());
+        let cases = [
+            (
+                "all unformed, lowest node",
+                1,
+                vec![(2, unformed(2)), (3, unformed(3))],
+                Decision::Form(all),
+            ),
+            (
+                "all unformed, other node",
+                2,
+                vec![(1, unformed(1)), (3, unformed(3))],
+                Decision::Wait,
+            ),
+            ("no answer yet", 1, vec![(2, unformed(2))], Decision::Wait),
+            (
+                "peer unreachable",
+                1,
+                vec![(2, unformed(2)), (3, PeerReport::Unreachable)],
+                Decision::Wait,
+            ),
+            (
+                "initial member of a formed cluster",
+                2,
+                vec![(1, formed(&[1, 2, 3]))],
+                join.clone(),
+            ),
+            (
+                "added to a formed cluster",
+                1,
+                vec![(2, added()), (3, PeerReport::Unreachable)],
+                Decision::Join(cluster(), vec![member(2), member(3)]),
+            ),
+            (
+                "formed, without its initial members",
+                1,
+                vec![(2, formed_without_bootstrap())],
+                Decision::Wait,
+            ),
+            (
+                "formed, another peer unformed",
+                1,
+                vec![(2, unformed(2)), (3, formed(&[1, 2, 3]))],
+                join,
+            ),
+            (
+                "formed without this member",
+                1,
+                vec![(2, unformed(2)), (3, formed(&[2, 3]))],
+                Decision::Wait,
+            ),
+            (
+                "two peers with the same member ID",
+                1,
+                vec![(2, unformed(2)), (3, unformed(2))],
+                Decision::Wait,
+            ),
+            (
+                "peer with the own member ID",
+                1,
+                vec![(2, unformed(1)), (3, unformed(3))],
+                Decision::Wait,
+            ),
+        ];
+        for (name, node, reports, decision) in cases {
+            assert_eq!(formation(node, &reports).decide(), decision, "{name}");
+        }
+    }
+
+    #[test]
+    fn removed_members_form_no_cluster() {
+        let others = [(2, unformed(2)), (3, unformed(3))];
+        let mut lowest = formation(1, &others);
+        assert!(matches!(lowest.decide(), Decision::Form(_)));
+        lowest.forbid_forming();
+        assert_eq!(lowest.decide(), Decision::Wait);
+        let reason = lowest.waiting_for();
+        assert!(
+            reason.contains("removed-") && reason.contains("waits to be added"),
+            "{reason}"
+        );
+        let peer = formation(1, &[(2, unformed(2)), (3, PeerReport::WasRemoved)]);
+        assert_eq!(peer.decide(), Decision::Wait);
+        let reason = peer.waiting_for();
+        assert!(reason.contains("removed from a cluster: Node 3"), "{reason}");
+        // A cluster may list it again.
+        let mut added_again = formation(1, &[(2, added()), (3, PeerReport::WasRemoved)]);
+        added_again.forbid_forming();
+        assert!(matches!(added_again.decide(), Decision::Join(..)));
+    }
+
+    #[test]
+    fn reports_of_an_earlier_round_do_not_count() {
+        let mut formation = formation(1, &[(2, unformed(2))]);
+        formation.begin_round(formation.due());
+        formation.report(3, unformed(3));
+        assert_eq!(
+            formation.decide(),
+            Decision::Wait,
+            "Node 2 may have changed since"
+        );
+    }
+
+    #[test]
+    fn waiting_for_names_the_reason() {
+        let cases = [
+            (
+                vec![(2, unformed(2)), (3, PeerReport::Unreachable)],
+                "missing: Node 3 at node3:5002",
+            ),
+            (
+                vec![(2, unformed(2)), (3, unformed(3))],
+                "Node 1 forms the cluster",
+            ),
+            (
+                vec![(2, formed(&[2, 3])), (3, formed(&[2, 3]))],
+                "waits to be added as a new member",
+            ),
+            (vec![(2, unformed(2)), (3, unformed(2))], "is a copy"),
+        ];
+        for (reports, text) in cases {
+            let reason = formation(1, &reports).waiting_for();
+            assert!(reason.contains(text), "{reason}");
+        }
+    }
+
+    #[test]
+    fn interval_between_rounds_doubles_up_to_the_maximum() {
+        let mut formation = formation(1, &[]);
+        let mut intervals = Vec::new();
+        for _ in 0..6 {
+            let before = formation.due();
+            formation.begin_round(before);
+            intervals.push((formation.due() - before).as_millis());
+        }
+        assert_eq!(intervals, [400, 800, 1600, 2000, 2000, 2000]);
+    }
+}

@@ -1,0 +1,98 @@
+//! Chooses the snapshot that the log begins after.
+//!
+//! The base is the oldest intact snapshot that covers all compacted entries. The log then still reaches back far enough if the newer
+//! snapshot turns out to be damaged.
+
+use raftlog_raft::feature::Supports;
+use raftlog_raft::log::Log;
+use raftlog_raft::message::LogPosition;
+use raftlog_raft::replicated_state::ReplicatedState;
+use raftlog_storage::snapshots::{Damage, Snapshots};
+use raftlog_storage::{Append, Disk, OpenError};
+
+use super::REPLACE;
+use crate::snapshot::{contents, replicated_state};
+use crate::store::Store;
+
+/// Finds the oldest intact snapshot that covers the entries up to `compacted`, which are no longer in the log. `None` if nothing was
+/// compacted.
+pub(super) fn find(
+    disk: &mut dyn Disk,
+    snapshots: &Snapshots,
+    compacted: u64,
+    damages: &[Damage],
+    supports: Supports,
+) -> Result<Option<(LogPosition, ReplicatedState)>, OpenError> {
+    let mut why = damages
+        .iter()
+        .find(|damage| damage.index >= compacted)
+        .map(|damage| {
+            format!(
+                "{} is corrupt at offset {}: {}",
+                damage.file, damage.offset, damage.problem
+            )
+        });
+    for manifest in snapshots
+        .manifests()
+        .filter(|manifest| manifest.index >= compacted)
+    {
+        match replicated_state::read(snapshots, disk, manifest, supports) {
+            Ok(replicated_state) => return Ok(Some((contents::position(manifest), replicated_state))),
+            Err(OpenError::Corrupt {
+                file,
+                offset,
+                problem,
+            }) => {
+                why.get_or_insert_with(|| format!("{file} is corrupt at offset {offset}: {problem}"));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    if compacted == 0 {
+        return Ok(None);
+    }
+    let why = why.unwrap_or_else(|| format!("{} is missing, or a later snapshot", snapshots.file(compacted)));
+    Err(OpenError::Identity(format!(
+        "{why}; the first {compacted} entries of the log were compacted, and no other snapshot covers them: {REPLACE}"
+    )))
+}
+
+/// A snapshot from the leader is valid as soon as it is saved, which is before the log begins after it. If the log does not hold the last
+/// entry that the newest snapshot covers, the log now begins after that snapshot. If it does, the entry is committed, like everything in
+/// a snapshot.
+pub(super) fn find_later(
+    disk: &mut dyn Disk,
+    snapshots: &Snapshots,
+    log: &mut Log,
+    supports: Supports,
+) -> Result<Option<(LogPosition, ReplicatedState)>, OpenError> {
+    let Some(newest) = snapshots.newest() else {
+        return Ok(None);
+    };
+    if log.term_at(newest.index) == Some(newest.term) {
+        log.commit_to(newest.index.max(log.committed()));
+        return Ok(None);
+    }
+    let replicated_state = replicated_state::read(snapshots, disk, newest, supports)?;
+    Ok(Some((contents::position(newest), replicated_state)))
+}
+
+/// Discards a log that does not hold the base's entry: it is shorter, or diverged before it. The process ended after it had saved a
+/// snapshot from the leader and before it truncated the log. Each step is on disk before the next. Returns the number of appends.
+pub(super) fn discard_log(
+    disk: &mut dyn Disk,
+    store: &mut Store,
+    base: LogPosition,
+) -> Result<u64, OpenError> {
+    let mut appends = 0;
+    if store.wal.last_index() >= base.index {
+        appends = store.wal.append(Append {
+            truncate_from: Some(base.index),
+            ..Append::default()
+        });
+        store.write_now(disk)?;
+    }
+    store.wal.compact(base.index);
+    store.write_now(disk)?;
+    Ok(appends)
+}

@@ -1,0 +1,90 @@
+//! Appends the first entry of a new cluster that was forced after a disaster. The identity file records the new cluster; the next start
+//! of the node appends the entry.
+
+use raftlog_raft::entry::{HardState, Payload};
+use raftlog_raft::ids::LogIndex;
+use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::replicated_state::ReplicatedState;
+use raftlog_storage::identity::Identity;
+use raftlog_storage::{Append, Disk, OpenError};
+
+use super::Recovered;
+use crate::store::Store;
+
+/// Appends the entry if the identity asks for it and the log does not have it yet. Entries that a damaged end of the log has lost are
+/// given up with this.
+pub(super) fn begin(
+    disk: &mut dyn Disk,
+    identity: &Identity,
+    store: &mut Store,
+    recovered: &mut Recovered,
+) -> Result<(), OpenError> {
+    let Some(from) = identity.recovered else {
+        return Ok(());
+    };
+    let (folder, last) = (disk.folder(), recovered.log.last());
+    if last.index > from.after {
+        return Ok(());
+    }
+    // If the folder was restored from a saved snapshot, the identity has the node's addresses.
+    let restored = identity
+        .bootstrap
+        .iter()
+        .find(|member| member.id == identity.member);
+    let configuration = match restored {
+        Some(member) => Some(Configuration::new(from.after + 1, vec![member.clone()])),
+        None => single_voter(identity, recovered.log.replicated_state(), from.after + 1),
+    };
+    let (true, Some(configuration)) = (last.index == from.after, configuration) else {
+        return Err(OpenError::Identity(format!(
+            "the log in {folder} ends with entry {}, but the cluster was recovered after entry {}: restore the folder from a copy, \
+             or start with an empty folder as a new member",
+            last.index, from.after
+        )));
+    };
+    let term = recovered.hard_state.term.max(last.term) + 1;
+    let payload = Payload::Recovered {
+        parent: from.cluster,
+        configuration,
+    };
+    let entry = recovered
+        .log
+        .replicated_state()
+        .next_entry(from.after + 1, term, payload);
+    recovered.hard_state = HardState {
+        term,
+        commit: entry.log_index,
+        ..HardState::default()
+    };
+    let mut state = Vec::new();
+    recovered.hard_state.encode(&mut state);
+    recovered.log_size.push(&entry);
+    recovered.log.push(entry.clone());
+    recovered.appends = store.wal.append(Append {
+        truncate_from: None,
+        records: vec![entry],
+        state: Some(state.into()),
+    });
+    store.write_now(disk)?;
+    // Until the entry is on disk, the end of the log has to count as damaged.
+    store.wal.repaired();
+    store.write_now(disk)?;
+    (recovered.suspect, recovered.was_listed) = (false, true);
+    Ok(())
+}
+
+/// The configuration with this member as its only voter, at the addresses that the log has for its node; `None` if the log's
+/// configuration does not list the node.
+pub(in crate::node) fn single_voter(
+    identity: &Identity,
+    replicated_state: &ReplicatedState,
+    version: LogIndex,
+) -> Option<Configuration> {
+    let listed = replicated_state.configuration.node(identity.node)?;
+    let member = Member {
+        id: identity.member,
+        voter: true,
+        ..listed.clone()
+    };
+    Some(Configuration::new(version, vec![member]))
+}

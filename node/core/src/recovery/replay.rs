@@ -1,0 +1,331 @@
+//! Rebuilds the log from the records on disk, over a base snapshot.
+//!
+//! Records up to the base are skipped. They may have diverged from the entries that the snapshot covers and have been given up since, so
+//! records after the base count only once the log has reached the base's own entry.
+
+use raftlog_raft::entry::{Entry, HardState};
+use raftlog_raft::ids::MemberId;
+use raftlog_raft::log::Log;
+use raftlog_raft::message::LogPosition;
+use raftlog_storage::Visit;
+
+use crate::log_size::LogSize;
+
+pub(super) struct Replay {
+    member: MemberId,
+    base: LogPosition,
+    pub(super) log: Log,
+    /// The records read so far belong to a log that holds the base's entry.
+    pub(super) has_base_entry: bool,
+    /// Why the base's own record, or the first record after it, does not match the base. It may belong to a diverged log whose beginning
+    /// was compacted and whose end is truncated by a later record. If no such record follows, the log or the snapshot is damaged.
+    pub(super) mismatch: Option<String>,
+    pub(super) hard_state: HardState,
+    pub(super) was_listed: bool,
+    pub(super) log_size: LogSize,
+}
+
+impl Replay {
+    /// The log on disk begins after `compacted`. Up to there, it held the entries that the snapshots cover.
+    pub(super) fn new(member: MemberId, log: Log, log_size: LogSize, compacted: u64) -> Self {
+        let base = log.base().position;
+        Self {
+            member,
+            base,
+            has_base_entry: base.index == compacted,
+            mismatch: None,
+            hard_state: HardState::default(),
+            was_listed: log.replicated_state().configuration.member(member).is_some(),
+            log,
+            log_size,
+        }
+    }
+
+    /// Takes the next part of the log on disk. On an error the storage adds the file and the offset.
+    pub(super) fn visit(&mut self, visit: Visit<Entry>) -> Result<(), String> {
+        match visit {
+            Visit::State(bytes) => {
+                self.hard_state =
+                    HardState::decode(bytes).map_err(|error| format!("the hard state is {error}"))?;
+                let log = &mut self.log;
+                log.commit_to(self.hard_state.commit.min(log.last().index).max(log.committed()));
+                log.evict(log.last().index);
+            }
+            Visit::Truncate(from) => self.truncate(from)?,
+            Visit::Record(entry) if entry.log_index <= self.base.index => {
+                if entry.log_index == self.base.index {
+                    self.compare_with_base(&entry);
+                }
+            }
+            Visit::Record(entry) => self.append(entry)?,
+        }
+        self.was_listed |= self
+            .log
+            .replicated_state()
+            .configuration
+            .member(self.member)
+            .is_some();
+        Ok(())
+    }
+
+    fn truncate(&mut self, from: u64) -> Result<(), String> {
+        let committed = self.log.committed();
+        if from <= committed && committed > self.base.index {
+            return Err(format!(
+                "the log is truncated from entry {from}, but was committed up to {committed}"
+            ));
+        }
+        if from <= self.base.index {
+            self.has_base_entry = false;
+        }
+        if from <= self.base.index + 1 {
+            self.mismatch = None;
+        }
+        let from = from.max(self.base.index + 1);
+        self.log_size.truncate(from);
+        self.log.truncate(from);
+        Ok(())
+    }
+
+    fn compare_with_base(&mut self, entry: &Entry) {
+        let base = self.log.base();
+        let (ours, theirs) = (
+            (entry.operation_index, entry.running_hash),
+            (base.operation_index, base.running_hash),
+        );
+        self.has_base_entry = entry.term == self.base.term;
+        self.mismatch = (self.has_base_entry && ours != theirs).then(|| {
+            format!(
+                "it ends with operation {}, running hash {:016x}, but the log has operation {}, running hash {:016x} there",
+                theirs.0, theirs.1, ours.0, ours.1
+            )
+        });
+    }
+
+    fn append(&mut self, entry: Entry) -> Result<(), String> {
+        if !self.has_base_entry || self.mismatch.is_some() {
+            return Ok(());
+        }
+        let last = self.log.last();
+        let appended = if entry.log_index != last.index + 1 || entry.term < last.term {
+            Err(format!(
+                "entry {} of term {} follows entry {} of term {}",
+                entry.log_index, entry.term, last.index, last.term
+            ))
+        } else {
+            self.log_size.push(&entry);
+            self.log.append(entry).map_err(|mismatch| mismatch.to_string())
+        };
+        match appended {
+            Err(problem) if last == self.base && self.base.index > 0 => {
+                self.mismatch = Some(problem);
+                Ok(())
+            }
+            appended => appended,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::entry::Payload;
+    use raftlog_raft::replicated_state::ReplicatedState;
+
+    use super::*;
+
+    fn entry(log_index: u64, term: u64) -> Entry {
+        Entry {
+            log_index,
+            term,
+            operation_index: 0,
+            running_hash: 0,
+            payload: Payload::Noop,
+        }
+    }
+
+    fn with_wrong_hash(log_index: u64, term: u64) -> Visit<Entry> {
+        Visit::Record(Entry {
+            running_hash: 1,
+            ..entry(log_index, term)
+        })
+    }
+
+    fn state(commit: u64) -> Visit<Entry> {
+        let mut bytes = Vec::new();
+        HardState {
+            term: 3,
+            commit,
+            ..HardState::default()
+        }
+        .encode(&mut bytes);
+        Visit::State(bytes.into())
+    }
+
+    /// Over a base at that index, of term 2 if there is a base, where the log on disk was compacted through `compacted`.
+    fn replay_over(base: u64, compacted: u64) -> Replay {
+        let position = LogPosition {
+            index: base,
+            term: if base > 0 { 2 } else { 0 },
+        };
+        let log = Log::after_snapshot(position, ReplicatedState::default(), 0);
+        Replay::new(MemberId::new(1).unwrap(), log, LogSize::new(base, 1), compacted)
+    }
+
+    struct Case {
+        name: &'static str,
+        compacted: u64,
+        visits: Vec<Vec<Visit<Entry>>>,
+        has_base_entry: bool,
+        last: u64,
+        is_mismatch: bool,
+    }
+
+    /// Cases over a base at entry 7 of term 2.
+    fn cases() -> [Case; 10] {
+        let records = |range: std::ops::RangeInclusive<u64>, term| {
+            range
+                .map(move |index| Visit::Record(entry(index, term)))
+                .collect::<Vec<_>>()
+        };
+        let case = |name, compacted, visits, has_base_entry, last, is_mismatch| Case {
+            name,
+            compacted,
+            visits,
+            has_base_entry,
+            last,
+            is_mismatch,
+        };
+        let mismatch = || vec![with_wrong_hash(8, 2)];
+        [
+            case("no records", 7, vec![], true, 7, false),
+            case(
+                "records after the base",
+                7,
+                vec![records(8..=9, 2)],
+                true,
+                9,
+                false,
+            ),
+            case(
+                "records across the base",
+                3,
+                vec![records(4..=9, 2)],
+                true,
+                9,
+                false,
+            ),
+            case(
+                "log shorter than the base",
+                3,
+                vec![records(4..=6, 2)],
+                false,
+                7,
+                false,
+            ),
+            case("diverged log", 3, vec![records(4..=9, 1)], false, 7, false),
+            case(
+                "diverged log, truncated and replaced",
+                3,
+                vec![records(4..=9, 1), vec![Visit::Truncate(5)], records(5..=8, 2)],
+                true,
+                8,
+                false,
+            ),
+            case(
+                "truncated after the base",
+                3,
+                vec![records(4..=9, 2), vec![Visit::Truncate(8)], records(8..=8, 3)],
+                true,
+                8,
+                false,
+            ),
+            case("damage", 7, vec![mismatch(), records(9..=9, 2)], true, 7, true),
+            case(
+                "other entry of the base's term",
+                3,
+                vec![records(4..=6, 2), vec![with_wrong_hash(7, 2)]],
+                true,
+                7,
+                true,
+            ),
+            case(
+                "end of a diverged log, truncated",
+                7,
+                vec![
+                    mismatch(),
+                    records(9..=9, 2),
+                    vec![Visit::Truncate(8)],
+                    records(8..=9, 2),
+                ],
+                true,
+                9,
+                false,
+            ),
+        ]
+    }
+
+    #[test]
+    fn records_of_a_log_that_diverged_before_the_base_are_skipped() {
+        for case in cases() {
+            let name = case.name;
+            let mut replay = replay_over(7, case.compacted);
+            let result: Result<(), String> = case
+                .visits
+                .into_iter()
+                .flatten()
+                .try_for_each(|visit| replay.visit(visit));
+            assert_eq!(result, Ok(()), "{name}");
+            assert_eq!(
+                (
+                    replay.has_base_entry,
+                    replay.log.last().index,
+                    replay.mismatch.is_some()
+                ),
+                (case.has_base_entry, case.last, case.is_mismatch),
+                "{name}"
+            );
+        }
+    }
+
+    #[test]
+    fn inconsistent_records_are_refused() {
+        let cases: [(&str, Vec<Visit<Entry>>, bool); 7] = [
+            (
+                "valid log",
+                vec![state(0), Visit::Record(entry(1, 1)), Visit::Record(entry(2, 3))],
+                true,
+            ),
+            (
+                "valid truncation",
+                vec![
+                    Visit::Record(entry(1, 1)),
+                    Visit::Truncate(1),
+                    Visit::Record(entry(1, 2)),
+                ],
+                true,
+            ),
+            ("gap", vec![Visit::Record(entry(2, 1))], false),
+            (
+                "decreasing term",
+                vec![Visit::Record(entry(1, 2)), Visit::Record(entry(2, 1))],
+                false,
+            ),
+            (
+                "truncation of committed entries",
+                vec![Visit::Record(entry(1, 1)), state(1), Visit::Truncate(1)],
+                false,
+            ),
+            ("wrong hash", vec![with_wrong_hash(1, 1)], false),
+            (
+                "short hard state",
+                vec![Visit::State(vec![1, 2, 3].into())],
+                false,
+            ),
+        ];
+        for (name, visits, accepted) in cases {
+            let mut replay = replay_over(0, 0);
+            let result: Result<(), String> = visits.into_iter().try_for_each(|visit| replay.visit(visit));
+            assert_eq!(result.is_ok(), accepted, "{name}: {result:?}");
+        }
+    }
+}

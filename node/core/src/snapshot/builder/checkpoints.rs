@@ -1,0 +1,115 @@
+//! Copies of the log's replicated state. A snapshot begins with the last copy before its operation, so that the builder reads only the
+//! entries after that copy from disk, instead of all entries since the previous snapshot.
+
+use std::collections::VecDeque;
+
+use raftlog_raft::ids::LogIndex;
+use raftlog_raft::log::Log;
+use raftlog_raft::message::LogPosition;
+use raftlog_raft::replicated_state::ReplicatedState;
+
+use super::Progress;
+use crate::log_budget::SnapshotInterval;
+
+/// Number of copies that are made between two snapshots.
+const PER_SNAPSHOT: u64 = 32;
+/// Maximum number of copies in memory. No more are made until the replicator has executed the operations before them.
+const KEPT_MAX: usize = 4;
+/// Sessions that take more memory are not copied: that would delay commits.
+const SESSION_BYTES_MAX: usize = 512 << 10;
+
+/// The replicated state after some recent entries, oldest first. The entries may be uncommitted.
+#[derive(Debug, Default)]
+pub(super) struct Checkpoints(VecDeque<(LogPosition, ReplicatedState)>);
+
+impl Checkpoints {
+    /// Makes a copy if that is due. The builder's own state is at `applied_through`.
+    pub(super) fn update(
+        &mut self,
+        progress: Progress<'_>,
+        interval: SnapshotInterval,
+        applied_through: LogIndex,
+    ) {
+        let Progress {
+            log,
+            log_size,
+            executed,
+            ..
+        } = progress;
+        // The replicator chooses no operation before those that it has executed.
+        while self
+            .0
+            .get(1)
+            .is_some_and(|(_, next)| Some(next.operation_index) <= executed)
+        {
+            self.0.pop_front();
+        }
+        let previous = self.0.back().map_or(applied_through, |(at, _)| at.index);
+        let (last, state) = (log.last(), log.replicated_state());
+        let entries = last.index.saturating_sub(previous);
+        let is_due = entries > interval.entries / PER_SNAPSHOT
+            || log_size.between(previous, last.index) > interval.bytes / PER_SNAPSHOT;
+        let is_cheap = state.sessions.len() as u64 <= entries && state.sessions.bytes() <= SESSION_BYTES_MAX;
+        if is_due && is_cheap && self.0.len() < KEPT_MAX {
+            self.0.push_back((last, state.clone()));
+        }
+    }
+
+    /// Removes the copies up to a committed entry, and returns the last of them whose entry was not truncated (Raft 5.3).
+    pub(super) fn take(&mut self, through: LogIndex, log: &Log) -> Option<(LogIndex, ReplicatedState)> {
+        std::iter::from_fn(|| self.0.pop_front_if(|(at, _)| at.index <= through))
+            .filter(|(at, _)| log.term_at(at.index) == Some(at.term))
+            .map(|(at, state)| (at.index, state))
+            .last()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::entry::{Operation, Payload};
+
+    use super::*;
+    use crate::log_size::LogSize;
+
+    /// Appends operations up to that index, with a copy after every tenth.
+    fn append(checkpoints: &mut Checkpoints, log: &mut Log, (through, term): (u64, u64), executed: u64) {
+        let interval = SnapshotInterval {
+            entries: 9 * PER_SNAPSHOT,
+            bytes: u64::MAX,
+        };
+        for index in log.last().index + 1..=through {
+            let operation = Payload::Operation(Operation {
+                data: "op".into(),
+                session: None,
+            });
+            log.push(log.replicated_state().next_entry(index, term, operation));
+            let progress = Progress {
+                log,
+                log_size: &LogSize::new(0, 1),
+                committed: 0,
+                executed: Some(executed),
+                only_requested: false,
+            };
+            checkpoints.update(progress, interval, 0);
+        }
+    }
+
+    #[test]
+    fn copies_stay_near_the_executed_operation() {
+        let (mut checkpoints, mut log) = (Checkpoints::default(), Log::new(ReplicatedState::default(), 0));
+        append(&mut checkpoints, &mut log, (200, 1), 55);
+        assert!(checkpoints.0.iter().map(|(at, _)| at.index).eq([50, 60, 70, 80]));
+        assert_eq!(checkpoints.take(49, &log), None);
+        let (index, state) = checkpoints.take(69, &log).unwrap();
+        assert_eq!((index, Some(state.running_hash)), (60, log.running_hash_at(60)));
+    }
+
+    #[test]
+    fn copy_of_a_truncated_entry_is_not_used() {
+        let (mut checkpoints, mut log) = (Checkpoints::default(), Log::new(ReplicatedState::default(), 0));
+        append(&mut checkpoints, &mut log, (25, 1), 0);
+        log.truncate(15);
+        append(&mut checkpoints, &mut log, (25, 2), 0);
+        assert_eq!(checkpoints.take(25, &log).unwrap().0, 10);
+    }
+}

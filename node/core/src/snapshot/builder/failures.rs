@@ -1,0 +1,48 @@
+//! Counts the attempts at a snapshot that have failed since the last success.
+
+use crate::api::SnapshotFailure;
+
+#[derive(Debug, Default)]
+pub(super) struct Failures {
+    current: Option<SnapshotFailure>,
+    was_interrupted: bool,
+}
+
+impl Failures {
+    pub(super) fn current(&self) -> Option<&SnapshotFailure> {
+        self.current.as_ref()
+    }
+
+    pub(super) fn failed(&mut self, why: &str) {
+        let attempts = self.current.as_ref().map_or(0, |failure| failure.attempts);
+        self.current = Some(SnapshotFailure {
+            message: why.to_owned(),
+            attempts: attempts.saturating_add(1),
+        });
+    }
+
+    /// The attempt ended for a reason that does not show that another would fail, such as a restart of the replicator. It counts only if
+    /// that happens again before a snapshot succeeds.
+    pub(super) fn interrupted(&mut self, why: &str) {
+        if std::mem::replace(&mut self.was_interrupted, true) {
+            self.failed(why);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn single_interruption_is_no_failure() {
+        let mut failures = Failures::default();
+        let attempts = |failures: &Failures| failures.current().map(|failure| failure.attempts);
+        failures.interrupted("the replicator disconnected");
+        assert_eq!(attempts(&failures), None);
+        failures.interrupted("the replicator disconnected");
+        assert_eq!(attempts(&failures), Some(1));
+        failures.failed("the disk is full");
+        assert_eq!(attempts(&failures), Some(2));
+    }
+}

@@ -1,0 +1,465 @@
+//! Builds snapshots. The node orders the state of the executor from its replicator, which chooses the operation. Meanwhile the builder
+//! brings a replicated state to the same operation, entry by entry from disk, from the last checkpoint on. Both are stored.
+//!
+//! The builder keeps its own replicated state at the newest snapshot, so that it need not read that snapshot back to build the next
+//! snapshot. Each call does a bounded amount of work: a batch of entries, or as much of the replicated state as the disk's queue has
+//! room for.
+
+mod checkpoints;
+mod failures;
+mod progress;
+mod requests;
+mod writer;
+
+use std::time::Duration;
+
+use raftlog_raft::effect::RequestId;
+use raftlog_raft::entry::Entry;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_raft::log::Log;
+use raftlog_raft::message::LogPosition;
+use raftlog_raft::planted::{Bug, Planted};
+use raftlog_raft::replicated_state::ReplicatedState;
+use raftlog_raft::time::Time;
+use raftlog_storage::snapshots::{Manifest, Snapshots, Whole};
+
+use super::contents::{Contents, Origin};
+use crate::api::{
+    SnapshotChunk, SnapshotFailure, SnapshotRefusal, StateSnapshot, TakenSnapshot, ToReplicator,
+};
+use crate::log_budget::SnapshotInterval;
+
+use checkpoints::Checkpoints;
+use failures::Failures;
+pub(in crate::node) use progress::Progress;
+use requests::SnapshotRequests;
+use writer::SnapshotWriter;
+
+/// Bytes of entries that are applied to the replicated state at once.
+const APPLY_BYTES: usize = 256 << 10;
+/// After a failed attempt, the next attempt waits this long.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// Why an attempt failed when the store refused the snapshot.
+const DISPLACED: &str = "another snapshot took its place";
+const NOT_COMMITTED: &str =
+    "the replicator's state is at an operation that is not known to be committed here";
+const DISK_FULL: &str = "the disk is full";
+const DISK_SLOW: &str = "the disk does not keep up with the replicator's state";
+const DISCONNECTED: &str = "the replicator disconnected";
+
+#[derive(Debug)]
+pub(in crate::node) struct SnapshotBuilder {
+    interval: SnapshotInterval,
+    origin: Origin,
+    /// The state that the log replicates, up to and including the entry at `applied_through`.
+    replicated_state: ReplicatedState,
+    applied_through: LogIndex,
+    /// Entries from this index on are being read back from disk.
+    reading_from: Option<LogIndex>,
+    checkpoints: Checkpoints,
+    state: State,
+    last_order: u64,
+    /// After a failed attempt, the next attempt starts at this time at the earliest.
+    not_before: Option<Time>,
+    planted: Planted,
+    requests: SnapshotRequests,
+    failures: Failures,
+}
+
+#[derive(Debug)]
+enum State {
+    Idle,
+    /// The replicator has an order with this ID, and has not responded.
+    Ordered(u64),
+    Writing(Box<SnapshotWriter>),
+}
+
+/// The next action for the builder.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::node) enum Step {
+    /// Send this to the replicator.
+    Send(ToReplicator),
+    /// Read entries from the first index through the second, then call [`SnapshotBuilder::entries_read`]. The third is the limit in bytes.
+    Read(LogIndex, LogIndex, usize),
+    /// End the stream to the replicator: its state contradicts the log, for this reason.
+    Refuse(String),
+}
+
+impl SnapshotBuilder {
+    /// `replicated_state` is the state after the entry at `applied_through`.
+    pub(in crate::node) fn new(
+        interval: SnapshotInterval,
+        origin: Origin,
+        replicated_state: ReplicatedState,
+        applied_through: LogIndex,
+        planted: Planted,
+    ) -> Self {
+        Self {
+            interval,
+            origin,
+            replicated_state,
+            applied_through,
+            reading_from: None,
+            checkpoints: Checkpoints::default(),
+            state: State::Idle,
+            last_order: 0,
+            not_before: None,
+            planted,
+            requests: SnapshotRequests::default(),
+            failures: Failures::default(),
+        }
+    }
+
+    /// Takes a request for a snapshot of everything that is executed now. `executed` is `None` while no replicator is fed.
+    pub(in crate::node) fn request(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        within: Duration,
+        executed: Option<OperationIndex>,
+    ) {
+        if self.requests.add(now, id, within, executed) {
+            // A request does not wait for the delay after a failed attempt.
+            self.not_before = None;
+        }
+    }
+
+    /// The responses to requests that are due.
+    pub(in crate::node) fn responses(
+        &mut self,
+        snapshots: &Snapshots,
+    ) -> Vec<(RequestId, Result<TakenSnapshot, SnapshotRefusal>)> {
+        let newest = snapshots.newest().and_then(|manifest| {
+            let Contents { place, origin, .. } = Contents::of(manifest).ok()?;
+            // After a recovery, the newest snapshot may still belong to the old cluster.
+            (origin.cluster == self.origin.cluster).then(|| TakenSnapshot {
+                manifest: manifest.clone(),
+                place,
+            })
+        });
+        self.requests.responses(newest.as_ref())
+    }
+
+    /// The builder still needs the entries after this entry from the log.
+    pub(in crate::node) fn applied_through(&self) -> LogIndex {
+        self.applied_through
+    }
+
+    pub(in crate::node) fn deadline(&self) -> Time {
+        let deadlines = self.requests.deadline().into_iter().chain(self.not_before);
+        deadlines.min().unwrap_or(Time::NEVER)
+    }
+
+    pub(in crate::node) fn tick(&mut self, now: Time) {
+        self.not_before = self.not_before.filter(|&at| now < at);
+        self.requests.expire(now);
+    }
+
+    /// Continues a snapshot, or begins a snapshot that is due.
+    pub(in crate::node) fn poll(
+        &mut self,
+        progress: Progress<'_>,
+        snapshots: &mut Snapshots,
+        now: Time,
+    ) -> Vec<Step> {
+        // The disk may be full because of the unfinished snapshot. Also, while a chunk is held, no other message of the replicator is
+        // read.
+        if matches!(self.state, State::Writing(_)) && snapshots.is_full_disk() {
+            self.failures.failed(DISK_FULL);
+            self.retry_later(snapshots, now, DISK_FULL);
+        }
+        self.write_held(snapshots, now);
+        let newest = snapshots.newest().map_or(0, |manifest| manifest.index);
+        let mut steps = Vec::new();
+        if matches!(self.state, State::Idle) && self.not_before.is_none() && self.is_due(progress, newest) {
+            self.last_order += 1;
+            self.state = State::Ordered(self.last_order);
+            steps.push(Step::Send(ToReplicator::TakeSnapshot { id: self.last_order }));
+        }
+        let target = match &self.state {
+            State::Writing(writer) => writer.last_index(),
+            // A snapshot from the leader may end beyond the known commit index until the log begins after it.
+            _ => newest.min(progress.committed),
+        };
+        if self.reading_from.is_none()
+            && let Some((index, state)) = self.checkpoints.take(target, progress.log)
+            && index > self.applied_through
+        {
+            self.reset(state, index);
+        }
+        // The replicator has chosen the operation of an ordered snapshot, perhaps long ago: the checkpoint before it has to stay.
+        if !matches!(self.state, State::Ordered(_)) {
+            self.checkpoints
+                .update(progress, self.interval, self.applied_through);
+        }
+        if self.applied_through < target {
+            if self.reading_from.is_none() {
+                self.reading_from = Some(self.applied_through + 1);
+                steps.push(Step::Read(self.applied_through + 1, target, APPLY_BYTES));
+            }
+        } else if let Err(why) = self.write_replicated_state(snapshots, now) {
+            steps.push(Step::Refuse(why));
+        }
+        steps
+    }
+
+    fn is_due(&self, progress: Progress<'_>, newest: LogIndex) -> bool {
+        let Progress { log, log_size, .. } = progress;
+        let executed = progress.executed.filter(|&executed| executed > 0);
+        let Some(executed) = executed.filter(|&executed| progress.has_committed(executed)) else {
+            return false;
+        };
+        if executed < log.base().operation_index {
+            return false;
+        }
+        let last = progress.last_covered(executed);
+        let entries = last.saturating_sub(newest);
+        // Operations that were executed when a request arrived may not be durable yet.
+        let is_requested = self.requests.wants(executed);
+        let is_due =
+            entries >= self.interval.entries || log_size.between(newest, last) >= self.interval.bytes;
+        entries > 0 && (is_requested || is_due && !progress.only_requested)
+    }
+
+    /// Takes the entries of a [`Step::Read`] from `log`.
+    pub(in crate::node) fn entries_read(&mut self, entries: &[Entry], log: &Log) {
+        let first = self.reading_from.take();
+        assert!(
+            !entries.is_empty() || first != Some(self.applied_through + 1),
+            "the log keeps entry {} until the snapshot builder has applied it",
+            self.applied_through + 1
+        );
+        for entry in entries {
+            if entry.log_index <= self.applied_through {
+                continue;
+            }
+            assert_eq!(
+                entry.log_index,
+                self.applied_through + 1,
+                "entries are read in order"
+            );
+            self.replicated_state.follow(entry, log.replicated_state());
+            self.applied_through = entry.log_index;
+        }
+    }
+
+    /// Why the last attempts have failed; `None` after a success.
+    pub(in crate::node) fn failure(&self) -> Option<&SnapshotFailure> {
+        self.failures.current()
+    }
+
+    /// Takes a chunk of the replicator's state. An error ends the stream.
+    pub(in crate::node) fn chunk(
+        &mut self,
+        chunk: SnapshotChunk,
+        progress: Progress<'_>,
+        snapshots: &mut Snapshots,
+        now: Time,
+    ) -> Result<(), String> {
+        let taken = self.take_chunk(chunk, progress, snapshots, now);
+        if let Err(why) = &taken {
+            self.give_up(snapshots);
+            self.failures.failed(why);
+        }
+        taken
+    }
+
+    fn take_chunk(
+        &mut self,
+        chunk: SnapshotChunk,
+        progress: Progress<'_>,
+        snapshots: &mut Snapshots,
+        now: Time,
+    ) -> Result<(), String> {
+        let order = match &self.state {
+            State::Idle => None,
+            State::Ordered(order) => Some(*order),
+            State::Writing(writer) => Some(writer.order()),
+        };
+        if order != Some(chunk.id) {
+            // It answers an order that was given up.
+            return Ok(());
+        }
+        let SnapshotChunk {
+            id,
+            snapshot,
+            offset,
+            data,
+        } = chunk;
+        match (&self.state, snapshot) {
+            (State::Ordered(_), Some(state)) => self.begin(id, state, progress, snapshots, now)?,
+            (State::Writing(_), None) => {}
+            (_, None) => {
+                return Err("the first chunk of its snapshot does not describe the snapshot".to_owned());
+            }
+            (_, Some(_)) => {
+                return Err("a snapshot begins before the previous snapshot is complete".to_owned());
+            }
+        }
+        let State::Writing(writer) = &mut self.state else {
+            return Ok(());
+        };
+        let has_waited = writer.receive(offset, data)?;
+        if !has_waited {
+            // Holding more than one chunk would take memory without limit.
+            self.failures.failed(DISK_SLOW);
+            self.retry_later(snapshots, now, DISK_SLOW);
+        }
+        self.write_held(snapshots, now);
+        Ok(())
+    }
+
+    /// Whether the replicator may send the next chunk.
+    pub(in crate::node) fn is_ready_for_chunk(&self) -> bool {
+        !matches!(&self.state, State::Writing(writer) if writer.is_holding())
+    }
+
+    fn write_held(&mut self, snapshots: &mut Snapshots, now: Time) {
+        if let State::Writing(writer) = &mut self.state
+            && writer.write_held(snapshots).is_err()
+        {
+            self.retry_later(snapshots, now, DISPLACED);
+        }
+    }
+
+    /// The replicator has chosen the operation at which it takes the snapshot.
+    fn begin(
+        &mut self,
+        order: u64,
+        state: StateSnapshot,
+        progress: Progress<'_>,
+        snapshots: &mut Snapshots,
+        now: Time,
+    ) -> Result<(), String> {
+        let (log, place) = (progress.log, state.place);
+        let held = log.replicated_state().operation_index;
+        if place.index > held {
+            return Err(format!(
+                "its snapshot holds operation {}, but this node's log ends with operation {held}",
+                place.index
+            ));
+        }
+        let newest = snapshots.newest().map_or(0, |manifest| manifest.index);
+        let last = progress.last_covered(place.index);
+        let is_useful = progress.has_committed(place.index) && last > newest && last >= self.applied_through;
+        let Some(term) = progress.term_of(place).filter(|_| is_useful) else {
+            // The replicator went back, the leader's newer snapshot arrived meanwhile, or this node has restarted and does not know yet
+            // that all of it is committed.
+            self.failures.interrupted(NOT_COMMITTED);
+            self.retry_later(snapshots, now, NOT_COMMITTED);
+            return Ok(());
+        };
+        if term != place.term {
+            return Err(format!(
+                "its snapshot is at operation {} of term {}, which has term {term} in this node's log",
+                place.index, place.term
+            ));
+        }
+        let last = LogPosition {
+            index: last,
+            term: log.term_at(last).unwrap_or(term),
+        };
+        let contents = Contents {
+            place,
+            state_bytes: state.size,
+            origin: self.origin,
+        };
+        let manifest = Manifest {
+            index: last.index,
+            term: last.term,
+            metadata: contents.encode(),
+            whole: Whole::default(),
+        };
+        if let Err(refused) = snapshots.begin(manifest, false) {
+            return Err(format!(
+                "its snapshot of {} bytes is refused: {refused}",
+                state.size
+            ));
+        }
+        self.state = State::Writing(Box::new(SnapshotWriter::new(order, last, contents, now)));
+        Ok(())
+    }
+
+    /// Writes the replicated state once the replicator's state is written. An error ends the stream.
+    fn write_replicated_state(&mut self, snapshots: &mut Snapshots, now: Time) -> Result<(), String> {
+        let State::Writing(writer) = &mut self.state else {
+            return Ok(());
+        };
+        if !writer.wants_replicated_state() {
+            return Ok(());
+        }
+        if let Err(why) = writer.check(&self.replicated_state, self.applied_through) {
+            self.failures.failed(&why);
+            self.retry_later(
+                snapshots,
+                now,
+                "the replicator has executed other operations than are committed here",
+            );
+            return Err(why);
+        }
+        if self.planted.has(Bug::SessionsNotInSnapshot) {
+            self.replicated_state.sessions = self.replicated_state.sessions.cleared();
+        }
+        if writer
+            .write_replicated_state(&self.replicated_state, snapshots)
+            .is_err()
+        {
+            self.retry_later(snapshots, now, DISPLACED);
+        }
+        Ok(())
+    }
+
+    /// A snapshot is on disk. If this builder wrote it: its last operation, and how long it took.
+    pub(in crate::node) fn saved(
+        &mut self,
+        index: LogIndex,
+        now: Time,
+    ) -> Option<(OperationIndex, Duration)> {
+        let State::Writing(writer) = &self.state else {
+            return None;
+        };
+        let saved = writer.saved(index, now)?;
+        self.state = State::Idle;
+        self.failures = Failures::default();
+        Some(saved)
+    }
+
+    /// The stream to the replicator ended. A snapshot whose state is complete is still finished.
+    pub(in crate::node) fn stream_closed(&mut self, snapshots: &mut Snapshots) {
+        let is_incomplete = match &self.state {
+            State::Idle => false,
+            State::Ordered(_) => true,
+            State::Writing(writer) => !writer.has_whole_state(),
+        };
+        if is_incomplete {
+            self.give_up(snapshots);
+            self.failures.interrupted(DISCONNECTED);
+        }
+        self.requests.refuse_all(DISCONNECTED);
+    }
+
+    /// The store receives a snapshot from the leader, which displaces the snapshot that was being written.
+    pub(in crate::node) fn displaced(&mut self) {
+        self.state = State::Idle;
+    }
+
+    /// Continues with the replicated state of a checkpoint, or of a snapshot from the leader after which the log now begins.
+    pub(in crate::node) fn reset(&mut self, replicated_state: ReplicatedState, applied_through: LogIndex) {
+        self.replicated_state = replicated_state;
+        self.applied_through = applied_through;
+        self.reading_from = None;
+    }
+
+    fn retry_later(&mut self, snapshots: &mut Snapshots, now: Time, why: &'static str) {
+        self.give_up(snapshots);
+        self.not_before = Some(now + RETRY_DELAY);
+        self.requests.refuse_all(why);
+    }
+
+    fn give_up(&mut self, snapshots: &mut Snapshots) {
+        if let State::Writing(_) = std::mem::replace(&mut self.state, State::Idle) {
+            snapshots.abandon();
+        }
+    }
+}

@@ -1,0 +1,43 @@
+//! The progress of the log and the replicator, which decides about snapshots.
+
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
+use raftlog_raft::log::Log;
+
+use crate::api::Place;
+use crate::log_size::LogSize;
+
+#[derive(Debug, Clone, Copy)]
+pub(in crate::node) struct Progress<'a> {
+    pub(in crate::node) log: &'a Log,
+    pub(in crate::node) log_size: &'a LogSize,
+    /// min(commit index, own persisted index).
+    pub(in crate::node) committed: LogIndex,
+    /// The last operation that the replicator has durably executed; `None` while it is not fed.
+    pub(in crate::node) executed: Option<OperationIndex>,
+    /// Take only snapshots that were requested, not those that are due by the interval.
+    pub(in crate::node) only_requested: bool,
+}
+
+impl Progress<'_> {
+    pub(super) fn has_committed(&self, operation: OperationIndex) -> bool {
+        operation <= self.log.operation_index_at(self.committed)
+    }
+
+    /// The last committed entry that a snapshot at this operation covers: the entry before the next operation. The log holds the
+    /// operation, or begins after it.
+    pub(super) fn last_covered(&self, operation: OperationIndex) -> LogIndex {
+        let next = self.log.log_index_of(operation + 1);
+        next.map_or(self.committed, |next| (next - 1).min(self.committed))
+    }
+
+    /// The term that the log has for the operation at that place. Where the log begins after the operation, the running hashes are
+    /// compared instead, as they include the term.
+    pub(super) fn term_of(&self, place: Place) -> Option<Term> {
+        let base = self.log.base();
+        match self.log.log_index_of(place.index) {
+            Some(at) => self.log.term_at(at),
+            None => (place.index == base.operation_index && place.running_hash == base.running_hash)
+                .then_some(place.term),
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Requests for a snapshot of everything that is executed when the request arrives.
+
+use std::time::Duration;
+
+use raftlog_raft::effect::RequestId;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::time::Time;
+
+use crate::api::{SnapshotRefusal, TakenSnapshot};
+
+/// Requests that can wait for a snapshot at the same time.
+const PENDING_MAX: usize = 64;
+
+#[derive(Debug, Default)]
+pub(super) struct SnapshotRequests {
+    pending: Vec<PendingRequest>,
+    refused: Vec<(RequestId, SnapshotRefusal)>,
+}
+
+#[derive(Debug)]
+struct PendingRequest {
+    id: RequestId,
+    /// The last operation that was executed when the request arrived. The snapshot must contain it.
+    executed: OperationIndex,
+    deadline: Time,
+}
+
+impl SnapshotRequests {
+    /// Accepts or refuses a request; whether it was accepted. `executed` is `None` while no replicator is fed.
+    pub(super) fn add(
+        &mut self,
+        now: Time,
+        id: RequestId,
+        within: Duration,
+        executed: Option<OperationIndex>,
+    ) -> bool {
+        let refusal = match executed {
+            None => SnapshotRefusal::NoReplicator,
+            Some(0) => SnapshotRefusal::NothingExecuted,
+            Some(_) if self.pending.len() >= PENDING_MAX => SnapshotRefusal::Busy,
+            Some(executed) => {
+                let deadline = now + within;
+                self.pending.push(PendingRequest {
+                    id,
+                    executed,
+                    deadline,
+                });
+                return true;
+            }
+        };
+        self.refused.push((id, refusal));
+        false
+    }
+
+    /// Whether a snapshot at this operation would satisfy a pending request.
+    pub(super) fn wants(&self, executed: OperationIndex) -> bool {
+        self.pending.iter().any(|request| request.executed <= executed)
+    }
+
+    /// The responses that are due, given the newest snapshot on disk.
+    pub(super) fn responses(
+        &mut self,
+        newest: Option<&TakenSnapshot>,
+    ) -> Vec<(RequestId, Result<TakenSnapshot, SnapshotRefusal>)> {
+        let refused = self.refused.drain(..).map(|(id, refusal)| (id, Err(refusal)));
+        let mut responses: Vec<_> = refused.collect();
+        if let Some(newest) = newest {
+            let satisfied = self
+                .pending
+                .extract_if(.., |request| request.executed <= newest.place.index);
+            responses.extend(satisfied.map(|request| (request.id, Ok(newest.clone()))));
+        }
+        responses
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.pending.iter().map(|request| request.deadline).min()
+    }
+
+    /// Refuses the requests whose deadline has passed.
+    pub(super) fn expire(&mut self, now: Time) {
+        let expired = self.pending.extract_if(.., |request| request.deadline <= now);
+        self.refused
+            .extend(expired.map(|request| (request.id, SnapshotRefusal::TimedOut)));
+    }
+
+    pub(super) fn refuse_all(&mut self, why: &'static str) {
+        let all = self.pending.drain(..);
+        self.refused
+            .extend(all.map(|request| (request.id, SnapshotRefusal::Failed(why))));
+    }
+}

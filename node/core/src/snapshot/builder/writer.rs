@@ -1,0 +1,153 @@
+//! Writes one snapshot to disk: the replicator's state as its chunks arrive, then the replicated state of the log.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_raft::message::LogPosition;
+use raftlog_raft::replicated_state::{EncodeProgress, ReplicatedState};
+use raftlog_raft::time::Time;
+use raftlog_storage::snapshots::{Refused, Snapshots};
+
+use crate::snapshot::contents::Contents;
+
+/// The replicated state is encoded in pieces of this size, which one session may exceed.
+const PIECE_BYTES: usize = 128 << 10;
+
+#[derive(Debug)]
+pub(super) struct SnapshotWriter {
+    /// The order that the replicator's chunks answer.
+    order: u64,
+    /// The last entry that the snapshot covers.
+    last: LogPosition,
+    contents: Contents,
+    /// Bytes of the replicator's state received so far.
+    state_received: u64,
+    /// The last chunk and its offset, while the disk's queue has no room for it. The replicator waits meanwhile.
+    held: Option<(u64, Bytes)>,
+    encoded: EncodeProgress,
+    /// An encoded piece of the replicated state that is not in the disk's queue yet.
+    piece: Vec<u8>,
+    /// Offset of that piece in the snapshot.
+    offset: u64,
+    is_finished: bool,
+    started: Time,
+}
+
+impl SnapshotWriter {
+    pub(super) fn new(order: u64, last: LogPosition, contents: Contents, now: Time) -> Self {
+        Self {
+            order,
+            last,
+            contents,
+            state_received: 0,
+            held: None,
+            encoded: EncodeProgress::default(),
+            piece: Vec::new(),
+            offset: contents.state_bytes,
+            is_finished: false,
+            started: now,
+        }
+    }
+
+    pub(super) fn order(&self) -> u64 {
+        self.order
+    }
+
+    pub(super) fn last_index(&self) -> LogIndex {
+        self.last.index
+    }
+
+    /// Whether a chunk waits for the disk.
+    pub(super) fn is_holding(&self) -> bool {
+        self.held.is_some()
+    }
+
+    pub(super) fn has_whole_state(&self) -> bool {
+        self.state_received >= self.contents.state_bytes
+    }
+
+    /// Takes a chunk of the replicator's state; whether the replicator had waited for the previous chunk. An error ends the
+    /// stream.
+    pub(super) fn receive(&mut self, offset: u64, data: Bytes) -> Result<bool, String> {
+        let whole = self.contents.state_bytes;
+        let end = offset.saturating_add(data.len() as u64);
+        if offset != self.state_received || end > whole || data.is_empty() && whole > 0 {
+            return Err(format!(
+                "a chunk of its snapshot has {} bytes at offset {offset}, after {} of {whole} bytes were received",
+                data.len(),
+                self.state_received
+            ));
+        }
+        self.state_received = end;
+        Ok(self.held.replace((offset, data)).is_none())
+    }
+
+    /// Hands the held chunk to the disk, if its queue has room.
+    pub(super) fn write_held(&mut self, snapshots: &mut Snapshots) -> Result<(), Refused> {
+        let Some((offset, data)) = &self.held else {
+            return Ok(());
+        };
+        match snapshots.receive(*offset, data) {
+            Ok(()) => self.held = None,
+            Err(Refused::Busy) => {}
+            Err(refused) => return Err(refused),
+        }
+        Ok(())
+    }
+
+    /// Whether the replicated state is to be written next.
+    pub(super) fn wants_replicated_state(&self) -> bool {
+        !self.is_finished && !self.is_holding() && self.has_whole_state()
+    }
+
+    /// Checks that the replicator has executed the operations that the log holds. An error ends the stream.
+    pub(super) fn check(
+        &self,
+        replicated_state: &ReplicatedState,
+        applied_through: LogIndex,
+    ) -> Result<(), String> {
+        let place = self.contents.place;
+        assert_eq!(
+            (applied_through, replicated_state.operation_index),
+            (self.last.index, place.index),
+            "the replicated state is at the operation of the replicator's state"
+        );
+        if replicated_state.running_hash == place.running_hash {
+            return Ok(());
+        }
+        Err(format!(
+            "it has executed other operations up to index {} than are committed here (running hash {:016x}, here {:016x})",
+            place.index, place.running_hash, replicated_state.running_hash
+        ))
+    }
+
+    /// Writes as much of the replicated state as the disk's queue has room for, and finishes the snapshot after the last piece.
+    pub(super) fn write_replicated_state(
+        &mut self,
+        replicated_state: &ReplicatedState,
+        snapshots: &mut Snapshots,
+    ) -> Result<(), Refused> {
+        while !self.encoded.is_complete() || !self.piece.is_empty() {
+            if self.piece.is_empty() {
+                replicated_state.encode_piece(&mut self.encoded, PIECE_BYTES, &mut self.piece);
+            }
+            match snapshots.receive(self.offset, &self.piece) {
+                Ok(()) => {
+                    self.offset += self.piece.len() as u64;
+                    self.piece.clear();
+                }
+                Err(Refused::Busy) => return Ok(()),
+                Err(refused) => return Err(refused),
+            }
+        }
+        self.is_finished = true;
+        snapshots.finish()
+    }
+
+    /// If this is the snapshot that was saved: its last operation, and how long it took.
+    pub(super) fn saved(&self, index: LogIndex, now: Time) -> Option<(OperationIndex, Duration)> {
+        let is_own = self.is_finished && self.last.index == index;
+        is_own.then(|| (self.contents.place.index, now - self.started))
+    }
+}

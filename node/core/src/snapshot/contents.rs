@@ -1,0 +1,206 @@
+//! The metadata of a node's snapshot. Its data are the state of the replicator, followed by the replicated state of the log at the same
+//! operation. The metadata name that operation and the length of the first part, so that either part can be read alone.
+//!
+//! The metadata, little-endian: `version u8, operation index u64, term u64 and running hash u64 of the last operation in the snapshot,
+//! length of the replicator's state u64, cluster u64 and member u64 that took the snapshot`.
+
+use bytes::{Buf, BufMut, Bytes};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
+use raftlog_raft::log::Base;
+use raftlog_raft::message::LogPosition;
+use raftlog_storage::snapshots::Manifest;
+
+use crate::api::Place;
+
+/// Version of the metadata and of the data that they describe.
+const CONTENTS_VERSION: u8 = 1;
+/// Length of the metadata.
+const CONTENTS_BYTES: usize = 1 + 6 * 8;
+/// Larger indexes are refused, so that the entries that follow a snapshot always have an index.
+const INDEX_MAX: LogIndex = LogIndex::MAX / 2;
+
+/// The member that took a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) struct Origin {
+    pub(in crate::node) cluster: ClusterId,
+    pub(in crate::node) member: MemberId,
+}
+
+/// The decoded metadata of a snapshot.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) struct Contents {
+    /// The last operation in the snapshot.
+    pub(in crate::node) place: Place,
+    /// Length of the replicator's state. The rest of the data is the replicated state.
+    pub(in crate::node) state_bytes: u64,
+    pub(in crate::node) origin: Origin,
+}
+
+impl Contents {
+    pub(in crate::node) fn encode(&self) -> Bytes {
+        let mut out = Vec::with_capacity(CONTENTS_BYTES);
+        out.put_u8(CONTENTS_VERSION);
+        out.put_u64_le(self.place.index);
+        out.put_u64_le(self.place.term);
+        out.put_u64_le(self.place.running_hash);
+        out.put_u64_le(self.state_bytes);
+        out.put_u64_le(self.origin.cluster.get());
+        out.put_u64_le(self.origin.member.get());
+        out.into()
+    }
+
+    /// Decodes and checks the metadata of a snapshot, which may come from another member. That member prints the error in its log.
+    pub(in crate::node) fn of(manifest: &Manifest) -> Result<Self, String> {
+        let mut from = manifest.metadata.clone();
+        if from.len() != CONTENTS_BYTES || from.get_u8() != CONTENTS_VERSION {
+            return Err("its metadata are of another version".to_owned());
+        }
+        let place = Place {
+            index: from.get_u64_le(),
+            term: from.get_u64_le(),
+            running_hash: from.get_u64_le(),
+        };
+        let state_bytes = from.get_u64_le();
+        let (cluster, member) = (
+            ClusterId::new(from.get_u64_le()),
+            MemberId::new(from.get_u64_le()),
+        );
+        let (Some(cluster), Some(member)) = (cluster, member) else {
+            return Err("its metadata do not say where it was taken".to_owned());
+        };
+        let origin = Origin { cluster, member };
+        if manifest.index > INDEX_MAX {
+            return Err(format!(
+                "it ends with entry {}, which is above the maximum log index",
+                manifest.index
+            ));
+        }
+        if place.index == 0 || place.index > manifest.index || place.term > manifest.term {
+            return Err(format!(
+                "its metadata name operation {} of term {}, which a log up to entry {} of term {} does not hold",
+                place.index, place.term, manifest.index, manifest.term
+            ));
+        }
+        if state_bytes > manifest.whole.bytes {
+            return Err(format!(
+                "its metadata name a state of {state_bytes} bytes, but the whole snapshot has only {}",
+                manifest.whole.bytes
+            ));
+        }
+        Ok(Self {
+            place,
+            state_bytes,
+            origin,
+        })
+    }
+}
+
+/// The last entry that a snapshot covers.
+pub(in crate::node) fn position(manifest: &Manifest) -> LogPosition {
+    LogPosition {
+        index: manifest.index,
+        term: manifest.term,
+    }
+}
+
+/// The base of a log that is compacted up to a snapshot.
+pub(in crate::node) fn base(manifest: &Manifest) -> Result<Base, String> {
+    let Place {
+        index, running_hash, ..
+    } = Contents::of(manifest)?.place;
+    Ok(Base {
+        position: position(manifest),
+        operation_index: index,
+        running_hash,
+    })
+}
+
+#[cfg(test)]
+pub(super) mod tests {
+    use raftlog_storage::snapshots::Whole;
+
+    use super::*;
+
+    pub(in crate::snapshot) fn manifest(contents: Contents, bytes: u64) -> Manifest {
+        Manifest {
+            index: 9,
+            term: 3,
+            metadata: contents.encode(),
+            whole: Whole { bytes, crc: 0 },
+        }
+    }
+
+    pub(in crate::snapshot) fn origin() -> Origin {
+        Origin {
+            cluster: ClusterId::new(21).unwrap(),
+            member: MemberId::new(22).unwrap(),
+        }
+    }
+
+    fn contents() -> Contents {
+        Contents {
+            place: Place {
+                index: 7,
+                term: 2,
+                running_hash: 11,
+            },
+            state_bytes: 4,
+            origin: origin(),
+        }
+    }
+
+    #[test]
+    fn metadata_that_contradict_the_manifest_are_refused() {
+        let valid = contents();
+        let with = |place| Contents { place, ..valid };
+        let cases = [
+            ("valid", valid, 4, true),
+            ("state longer than the snapshot", valid, 3, false),
+            (
+                "no operation",
+                with(Place {
+                    index: 0,
+                    ..valid.place
+                }),
+                4,
+                false,
+            ),
+            (
+                "more operations than entries",
+                with(Place {
+                    index: 10,
+                    ..valid.place
+                }),
+                4,
+                false,
+            ),
+            (
+                "later term than the last entry",
+                with(Place {
+                    term: 4,
+                    ..valid.place
+                }),
+                4,
+                false,
+            ),
+        ];
+        for (name, contents, bytes, accepted) in cases {
+            let decoded = Contents::of(&manifest(contents, bytes));
+            assert_eq!(decoded.is_ok(), accepted, "{name}: {decoded:?}");
+            assert!(decoded.is_err() || decoded == Ok(contents), "{name}");
+        }
+    }
+
+    #[test]
+    fn metadata_without_a_member_or_too_short_are_refused() {
+        let mut without_member = contents().encode().to_vec();
+        without_member[CONTENTS_BYTES - 8..].fill(0);
+        for metadata in [without_member.into(), Bytes::from_static(b"\x01")] {
+            let manifest = Manifest {
+                metadata,
+                ..manifest(contents(), 4)
+            };
+            assert!(Contents::of(&manifest).is_err(), "{manifest:?}");
+        }
+    }
+}

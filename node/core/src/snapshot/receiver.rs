@@ -1,0 +1,359 @@
+//! Receives a snapshot from the leader and installs it. The data go to disk, the log is truncated where it contradicts them, the snapshot
+//! is saved, its replicated state is read back, and the core starts from it. Each step is on disk before the next begins, so the process
+//! may end at any point: after a restart the transfer resumes, or recovery finds the saved snapshot.
+//!
+//! The leader prints the reason of a refusal in its log.
+
+use bytes::Bytes;
+use raftlog_raft::durability::Ticket;
+use raftlog_raft::feature::Supports;
+use raftlog_raft::ids::MemberId;
+use raftlog_raft::replicated_state::{Decoder, ReplicatedState};
+use raftlog_raft::time::Time;
+use raftlog_raft::{Raft, RoleName};
+use raftlog_storage::snapshots::{Manifest, Refused, SnapshotEvent, Snapshots};
+
+use super::contents::{self, Contents};
+use super::replicated_state::{self, ReplicatedStateError};
+use crate::api::{InstallSnapshot, SnapshotAnswer, SnapshotId, SnapshotPart};
+
+/// Marks the IDs of the receiver's reads.
+const READ_ID_BIT: u64 = 1 << 61;
+
+/// The snapshot that is being received, if any.
+#[derive(Debug, Default)]
+pub(in crate::node) struct SnapshotReceiver {
+    incoming: Option<Incoming>,
+    last_read: u64,
+}
+
+#[derive(Debug)]
+struct Incoming {
+    from: MemberId,
+    manifest: Manifest,
+    stage: Stage,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Receiving,
+    /// All data are here. The log is being truncated where it contradicts them.
+    TruncatingLog(Ticket),
+    Saving,
+    /// The snapshot is on disk. `decoder` has the first `bytes` of its replicated state.
+    ReadingReplicatedState {
+        decoder: Box<Decoder>,
+        bytes: u64,
+        is_reading: bool,
+    },
+}
+
+/// The next action for the node.
+#[derive(Debug, PartialEq)]
+pub(in crate::node) enum Step {
+    /// Send a response to the leader.
+    Respond(MemberId, SnapshotId, SnapshotAnswer),
+    /// Start the core from the snapshot, which is on disk.
+    Install(MemberId, Manifest, Box<ReplicatedState>),
+    /// Stop the node: the snapshot on disk cannot be used.
+    Stop(String),
+}
+
+impl Incoming {
+    fn id(&self) -> SnapshotId {
+        SnapshotId::of(&self.manifest)
+    }
+
+    fn respond(&self, answer: SnapshotAnswer) -> Step {
+        Step::Respond(self.from, self.id(), answer)
+    }
+
+    /// Whether the store is receiving this snapshot, and not a snapshot that was taken here since.
+    fn is_received_by(&self, snapshots: &Snapshots) -> bool {
+        snapshots
+            .incoming()
+            .is_some_and(|(index, _)| index == self.manifest.index)
+    }
+}
+
+impl SnapshotReceiver {
+    /// Whether a snapshot is being received. Meanwhile this member takes none.
+    pub(in crate::node) fn is_under_way(&self) -> bool {
+        self.incoming.is_some()
+    }
+
+    /// Takes a message from a leader.
+    pub(in crate::node) fn message(
+        &mut self,
+        now: Time,
+        message: InstallSnapshot,
+        raft: &mut Raft,
+        snapshots: &mut Snapshots,
+    ) -> Vec<Step> {
+        let InstallSnapshot { from, term, part, .. } = message;
+        raft.observe_peer_term(now, term);
+        let id = match &part {
+            SnapshotPart::Offer(manifest) => SnapshotId::of(manifest),
+            SnapshotPart::Data { id, .. } => *id,
+        };
+        // The core has adopted a later term by now, unless no election can have reached it.
+        let answer = if term == raft.term() {
+            match part {
+                SnapshotPart::Offer(manifest) => self.offer(from, manifest, raft, snapshots),
+                SnapshotPart::Data { id, offset, data } => self.data(id, offset, &data, snapshots),
+            }
+        } else {
+            Some(SnapshotAnswer::Refused("it is in another term".to_owned()))
+        };
+        let mut steps: Vec<Step> = answer
+            .map(|answer| Step::Respond(from, id, answer))
+            .into_iter()
+            .collect();
+        steps.extend(self.truncate_log(now, raft, snapshots));
+        steps
+    }
+
+    fn offer(
+        &mut self,
+        from: MemberId,
+        manifest: Manifest,
+        raft: &Raft,
+        snapshots: &mut Snapshots,
+    ) -> Option<SnapshotAnswer> {
+        let refused = |why: String| Some(SnapshotAnswer::Refused(why));
+        if raft.role() == RoleName::Leader {
+            return refused("it is the leader".to_owned());
+        }
+        if !raft.accepts_snapshot(manifest.index) {
+            return Some(SnapshotAnswer::Installed);
+        }
+        if let Some(incoming) = &mut self.incoming
+            && !matches!(incoming.stage, Stage::Receiving)
+        {
+            if incoming.manifest != manifest {
+                return refused("it is installing another snapshot".to_owned());
+            }
+            // The response follows when the snapshot is installed.
+            incoming.from = from;
+            return None;
+        }
+        if let Err(why) = Contents::of(&manifest).and_then(|contents| check(&manifest, &contents, raft)) {
+            return refused(why);
+        }
+        match snapshots.begin(manifest.clone(), true) {
+            Ok(offset) => {
+                let stage = Stage::Receiving;
+                self.incoming = Some(Incoming {
+                    from,
+                    manifest,
+                    stage,
+                });
+                Some(SnapshotAnswer::GoOnAt(offset))
+            }
+            Err(why) => refused(why.to_string()),
+        }
+    }
+
+    /// Ignores data out of order: the leader sends them again from the offset in the last response.
+    fn data(
+        &mut self,
+        id: SnapshotId,
+        offset: u64,
+        data: &Bytes,
+        snapshots: &mut Snapshots,
+    ) -> Option<SnapshotAnswer> {
+        let incoming = self.incoming.as_ref()?;
+        if incoming.id() != id || !matches!(incoming.stage, Stage::Receiving) {
+            return None;
+        }
+        if !incoming.is_received_by(snapshots) {
+            self.incoming = None;
+            return None;
+        }
+        match snapshots.receive(offset, data) {
+            Ok(()) | Err(Refused::OutOfOrder { .. } | Refused::Busy) => None,
+            Err(why) => {
+                self.incoming = None;
+                Some(SnapshotAnswer::Refused(why.to_string()))
+            }
+        }
+    }
+
+    /// Once all data are here, truncates the log where it contradicts them.
+    fn truncate_log(&mut self, now: Time, raft: &mut Raft, snapshots: &mut Snapshots) -> Option<Step> {
+        let incoming = self.incoming.as_mut()?;
+        let all = (incoming.manifest.index, incoming.manifest.whole.bytes);
+        if !matches!(incoming.stage, Stage::Receiving) || snapshots.incoming() != Some(all) {
+            return None;
+        }
+        match raft.prepare_snapshot(now, contents::position(&incoming.manifest)) {
+            Some(ticket) => {
+                incoming.stage = Stage::TruncatingLog(ticket);
+                None
+            }
+            None => self.abandon(snapshots),
+        }
+    }
+
+    /// The log has received all entries that the snapshot covers.
+    fn abandon(&mut self, snapshots: &mut Snapshots) -> Option<Step> {
+        let incoming = self.incoming.take()?;
+        if incoming.is_received_by(snapshots) {
+            snapshots.abandon();
+        }
+        Some(incoming.respond(SnapshotAnswer::Installed))
+    }
+
+    /// Continues once the disk or the core has made progress.
+    pub(in crate::node) fn poll(
+        &mut self,
+        now: Time,
+        raft: &Raft,
+        snapshots: &mut Snapshots,
+    ) -> Option<Step> {
+        let incoming = self.incoming.as_ref()?;
+        match incoming.stage {
+            // Another leader may have sent the entries, this member may lead, or its log may have room again.
+            Stage::Receiving if !raft.accepts_snapshot(incoming.manifest.index) => self.abandon(snapshots),
+            // The sender no longer leads, or cannot be reached. The received data stay on disk in case the same snapshot is offered
+            // again. Meanwhile this member may take its own snapshot.
+            Stage::Receiving if raft.leader() != Some(incoming.from) || !raft.has_live_leader(now) => {
+                self.incoming = None;
+                None
+            }
+            Stage::TruncatingLog(ticket) if raft.is_persisted(ticket) => self.save(raft, snapshots),
+            Stage::ReadingReplicatedState {
+                is_reading: false, ..
+            } => self.read_replicated_state(snapshots, raft.config().supports),
+            _ => None,
+        }
+    }
+
+    /// The truncation of the log is on disk.
+    fn save(&mut self, raft: &Raft, snapshots: &mut Snapshots) -> Option<Step> {
+        let incoming = self.incoming.as_mut()?;
+        if !raft.accepts_snapshot(incoming.manifest.index) {
+            return self.abandon(snapshots);
+        }
+        if !incoming.is_received_by(snapshots) {
+            self.incoming = None;
+            return None;
+        }
+        match snapshots.finish() {
+            Ok(()) => {
+                incoming.stage = Stage::Saving;
+                None
+            }
+            Err(why) => {
+                let incoming = self.incoming.take()?;
+                Some(incoming.respond(SnapshotAnswer::Refused(why.to_string())))
+            }
+        }
+    }
+
+    /// Takes an event of the snapshot store.
+    pub(in crate::node) fn snapshot_event(
+        &mut self,
+        event: &SnapshotEvent,
+        snapshots: &Snapshots,
+    ) -> Option<Step> {
+        let own_read = READ_ID_BIT | self.last_read;
+        let incoming = self.incoming.as_mut()?;
+        match event {
+            SnapshotEvent::Synced(bytes) if incoming.is_received_by(snapshots) => {
+                Some(incoming.respond(SnapshotAnswer::Received(*bytes)))
+            }
+            SnapshotEvent::Saved(index) if *index == incoming.manifest.index => {
+                incoming.stage = Stage::ReadingReplicatedState {
+                    decoder: Box::new(Decoder::new(*index)),
+                    bytes: 0,
+                    is_reading: false,
+                };
+                None
+            }
+            SnapshotEvent::Read { id, data } if *id == own_read => {
+                if let Stage::ReadingReplicatedState {
+                    decoder,
+                    bytes,
+                    is_reading,
+                } = &mut incoming.stage
+                {
+                    *is_reading = false;
+                    *bytes += data.len() as u64;
+                    decoder.push(data.clone());
+                }
+                None
+            }
+            SnapshotEvent::Damaged { id, damage } if *id == own_read => Some(Step::Stop(damage.to_string())),
+            _ => None,
+        }
+    }
+
+    /// Reads the next chunk of the replicated state, or decodes it when it is complete.
+    fn read_replicated_state(&mut self, snapshots: &mut Snapshots, supports: Supports) -> Option<Step> {
+        let incoming = self.incoming.as_mut()?;
+        let Stage::ReadingReplicatedState {
+            decoder,
+            bytes,
+            is_reading,
+        } = &mut incoming.stage
+        else {
+            return None;
+        };
+        let manifest = &incoming.manifest;
+        let start = match Contents::of(manifest) {
+            Ok(contents) => contents.state_bytes,
+            Err(why) => return Some(unusable(snapshots, manifest, &why)),
+        };
+        let offset = start + *bytes;
+        if offset < manifest.whole.bytes {
+            self.last_read += 1;
+            return match snapshots.read(READ_ID_BIT | self.last_read, manifest.index, offset) {
+                Ok(()) => {
+                    *is_reading = true;
+                    None
+                }
+                Err(Refused::Busy) => None,
+                Err(why) => Some(unusable(snapshots, manifest, &why.to_string())),
+            };
+        }
+        let decoder = std::mem::replace(decoder.as_mut(), Decoder::new(manifest.index));
+        match replicated_state::decoded(manifest, decoder, supports) {
+            Ok(replicated_state) => {
+                let Incoming { from, manifest, .. } = self.incoming.take()?;
+                Some(Step::Install(from, manifest, Box::new(replicated_state)))
+            }
+            Err(ReplicatedStateError::Damaged(why)) => Some(unusable(snapshots, manifest, &why)),
+            Err(ReplicatedStateError::Unsupported(why)) => Some(Step::Stop(why)),
+        }
+    }
+}
+
+/// Checks that a leader's snapshot agrees with the entries that are committed here.
+fn check(manifest: &Manifest, contents: &Contents, raft: &Raft) -> Result<(), String> {
+    let (log, last, place) = (raft.log(), manifest.index, contents.place);
+    let (base, commit) = (log.base().position.index, raft.commit());
+    if last > commit {
+        return Ok(());
+    }
+    let differs = last <= base
+        || log.term_at(last) != Some(manifest.term)
+        || log.operation_index_at(last) != place.index
+        || log
+            .running_hash_at(last)
+            .is_some_and(|hash| hash != place.running_hash);
+    if differs {
+        return Err(format!(
+            "it ends with entry {last} of term {} and operation {}, running hash {:016x}, which differs from this node's committed log",
+            manifest.term, place.index, place.running_hash
+        ));
+    }
+    Ok(())
+}
+
+fn unusable(snapshots: &Snapshots, manifest: &Manifest, why: &str) -> Step {
+    let file = snapshots.file(manifest.index);
+    Step::Stop(format!(
+        "{file} cannot be used: {why}: check the disk and start again"
+    ))
+}

@@ -1,0 +1,125 @@
+//! Reads the replicated state out of a snapshot.
+
+use raftlog_raft::entry::DecodeError;
+use raftlog_raft::feature::Supports;
+use raftlog_raft::replicated_state::{Decoder, ReplicatedState};
+use raftlog_storage::snapshots::{Manifest, Snapshots};
+use raftlog_storage::{Disk, OpenError};
+
+use super::contents::Contents;
+
+/// Why the replicated state of a snapshot cannot be used.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::node) enum ReplicatedStateError {
+    /// It is damaged, or belongs to another snapshot.
+    Damaged(String),
+    /// This version does not support its feature level. The text says what to do.
+    Unsupported(String),
+}
+
+impl From<String> for ReplicatedStateError {
+    fn from(problem: String) -> Self {
+        Self::Damaged(problem)
+    }
+}
+
+/// The error of a folder whose feature level is not supported.
+pub(in crate::node) fn unsupported(folder: &str, why: &str) -> OpenError {
+    OpenError::Identity(format!("cannot use data folder {folder}: {why}"))
+}
+
+/// The replicated state of a snapshot. `decoder` has received all its data after the replicator's state.
+pub(in crate::node) fn decoded(
+    manifest: &Manifest,
+    decoder: Decoder,
+    supports: Supports,
+) -> Result<ReplicatedState, ReplicatedStateError> {
+    let place = Contents::of(manifest)?.place;
+    let check_level = |level| supports.check(level).map_err(ReplicatedStateError::Unsupported);
+    let replicated_state = match decoder.finish() {
+        Ok(replicated_state) => replicated_state,
+        Err(error) => {
+            if let DecodeError::FeatureLevel(level) = error {
+                check_level(level)?;
+            }
+            return Err(ReplicatedStateError::Damaged(format!(
+                "its replicated state is {error}"
+            )));
+        }
+    };
+    check_level(replicated_state.feature_level)?;
+    if (replicated_state.operation_index, replicated_state.running_hash) != (place.index, place.running_hash)
+    {
+        return Err(ReplicatedStateError::Damaged(format!(
+            "its replicated state ends with operation {} and running hash {:016x}, its metadata name operation {} and {:016x}",
+            replicated_state.operation_index, replicated_state.running_hash, place.index, place.running_hash
+        )));
+    }
+    Ok(replicated_state)
+}
+
+/// Reads the replicated state of a snapshot from disk while the node opens.
+pub(in crate::node) fn read(
+    snapshots: &Snapshots,
+    disk: &mut dyn Disk,
+    manifest: &Manifest,
+    supports: Supports,
+) -> Result<ReplicatedState, OpenError> {
+    let corrupt = |problem| OpenError::Corrupt {
+        file: snapshots.file(manifest.index),
+        offset: 0,
+        problem,
+    };
+    let mut offset = Contents::of(manifest).map_err(corrupt)?.state_bytes;
+    let mut decoder = Decoder::new(manifest.index);
+    while offset < manifest.whole.bytes {
+        let data = snapshots.read_now(disk, manifest.index, offset)?;
+        assert!(
+            !data.is_empty(),
+            "a read before the end of a snapshot returns data"
+        );
+        offset += data.len() as u64;
+        decoder.push(data);
+    }
+    decoded(manifest, decoder, supports).map_err(|error| match error {
+        ReplicatedStateError::Damaged(problem) => corrupt(problem),
+        ReplicatedStateError::Unsupported(why) => unsupported(&disk.folder(), &why),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::membership::Configuration;
+
+    use super::*;
+    use crate::api::Place;
+    use crate::snapshot::contents::tests::{manifest, origin};
+
+    #[test]
+    fn replicated_state_at_another_operation_than_the_metadata_is_refused() {
+        let replicated_state = ReplicatedState {
+            operation_index: 7,
+            running_hash: 11,
+            ..ReplicatedState::new(Configuration::default())
+        };
+        let mut bytes = Vec::new();
+        replicated_state.encode(&mut bytes);
+        for (index, accepted) in [(7, true), (6, false)] {
+            let place = Place {
+                index,
+                term: 2,
+                running_hash: 11,
+            };
+            let contents = Contents {
+                place,
+                state_bytes: 0,
+                origin: origin(),
+            };
+            let manifest = manifest(contents, bytes.len() as u64);
+            let mut decoder = Decoder::new(manifest.index);
+            decoder.push(bytes.clone().into());
+            let decoded = decoded(&manifest, decoder, Supports::default());
+            assert_eq!(decoded.is_ok(), accepted, "{index}");
+        }
+    }
+}

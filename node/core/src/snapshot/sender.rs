@@ -1,0 +1,264 @@
+//! Sends snapshots to followers that need entries which the leader's log no longer holds. Each follower has one transfer. The sender
+//! reads the data from disk chunk by chunk and limits the bytes in flight. When messages are lost, the core requests the snapshot again,
+//! and the transfer resumes at the offset that the follower names.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_raft::ids::{LogIndex, MemberId};
+use raftlog_raft::time::Time;
+use raftlog_storage::snapshots::{Manifest, Refused, Snapshots};
+
+use crate::api::{SnapshotAnswer, SnapshotId, SnapshotPart};
+
+/// Data sent to one follower that it has not reported as stored.
+const WINDOW_BYTES: u64 = 1 << 20;
+/// The core requests a snapshot with every heartbeat. After this many requests without a response, the follower is offered the snapshot
+/// again. A broken connection interrupts the transfer at once; this covers other losses.
+const UNANSWERED_REQUESTS_MAX: u32 = 10;
+/// Each unanswered offer doubles that number, up to this multiple: over a slow link, a chunk takes longer than a few heartbeats, and another
+/// offer would begin it again.
+const PATIENCE_MAX: u32 = 16;
+/// Marks the IDs of the sender's reads.
+const READ_ID_BIT: u64 = 1 << 62;
+
+/// All transfers of this leader.
+#[derive(Debug, Default)]
+pub(in crate::node) struct SnapshotSender {
+    transfers: BTreeMap<MemberId, Transfer>,
+    /// Pending reads: the follower, the snapshot and the offset.
+    reads: BTreeMap<u64, (MemberId, SnapshotId, u64)>,
+    last_read: u64,
+}
+
+/// The transfer to one follower.
+#[derive(Debug)]
+struct Transfer {
+    manifest: Manifest,
+    /// Offset of the next chunk to send; `None` until the follower has named the first.
+    next: Option<u64>,
+    /// Bytes on the follower's disk.
+    received: u64,
+    is_reading: bool,
+    /// Requests of the core since the follower's last response.
+    unanswered: u32,
+    /// Multiple of [`UNANSWERED_REQUESTS_MAX`] before the next offer.
+    patience: u32,
+    /// The reason of the follower's last refusal.
+    refused: Option<String>,
+    /// When the core requested it last.
+    requested_at: Time,
+}
+
+impl Transfer {
+    fn new(manifest: Manifest, now: Time) -> Self {
+        Self {
+            manifest,
+            next: None,
+            received: 0,
+            is_reading: false,
+            unanswered: 0,
+            patience: 1,
+            refused: None,
+            requested_at: now,
+        }
+    }
+
+    fn id(&self) -> SnapshotId {
+        SnapshotId::of(&self.manifest)
+    }
+
+    /// The offset to read next, if the window has room and no read is pending.
+    fn next_read(&self) -> Option<u64> {
+        let next = self.next?;
+        let is_due = next < self.manifest.whole.bytes && next - self.received.min(next) < WINDOW_BYTES;
+        (is_due && !self.is_reading).then_some(next)
+    }
+}
+
+/// The state of a transfer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::node) enum Sending {
+    /// The follower is receiving the snapshot that ends with the entry `last`, and has this many bytes of it on its disk.
+    To { last: LogIndex, received: u64 },
+    /// The follower refuses the snapshot.
+    Refused,
+}
+
+/// The state of a transfer after a response.
+#[derive(Debug, PartialEq, Eq)]
+pub(in crate::node) enum Outcome {
+    UnderWay,
+    /// The follower has everything that the snapshot covers.
+    Done,
+    /// The follower refuses the snapshot, for a reason that it has not given before.
+    Refused(String),
+}
+
+impl SnapshotSender {
+    /// The core reports that a follower needs a snapshot. Returns the message to send, and whether it begins a transfer. Snapshots that
+    /// end before `base`, where the leader's log begins, are too old.
+    pub(in crate::node) fn request(
+        &mut self,
+        now: Time,
+        member: MemberId,
+        base: LogIndex,
+        snapshots: &Snapshots,
+    ) -> Option<(SnapshotPart, bool)> {
+        let newest = snapshots.newest().filter(|newest| newest.index >= base)?;
+        let under_way = self.transfers.get_mut(&member).filter(|transfer| {
+            let mut stored = snapshots.manifests();
+            transfer.manifest.index >= base && stored.any(|manifest| *manifest == transfer.manifest)
+        });
+        let Some(transfer) = under_way else {
+            let manifest = newest.clone();
+            self.transfers
+                .insert(member, Transfer::new(manifest.clone(), now));
+            return Some((SnapshotPart::Offer(manifest), true));
+        };
+        transfer.requested_at = now;
+        transfer.unanswered += 1;
+        if transfer.unanswered < UNANSWERED_REQUESTS_MAX * transfer.patience {
+            return None;
+        }
+        transfer.unanswered = 0;
+        transfer.patience = (transfer.patience * 2).min(PATIENCE_MAX);
+        transfer.next = None;
+        Some((SnapshotPart::Offer(transfer.manifest.clone()), false))
+    }
+
+    /// Takes a follower's response.
+    pub(in crate::node) fn response(
+        &mut self,
+        from: MemberId,
+        id: SnapshotId,
+        answer: SnapshotAnswer,
+    ) -> Outcome {
+        let Some(transfer) = self
+            .transfers
+            .get_mut(&from)
+            .filter(|transfer| transfer.id() == id)
+        else {
+            return Outcome::UnderWay;
+        };
+        transfer.unanswered = 0;
+        let bytes = transfer.manifest.whole.bytes;
+        match answer {
+            SnapshotAnswer::GoOnAt(offset) if offset <= bytes => {
+                transfer.next = Some(offset);
+                transfer.received = offset;
+                transfer.refused = None;
+                Outcome::UnderWay
+            }
+            SnapshotAnswer::Received(offset) if offset <= bytes => {
+                transfer.received = transfer.received.max(offset);
+                transfer.patience = 1;
+                Outcome::UnderWay
+            }
+            // An offset beyond the end breaks the protocol: ignored.
+            SnapshotAnswer::GoOnAt(_) | SnapshotAnswer::Received(_) => Outcome::UnderWay,
+            SnapshotAnswer::Installed => {
+                self.transfers.remove(&from);
+                Outcome::Done
+            }
+            SnapshotAnswer::Refused(why) => {
+                transfer.next = None;
+                if transfer.refused.as_ref() == Some(&why) {
+                    return Outcome::UnderWay;
+                }
+                transfer.refused = Some(why.clone());
+                Outcome::Refused(why)
+            }
+        }
+    }
+
+    /// The state of the transfer to a follower, if there is any.
+    pub(in crate::node) fn sending(&self, member: MemberId) -> Option<Sending> {
+        let transfer = self.transfers.get(&member)?;
+        Some(if transfer.refused.is_some() {
+            Sending::Refused
+        } else {
+            Sending::To {
+                last: transfer.manifest.index,
+                received: transfer.received,
+            }
+        })
+    }
+
+    /// The followers that are receiving the snapshot that ends with this entry.
+    pub(in crate::node) fn receivers(&self, last: LogIndex) -> impl Iterator<Item = MemberId> {
+        let of = self
+            .transfers
+            .iter()
+            .filter(move |(_, transfer)| transfer.manifest.index == last && transfer.refused.is_none());
+        of.map(|(&member, _)| member)
+    }
+
+    /// Messages to a member may be lost. The core's next request offers it the same snapshot again, and it keeps the received chunks.
+    pub(in crate::node) fn interrupted(&mut self, member: MemberId) {
+        if let Some(transfer) = self.transfers.get_mut(&member) {
+            transfer.next = None;
+            transfer.unanswered = UNANSWERED_REQUESTS_MAX * PATIENCE_MAX;
+        }
+    }
+
+    /// Ends transfers that the core has not requested for this long: the follower does not respond, or needs no snapshot any more.
+    pub(in crate::node) fn end_unrequested(&mut self, now: Time, within: Duration) {
+        self.transfers
+            .retain(|_, transfer| now < transfer.requested_at + within);
+    }
+
+    /// Ends all transfers: this member no longer leads.
+    pub(in crate::node) fn stop(&mut self) {
+        self.transfers.clear();
+    }
+
+    /// Starts the reads that are due.
+    pub(in crate::node) fn poll(&mut self, snapshots: &mut Snapshots) {
+        let mut removed = Vec::new();
+        for (&member, transfer) in &mut self.transfers {
+            let Some(offset) = transfer.next_read() else {
+                continue;
+            };
+            let read = READ_ID_BIT | (self.last_read + 1);
+            match snapshots.read(read, transfer.manifest.index, offset) {
+                Ok(()) => {
+                    self.last_read += 1;
+                    transfer.is_reading = true;
+                    self.reads.insert(read, (member, transfer.id(), offset));
+                }
+                Err(Refused::Busy) => {}
+                Err(_) => removed.push(member),
+            }
+        }
+        // The core's next request begins a transfer of a newer snapshot.
+        for member in removed {
+            self.transfers.remove(&member);
+        }
+    }
+
+    /// Takes the data of a read, `None` if the snapshot was removed or is damaged. Returns the message to send; `None` if the read is not
+    /// the sender's, or its transfer has ended.
+    pub(in crate::node) fn read_done(
+        &mut self,
+        read: u64,
+        data: Option<Bytes>,
+    ) -> Option<(MemberId, SnapshotPart)> {
+        let (member, id, offset) = self.reads.remove(&read)?;
+        let transfer = self
+            .transfers
+            .get_mut(&member)
+            .filter(|transfer| transfer.id() == id)?;
+        transfer.is_reading = false;
+        let Some(data) = data else {
+            self.transfers.remove(&member);
+            return None;
+        };
+        if transfer.next != Some(offset) || data.is_empty() {
+            return None;
+        }
+        transfer.next = Some(offset + data.len() as u64);
+        Some((member, SnapshotPart::Data { id, offset, data }))
+    }
+}

@@ -1,0 +1,108 @@
+//! Execution marks of a node whose replicator executes only on the leader.
+
+use std::time::Duration;
+
+use super::node::{TestNode, empty_disk, executed_through};
+use crate::{FromReplicator, ReplicatorEvent, ToReplicator};
+
+/// The only voter of its cluster, with three operations. Its replicator is connected and empty.
+fn node_with_replicator(on_leader: bool) -> TestNode {
+    let mut node = TestNode::single_voter(empty_disk());
+    node.run(Duration::from_secs(10));
+    node.submit(1..=3);
+    node.connect_replicator(on_leader);
+    node
+}
+
+fn execute(node: &mut TestNode, through: u64, leading_term: Option<u64>) {
+    let progress = executed_through(through, leading_term);
+    node.replicator_message(FromReplicator::Progress(progress));
+}
+
+/// The term and the mark of each [`ToReplicator::Leading`] since the last call.
+fn leading_messages(node: &mut TestNode) -> Vec<(Option<u64>, u64)> {
+    let leading = |message: ToReplicator| match message {
+        ToReplicator::Leading(leading) => Some((leading.leads, leading.execute_after)),
+        _ => None,
+    };
+    let messages = std::mem::take(&mut node.to_replicator);
+    messages.into_iter().filter_map(leading).collect()
+}
+
+fn mark(node: &TestNode) -> u64 {
+    node.status().execution_mark
+}
+
+fn entries(node: &TestNode) -> u64 {
+    node.status().last_log_index
+}
+
+#[test]
+fn leader_marks_execution_at_intervals_and_tells_its_replicator() {
+    let mut node = node_with_replicator(true);
+    let term = node.status().term;
+    assert_eq!(leading_messages(&mut node), [(Some(term), 0)]);
+    let before = entries(&node);
+    execute(&mut node, 1, Some(term));
+    assert_eq!(
+        (mark(&node), leading_messages(&mut node)),
+        (1, vec![(Some(term), 1)])
+    );
+    // The next mark waits for the interval and covers both operations.
+    execute(&mut node, 2, Some(term));
+    execute(&mut node, 3, Some(term));
+    assert_eq!(mark(&node), 1);
+    node.run(Duration::from_secs(1));
+    assert_eq!(
+        (mark(&node), leading_messages(&mut node)),
+        (3, vec![(Some(term), 3)])
+    );
+    assert_eq!(entries(&node), before + 2);
+    node.run(Duration::from_secs(10));
+    assert_eq!(
+        entries(&node),
+        before + 2,
+        "no mark without newly executed operations"
+    );
+}
+
+#[test]
+fn progress_counts_only_after_the_replicator_knows_the_term() {
+    let mut node = node_with_replicator(true);
+    let term = node.status().term;
+    execute(&mut node, 3, Some(term));
+    node.submit(4..=5);
+    node.replicator_event(ReplicatorEvent::Closed);
+    leading_messages(&mut node);
+    node.connect_replicator(true);
+    assert_eq!(leading_messages(&mut node), [(Some(term), 3)]);
+    execute(&mut node, 5, None);
+    node.run(Duration::from_secs(1));
+    assert_eq!(mark(&node), 3);
+    execute(&mut node, 9, Some(term));
+    node.run(Duration::from_secs(1));
+    assert_eq!(mark(&node), 5, "no more than is committed");
+}
+
+#[test]
+fn mark_survives_a_restart_and_the_next_term_continues_after_it() {
+    let mut node = node_with_replicator(true);
+    let term = node.status().term;
+    execute(&mut node, 2, Some(term));
+    assert_eq!(mark(&node), 2);
+    let mut restarted = TestNode::single_voter(node.disk);
+    restarted.run(Duration::from_secs(10));
+    restarted.connect_replicator(true);
+    let next_term = restarted.status().term;
+    assert!(next_term > term);
+    assert_eq!(leading_messages(&mut restarted), [(Some(next_term), 2)]);
+}
+
+#[test]
+fn no_marks_where_every_replicator_executes() {
+    let mut node = node_with_replicator(false);
+    execute(&mut node, 3, None);
+    node.run(Duration::from_secs(1));
+    assert!(leading_messages(&mut node).is_empty());
+    assert_eq!(mark(&node), 0);
+}

@@ -1,0 +1,91 @@
+//! Folders and clusters of another version. The later version supports [`FeatureLevel::REHEARSED`], which no program does.
+
+use std::time::Duration;
+
+use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::ids::ClusterId;
+use raftlog_storage::simulated::MemoryDisk;
+use raftlog_storage::{Disk as _, OpenError};
+
+use super::follower::invitation;
+use super::node::{TestNode, config, empty_disk, waiting_config};
+use crate::NodeConfig;
+
+const REFUSAL: &str = "the cluster is at feature level 2, which cannot be lowered, and this version supports level 1: run a version that \
+                       supports level 2";
+
+fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
+    let config = NodeConfig {
+        supports,
+        ..config(1)
+    };
+    let mut node = TestNode::open(config, disk.clone())?;
+    node.run(Duration::from_secs(10));
+    Ok(node)
+}
+
+fn level(node: &TestNode) -> Option<FeatureLevel> {
+    node.status().feature_level
+}
+
+#[test]
+fn later_version_raises_the_feature_level_permanently() {
+    let earlier = start(&empty_disk(), Supports::default()).unwrap();
+    assert_eq!(level(&earlier), Some(FeatureLevel::FIRST));
+    let later = start(&earlier.disk, Supports::REHEARSAL).unwrap();
+    assert_eq!(level(&later), Some(FeatureLevel::REHEARSED));
+    let line = "Leader Node 1 raises the cluster's feature level from 1 to 2, as every member supports it";
+    assert!(
+        later.notices.iter().any(|notice| notice == line),
+        "{:?}",
+        later.notices
+    );
+    let refused = start(&later.disk, Supports::default()).err().unwrap().to_string();
+    assert_eq!(
+        refused,
+        format!("cannot use data folder {}: {REFUSAL}", later.disk.folder())
+    );
+    let again = start(&later.disk, Supports::REHEARSAL).unwrap();
+    assert_eq!(level(&again), Some(FeatureLevel::REHEARSED));
+    assert!(!again.notices.iter().any(|notice| notice == line));
+}
+
+#[test]
+fn version_that_dropped_the_level_names_the_version_to_run_first() {
+    let node = start(&empty_disk(), Supports::default()).unwrap();
+    let (min, max) = (FeatureLevel::REHEARSED, FeatureLevel::REHEARSED);
+    let refused = start(&node.disk, Supports::new(min, max).unwrap());
+    let refused = refused.err().unwrap().to_string();
+    assert!(
+        refused.contains("first run a version that supports both 1 and 2 on all nodes"),
+        "{refused}"
+    );
+}
+
+#[test]
+fn node_declines_an_invitation_to_a_cluster_of_a_higher_level() {
+    let invite = |supports| {
+        let config = NodeConfig {
+            supports,
+            ..waiting_config(1)
+        };
+        let mut node = TestNode::open(config, empty_disk()).unwrap();
+        for _ in 0..3 {
+            node.handle(invitation(9, FeatureLevel::REHEARSED));
+            node.run(Duration::from_millis(100));
+        }
+        node
+    };
+    let node = invite(Supports::default());
+    let status = node.status();
+    let why = format!("cannot join cluster 0000000000000009: {REFUSAL}");
+    assert_eq!(
+        (status.cluster_id, status.waiting_for.as_ref()),
+        (None, Some(&why))
+    );
+    let line = format!("Node 1 {why}");
+    let printed = node.notices.iter().filter(|notice| **notice == line);
+    assert_eq!(printed.count(), 1, "{:?}", node.notices);
+    let node = invite(Supports::REHEARSAL);
+    assert_eq!(node.node.cluster_id(), ClusterId::new(9));
+}

@@ -1,0 +1,40 @@
+//! How a node feeds its replicator.
+
+use std::time::Duration;
+
+use super::follower::Follower;
+use crate::{Input, Query};
+
+#[test]
+fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
+    let mut follower = Follower::invited();
+    follower.configure(follower.all());
+    follower.node.connect_replicator(false);
+    follower.append_operation();
+    assert_eq!(
+        follower.reported_commits(),
+        [1],
+        "no commit was reported recently"
+    );
+    for _ in 0..3 {
+        follower.append_operation();
+    }
+    assert_eq!(follower.reported_commits(), [0; 0]);
+    follower.node.run(Duration::from_millis(10));
+    assert_eq!(follower.reported_commits(), [4], "three commits share a report");
+    follower.node.run(Duration::from_millis(100));
+    assert_eq!(follower.reported_commits(), [0; 0]);
+
+    follower.append_operation();
+    follower.append_operation();
+    assert_eq!(follower.reported_commits(), [5]);
+    let query = Query {
+        id: 1,
+        query: "last".into(),
+        allow_stale: true,
+        until: follower.node.now + Duration::from_secs(1),
+    };
+    follower.node.handle(Input::Query(query));
+    follower.append_operation();
+    assert_eq!(follower.reported_commits(), [6, 7]);
+}

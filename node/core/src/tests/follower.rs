@@ -1,0 +1,152 @@
+//! A node whose leader, Node 2, is played by the test.
+
+use std::time::Duration;
+
+use raftlog_raft::entry::{Entry, Operation, Payload};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
+use raftlog_raft::log::Log;
+use raftlog_raft::membership::{Configuration, Member};
+use raftlog_raft::message::{AppendEntries, Body, LogPosition, Message};
+use raftlog_raft::replicated_state::ReplicatedState;
+use raftlog_storage::simulated::MemoryDisk;
+
+use super::node::{TestNode, empty_disk};
+use crate::{Input, Status, ToReplicator};
+
+pub(super) struct Follower {
+    pub(super) node: TestNode,
+    /// The leader's log.
+    log: Log,
+}
+
+/// Nodes 2 and 3.
+pub(super) fn others() -> Vec<Member> {
+    let member = |node| Member {
+        id: MemberId::new(u64::from(node)).unwrap(),
+        node,
+        peer_address: format!("node{node}:5001"),
+        client_address: format!("node{node}:5001"),
+        voter: true,
+    };
+    vec![member(2), member(3)]
+}
+
+pub(super) fn invitation(cluster: u64, level: FeatureLevel) -> Input {
+    Input::Invited {
+        cluster_id: ClusterId::new(cluster).unwrap(),
+        bootstrap: others(),
+        level,
+    }
+}
+
+impl Follower {
+    fn new(node: TestNode, bootstrap: Vec<Member>) -> Self {
+        let replicated_state = ReplicatedState::new(Configuration::new(0, bootstrap));
+        let log = Log::new(replicated_state, 1 << 20);
+        Self { node, log }
+    }
+
+    /// Invited to a cluster that Nodes 2 and 3 have formed.
+    pub(super) fn invited() -> Self {
+        let mut node = TestNode::waiting(empty_disk());
+        node.handle(invitation(9, FeatureLevel::FIRST));
+        node.run(Duration::from_millis(100));
+        Self::new(node, others())
+    }
+
+    /// An initial voter of a cluster of three.
+    pub(super) fn bootstrapped() -> Self {
+        let mut node = TestNode::waiting(empty_disk());
+        let members = [vec![node.member()], others()].concat();
+        let bootstrap = Input::Bootstrap {
+            id: 1,
+            cluster_id: ClusterId::new(9).unwrap(),
+            to_member: node.id(),
+            members: members.clone(),
+        };
+        node.handle(bootstrap);
+        node.run(Duration::from_millis(100));
+        Self::new(node, members)
+    }
+
+    pub(super) fn restart(&mut self, disk: MemoryDisk) {
+        self.node = TestNode::waiting(disk);
+    }
+
+    /// All three nodes, with this node as a voter.
+    pub(super) fn all(&self) -> Vec<Member> {
+        [others(), vec![self.node.member()]].concat()
+    }
+
+    /// The leader appends an entry and sends it together with its commit index.
+    pub(super) fn append(&mut self, payload: Payload, commit: LogIndex) {
+        let previous = self.log.last();
+        let entry = self
+            .log
+            .replicated_state()
+            .next_entry(previous.index + 1, 1, payload);
+        self.log.push(entry.clone());
+        self.send(previous, entry, commit);
+    }
+
+    /// The leader sends its first entry, which is committed, again.
+    pub(super) fn resend_first(&mut self) {
+        let first = self.log.entry(1).unwrap().clone();
+        self.send(LogPosition::default(), first, 1);
+    }
+
+    fn send(&mut self, previous: LogPosition, entry: Entry, commit: LogIndex) {
+        let append = AppendEntries {
+            previous,
+            commit,
+            round: entry.log_index,
+            entries: vec![entry],
+            heartbeat: false,
+            minimum_election_timeout: Duration::from_millis(1_500),
+            read_answers: Vec::new(),
+            previous_hash: None,
+        };
+        let message = Message {
+            from: others()[0].id,
+            to: self.node.id(),
+            term: 1,
+            level: FeatureLevel::FIRST,
+            body: Body::AppendEntries(append),
+        };
+        self.node.handle(Input::Message(message));
+        self.node.run(Duration::from_millis(1));
+    }
+
+    /// The leader appends and commits a configuration of these members.
+    pub(super) fn configure(&mut self, members: Vec<Member>) {
+        let version = self.log.last().index + 1;
+        let configuration = Configuration::new(version, members);
+        self.append(Payload::Configuration(configuration), version);
+        self.node.run(Duration::from_millis(100));
+    }
+
+    /// The leader appends and commits an operation.
+    pub(super) fn append_operation(&mut self) {
+        let operation = Operation {
+            data: "op".into(),
+            session: None,
+        };
+        let commit = self.log.last().index + 1;
+        self.append(Payload::Operation(operation), commit);
+    }
+
+    /// The commit indexes that the replicator received since the last call.
+    pub(super) fn reported_commits(&mut self) -> Vec<u64> {
+        let commit = |message| match message {
+            ToReplicator::Feed { commit, .. } => Some(commit),
+            _ => None,
+        };
+        let messages = std::mem::take(&mut self.node.to_replicator);
+        messages.into_iter().filter_map(commit).collect()
+    }
+
+    pub(super) fn status(&self) -> Status {
+        self.node.status()
+    }
+}

@@ -1,0 +1,237 @@
+//! A node with its disk. The test plays everything else.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_raft::entry::Operation;
+use raftlog_raft::feature::Supports;
+use raftlog_raft::ids::{MemberId, NodeNumber};
+use raftlog_raft::membership::Member;
+use raftlog_raft::planted::Planted;
+use raftlog_raft::time::Time;
+use raftlog_storage::simulated::MemoryDisk;
+use raftlog_storage::{Disk as _, OpenError};
+use rand::SeedableRng as _;
+use rand_chacha::ChaCha8Rng;
+
+use crate::open::own_member;
+use crate::{
+    Bounds, Committed, FromReplicator, Input, Node, NodeConfig, Output, Place, Position, Progress, Proposal,
+    Proposed, QueryRefusal, QueryResult, Refusal, ReplicatorEvent, RequestId, SnapshotPolicy,
+    SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator,
+};
+
+pub(super) struct TestNode {
+    pub(super) node: Node,
+    pub(super) disk: MemoryDisk,
+    pub(super) now: Time,
+    pub(super) to_replicator: Vec<ToReplicator>,
+    /// How the node ended streams to its replicator.
+    pub(super) stream_ends: Vec<StreamEnd>,
+    pub(super) responses: BTreeMap<RequestId, Result<Committed, Refusal>>,
+    pub(super) snapshots: BTreeMap<RequestId, Result<TakenSnapshot, SnapshotRefusal>>,
+    pub(super) snapshot_data: BTreeMap<RequestId, Option<Bytes>>,
+    pub(super) query_results: BTreeMap<RequestId, Result<QueryResult, QueryRefusal>>,
+    pub(super) notices: Vec<String>,
+    pub(super) stopped: Option<String>,
+}
+
+/// The settings of a node that forms a cluster by itself.
+pub(super) fn config(node: NodeNumber) -> NodeConfig {
+    let address = format!("node{node}:5001");
+    NodeConfig {
+        node,
+        peer_address: address.clone(),
+        client_address: address.clone(),
+        initial_peers: BTreeMap::from([(node, address)]),
+        was_removed: false,
+        election_timeout_min: Duration::from_millis(1_500),
+        election_timeout_max: Duration::from_secs(3),
+        heartbeat_interval: Duration::from_secs(1),
+        snapshots: SnapshotPolicy::default(),
+        lease_reads: true,
+        supports: Supports::default(),
+        bounds: Bounds::default(),
+        planted: Planted::default(),
+    }
+}
+
+/// The settings of a node that waits to be bootstrapped or invited.
+pub(super) fn waiting_config(node: NodeNumber) -> NodeConfig {
+    NodeConfig {
+        initial_peers: BTreeMap::new(),
+        ..config(node)
+    }
+}
+
+pub(super) fn empty_disk() -> MemoryDisk {
+    MemoryDisk::new(1 << 30)
+}
+
+impl TestNode {
+    pub(super) fn open(config: NodeConfig, disk: MemoryDisk) -> Result<Self, OpenError> {
+        Self::open_at(config, disk, Time(1_000_000))
+    }
+
+    pub(super) fn open_at(config: NodeConfig, mut disk: MemoryDisk, now: Time) -> Result<Self, OpenError> {
+        let random = ChaCha8Rng::seed_from_u64(config.node.into());
+        let node = Node::open(config, &mut disk, now, random)?;
+        Ok(Self {
+            node,
+            disk,
+            now,
+            to_replicator: Vec::new(),
+            stream_ends: Vec::new(),
+            responses: BTreeMap::new(),
+            snapshots: BTreeMap::new(),
+            snapshot_data: BTreeMap::new(),
+            query_results: BTreeMap::new(),
+            notices: Vec::new(),
+            stopped: None,
+        })
+    }
+
+    /// Starts Node 1, the only voter of its cluster.
+    pub(super) fn single_voter(disk: MemoryDisk) -> Self {
+        Self::open(config(1), disk).unwrap()
+    }
+
+    /// Starts Node 1 without initial peers.
+    pub(super) fn waiting(disk: MemoryDisk) -> Self {
+        Self::open(waiting_config(1), disk).unwrap()
+    }
+
+    pub(super) fn id(&self) -> MemberId {
+        self.node.member_id()
+    }
+
+    /// This node as a voter.
+    pub(super) fn member(&self) -> Member {
+        own_member(&self.node.config, self.id())
+    }
+
+    pub(super) fn status(&self) -> Status {
+        self.node.status(self.now)
+    }
+
+    pub(super) fn handle(&mut self, input: Input) {
+        self.node.handle(self.now, input);
+    }
+
+    /// Lets time pass, while the disk completes operations at once.
+    pub(super) fn run(&mut self, span: Duration) {
+        let end = self.now + span;
+        loop {
+            let outputs = self.node.outputs(self.now);
+            if outputs.is_empty() {
+                if self.node.deadline() > end {
+                    break;
+                }
+                self.now = self.now.max(self.node.deadline());
+                self.handle(Input::Tick);
+            }
+            for output in outputs {
+                self.take(output);
+            }
+        }
+        self.now = end;
+    }
+
+    fn take(&mut self, output: Output) {
+        match output {
+            Output::Disk(id, op) => {
+                let result = self.disk.execute(&op);
+                self.handle(Input::Disk(id, result));
+            }
+            Output::Replicator(message) => self.to_replicator.push(message),
+            Output::EndReplicatorStream(end) => self.stream_ends.push(end),
+            Output::Answer { id, result } => {
+                self.responses.insert(id, result);
+            }
+            Output::SnapshotTaken { id, result } => {
+                self.snapshots.insert(id, result);
+            }
+            Output::SnapshotRead { id, data } => {
+                self.snapshot_data.insert(id, data);
+            }
+            Output::QueryAnswered { id, result } => {
+                self.query_results.insert(id, result);
+            }
+            Output::Notice(notice) => self.notices.push(notice.to_string()),
+            Output::Stop(why) => self.stopped = Some(why),
+            _ => {}
+        }
+    }
+
+    /// Submits an operation for each of these request IDs.
+    pub(super) fn submit(&mut self, ids: RangeInclusive<RequestId>) {
+        for id in ids {
+            self.handle(Input::Submit(vec![proposal(id, "op")]));
+        }
+        self.run(Duration::from_millis(10));
+    }
+
+    /// The replicator sends a message.
+    pub(super) fn replicator_message(&mut self, message: FromReplicator) {
+        self.replicator_event(ReplicatorEvent::Received(message));
+    }
+
+    pub(super) fn replicator_event(&mut self, event: ReplicatorEvent) {
+        self.handle(Input::Replicator(event));
+        self.run(Duration::from_millis(10));
+    }
+
+    /// An empty replicator connects. With `on_leader` it executes only while this node leads.
+    pub(super) fn connect_replicator(&mut self, on_leader: bool) {
+        self.replicator_event(ReplicatorEvent::Opened);
+        self.replicator_message(FromReplicator::Position(empty_position(on_leader)));
+    }
+}
+
+pub(super) fn proposal(id: RequestId, data: impl Into<Bytes>) -> Proposal {
+    let operation = Operation {
+        data: data.into(),
+        session: None,
+    };
+    Proposal {
+        id,
+        stream: None,
+        proposed: Proposed::Operation(operation),
+    }
+}
+
+fn empty_position(on_leader: bool) -> Position {
+    Position {
+        cluster_id: None,
+        member_id: None,
+        first_index: 0,
+        last: Place::default(),
+        commit: Place::default(),
+        executed: Place::default(),
+        needs_state: false,
+        on_leader,
+        client_port: 0,
+    }
+}
+
+/// The progress of a replicator that holds, and has durably executed, the operations up to this operation.
+pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Progress {
+    Progress {
+        last_index: index,
+        commit_index: index,
+        executed_index: index,
+        durable_executed_index: index,
+        leading_term,
+    }
+}
+
+/// Damages the last batch of the log.
+pub(super) fn damage_end_of_log(disk: &mut MemoryDisk) {
+    let mut names = disk.names().into_iter();
+    let log = names.find(|name| name.to_string().starts_with("log-")).unwrap();
+    let content = disk.content(log).unwrap();
+    let last = content.chunks(512).rposition(|sector| sector[0] != 0).unwrap();
+    assert!(disk.rot(log, last * 512 + 40));
+}

@@ -1,0 +1,324 @@
+//! A leader and a learner on a network that can lose, repeat and delay messages.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use raftlog_raft::Raft;
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::log::Base;
+use raftlog_raft::membership::Member;
+use raftlog_raft::message::LogPosition;
+use raftlog_raft::replicated_state::ReplicatedState;
+use raftlog_raft::time::Time;
+use raftlog_storage::Disk as _;
+use raftlog_storage::simulated::MemoryDisk;
+use raftlog_storage::snapshots::{Manifest, Whole};
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+
+use super::node::{TestNode, config, empty_disk, proposal};
+use crate::cluster_member::ClusterMember;
+use crate::snapshot::contents::{self, Contents, Origin};
+use crate::store::Store;
+use crate::{
+    Change, Input, MembershipChange, NodeConfig, Output, Place, SnapshotPart, SnapshotPolicy, State,
+};
+
+/// Size of the replicator's state: several chunks of the store and several windows of a transfer.
+pub(super) const STATE_BYTES: usize = 3 << 20;
+
+/// Node 1 is the only voter. Node 2 becomes its learner.
+pub(super) struct Pair {
+    pub(super) leader: TestNode,
+    pub(super) learner: TestNode,
+    /// Messages in flight, each with whether it is for the learner.
+    pub(super) network: VecDeque<(bool, Input)>,
+    pub(super) random: ChaCha8Rng,
+    /// One in this many messages is lost, repeated or delayed; 0 for none.
+    pub(super) fault_rate: u32,
+    /// Bytes of snapshots that were sent.
+    pub(super) sent: u64,
+    requests: u64,
+}
+
+/// Settings of a node that takes no snapshots by itself.
+pub(super) fn pair_config(node: NodeNumber) -> NodeConfig {
+    let mut config = config(node);
+    if node != 1 {
+        config.initial_peers.clear();
+    }
+    config.snapshots = SnapshotPolicy {
+        every_operations: 0,
+        every_bytes: None,
+    };
+    config
+}
+
+pub(super) fn open(node: NodeNumber, disk: MemoryDisk, now: Time) -> TestNode {
+    TestNode::open_at(pair_config(node), disk, now).unwrap()
+}
+
+pub(super) fn origin(node: &TestNode) -> Origin {
+    Origin {
+        cluster: node.node.cluster_id().unwrap(),
+        member: node.id(),
+    }
+}
+
+pub(super) fn raft(node: &TestNode) -> &Raft {
+    node.node.raft().expect("the node is a member")
+}
+
+fn parts(node: &mut TestNode) -> (&mut ClusterMember, &mut Store) {
+    match &mut node.node.state {
+        State::Member(member) => (member, &mut node.node.store),
+        State::Joining(_) => panic!("the node is not a member"),
+    }
+}
+
+/// The last entry and the replicated state of a node whose whole log is committed.
+pub(super) fn committed(node: &TestNode) -> (LogPosition, ReplicatedState) {
+    let log = raft(node).log();
+    assert_eq!(log.last().index, log.committed());
+    (log.last(), log.replicated_state().clone())
+}
+
+/// The manifest of a snapshot of a node at that entry.
+pub(super) fn manifest(
+    node: &TestNode,
+    last: LogPosition,
+    replicated_state: &ReplicatedState,
+    whole: Whole,
+) -> Manifest {
+    let contents = Contents {
+        place: Place {
+            index: replicated_state.operation_index,
+            term: last.term,
+            running_hash: replicated_state.running_hash,
+        },
+        state_bytes: STATE_BYTES as u64,
+        origin: origin(node),
+    };
+    Manifest {
+        index: last.index,
+        term: last.term,
+        metadata: contents.encode(),
+        whole,
+    }
+}
+
+/// Stores a snapshot of everything that a node has committed. The replicator's state consists of that byte.
+pub(super) fn take_snapshot(node: &mut TestNode, byte: u8) -> LogPosition {
+    let now = node.now;
+    let (last, replicated_state) = committed(node);
+    let mut data = vec![byte; STATE_BYTES];
+    replicated_state.encode(&mut data);
+    let manifest = manifest(node, last, &replicated_state, Whole::default());
+    parts(node).1.snapshots.begin(manifest, false).unwrap();
+    let mut offset = 0;
+    for chunk in data.chunks(1 << 20) {
+        parts(node).1.snapshots.receive(offset, chunk).unwrap();
+        offset += chunk.len() as u64;
+        node.run(Duration::ZERO);
+    }
+    parts(node).1.snapshots.finish().unwrap();
+    node.now = now;
+    node.run(Duration::ZERO);
+    let newest = parts(node).1.snapshots.newest();
+    assert_eq!(newest.map(|newest| newest.index), Some(last.index));
+    last
+}
+
+/// Compacts a node's log up to its oldest snapshot.
+pub(super) fn compact(node: &mut TestNode) {
+    let (member, store) = parts(node);
+    let oldest = store.snapshots.manifests().next().unwrap();
+    let base: Base = contents::base(oldest).unwrap();
+    store.wal.compact(base.position.index);
+    member.raft_mut().compact_to(base);
+    node.run(Duration::ZERO);
+}
+
+impl Pair {
+    pub(super) fn new(seed: u64) -> Self {
+        Self::led_by(pair_config(1), seed)
+    }
+
+    /// A pair whose leader has these settings.
+    pub(super) fn led_by(config: NodeConfig, seed: u64) -> Self {
+        let now = Time(1_000_000);
+        let mut pair = Self {
+            leader: TestNode::open_at(config, empty_disk(), now).unwrap(),
+            learner: open(2, empty_disk(), now),
+            network: VecDeque::new(),
+            random: ChaCha8Rng::seed_from_u64(seed),
+            fault_rate: 0,
+            sent: 0,
+            requests: 0,
+        };
+        pair.leader.run(Duration::from_secs(5));
+        pair.submit(5);
+        pair
+    }
+
+    pub(super) fn submit(&mut self, operations: u64) {
+        for _ in 0..operations {
+            self.requests += 1;
+            let proposal = proposal(self.requests, vec![7; 100]);
+            self.leader.handle(Input::Submit(vec![proposal]));
+        }
+        self.run(Duration::from_millis(100));
+    }
+
+    /// Node 2 is invited, and the leader appends the configuration that adds it.
+    pub(super) fn add_learner(&mut self) {
+        let status = self.leader.status();
+        self.learner.handle(Input::Invited {
+            cluster_id: status.cluster_id.unwrap(),
+            bootstrap: status.bootstrap.unwrap().members().to_vec(),
+            level: FeatureLevel::FIRST,
+        });
+        self.learner.run(Duration::from_millis(100));
+        let learner = Member {
+            voter: false,
+            ..self.learner.member()
+        };
+        self.leader.now = self.leader.now.max(self.learner.now);
+        self.leader.handle(Input::ChangeMembership(MembershipChange {
+            id: 1_000,
+            expected_version: 0,
+            changes: vec![Change::AddLearner(learner)],
+            force: true,
+            dry_run: false,
+        }));
+    }
+
+    /// Carries out the outputs of one node; whether there were any.
+    fn carry_out(&mut self, is_leader: bool) -> bool {
+        let node = if is_leader {
+            &mut self.leader
+        } else {
+            &mut self.learner
+        };
+        let outputs = node.node.outputs(node.now);
+        let any = !outputs.is_empty();
+        for output in outputs {
+            let input = match output {
+                Output::Disk(id, op) => {
+                    let result = node.disk.execute(&op);
+                    node.handle(Input::Disk(id, result));
+                    continue;
+                }
+                Output::Send(message) => Input::Message(message),
+                Output::InstallSnapshot(message) => {
+                    if let SnapshotPart::Data { data, .. } = &message.part {
+                        self.sent += data.len() as u64;
+                    }
+                    Input::InstallSnapshot(message)
+                }
+                Output::InstallSnapshotResponse(response) => Input::InstallSnapshotResponse(response),
+                Output::Stop(why) => panic!("{why}"),
+                Output::Notice(notice) => {
+                    node.notices.push(notice.to_string());
+                    continue;
+                }
+                _ => continue,
+            };
+            self.network.push_back((is_leader, input));
+        }
+        any
+    }
+
+    /// Delivers the next message, unless a fault hits it; whether there was any.
+    fn deliver(&mut self) -> bool {
+        let Some((to_learner, input)) = self.network.pop_front() else {
+            return false;
+        };
+        if self.fault_rate > 0 && self.random.random_range(0..self.fault_rate) == 0 {
+            match (self.random.random_range(0..3), input) {
+                (0, Input::InstallSnapshot(message)) => {
+                    let repeated = Input::InstallSnapshot(message.clone());
+                    self.network.push_front((to_learner, repeated));
+                    self.network
+                        .push_back((to_learner, Input::InstallSnapshot(message)));
+                }
+                (1, input) => self.network.push_back((to_learner, input)),
+                _ => {}
+            }
+            return true;
+        }
+        let node = if to_learner {
+            &mut self.learner
+        } else {
+            &mut self.leader
+        };
+        let to = match &input {
+            Input::Message(message) => message.to,
+            Input::InstallSnapshot(message) => message.to,
+            Input::InstallSnapshotResponse(response) => response.to,
+            _ => unreachable!("the network carries messages only"),
+        };
+        if node.id() == to && node.node.cluster_id().is_some() {
+            node.handle(input);
+        }
+        true
+    }
+
+    /// Carries out outputs, or delivers a message, or lets time pass up to `end`. False if nothing more happens until then.
+    pub(super) fn step(&mut self, end: Time) -> bool {
+        let now = self.leader.now.max(self.learner.now);
+        (self.leader.now, self.learner.now) = (now, now);
+        let has_outputs = self.carry_out(true) | self.carry_out(false);
+        if has_outputs || self.deliver() {
+            return true;
+        }
+        let due = self.leader.node.deadline().min(self.learner.node.deadline());
+        if due > end {
+            return false;
+        }
+        let now = now.max(due);
+        for node in [&mut self.leader, &mut self.learner] {
+            node.now = now;
+            if node.node.deadline() <= now {
+                node.handle(Input::Tick);
+            }
+        }
+        true
+    }
+
+    pub(super) fn run(&mut self, span: Duration) {
+        let end = self.leader.now + span;
+        while self.step(end) {}
+        (self.leader.now, self.learner.now) = (end, end);
+    }
+
+    pub(super) fn run_until(&mut self, limit: Duration, is_done: impl Fn(&Self) -> bool) {
+        let end = self.leader.now + limit;
+        while !is_done(self) {
+            assert!(self.step(end), "not within {limit:?}");
+        }
+    }
+
+    pub(super) fn restart_learner(&mut self) {
+        let disk = std::mem::replace(&mut self.learner.disk, MemoryDisk::new(1));
+        self.learner = open(2, disk, self.learner.now);
+        self.network.clear();
+        self.leader.handle(Input::PeerStreamBroken(self.learner.id()));
+    }
+
+    /// Restarts the leader, which leads again and has not reached the learner yet.
+    pub(super) fn restart_leader(&mut self) {
+        let disk = std::mem::replace(&mut self.leader.disk, MemoryDisk::new(1));
+        let config = self.leader.node.config.clone();
+        self.leader = TestNode::open_at(config, disk, self.leader.now).unwrap();
+        self.leader.run(Duration::from_secs(5));
+        self.network.clear();
+    }
+
+    pub(super) fn is_caught_up(&self) -> bool {
+        let (leader, learner) = (raft(&self.leader), raft(&self.learner));
+        learner.commit() == leader.commit()
+            && learner.log().replicated_state() == leader.log().replicated_state()
+    }
+}

@@ -1,0 +1,346 @@
+//! A cluster of one node with a simulated replicator.
+
+use std::time::Duration;
+
+use raftlog_raft::entry::{Operation, SessionStamp};
+use raftlog_raft::feature::Supports;
+use raftlog_raft::replicated_state::running_hash;
+use raftlog_storage::simulated::MemoryDisk;
+use raftlog_storage::{FileName, OpenError};
+use replicate_log::Operation as ReplicatedOperation;
+
+use super::node::{TestNode, config, empty_disk, executed_through};
+use crate::{
+    Committed, FromReplicator, Input, NodeConfig, Place, Position, Proposal, Proposed, Refusal,
+    ReplicatorEvent, RequestId, SnapshotChunk, SnapshotPolicy, StartAction, StateSnapshot, Status, StreamEnd,
+    ToReplicator,
+};
+
+/// A replicator that follows the protocol. Tests can make it misbehave.
+#[derive(Debug, Default)]
+pub(super) struct TestReplicator {
+    pub(super) last: Place,
+    pub(super) executed: Place,
+    /// Operations that are received and not executed.
+    waiting: Vec<Place>,
+    /// Executes nothing.
+    pub(super) is_stuck: bool,
+    pub(super) state_bytes: usize,
+    /// Does not respond to orders for a snapshot.
+    pub(super) ignores_orders: bool,
+    /// The ID of the pending order.
+    pub(super) order: Option<u64>,
+    /// The state that is being restored.
+    restoring: Option<(StateSnapshot, Vec<u8>)>,
+    /// Number of states that were restored.
+    pub(super) restored: u32,
+    /// The last operation that the node will not need again.
+    pub(super) kept: u64,
+    /// Why the node has closed streams.
+    pub(super) closed: Vec<String>,
+}
+
+impl TestReplicator {
+    pub(super) fn with_state_bytes(state_bytes: usize) -> Self {
+        Self {
+            state_bytes,
+            ..Self::default()
+        }
+    }
+
+    /// Holds and has executed the operations up to this place.
+    pub(super) fn at(place: Place) -> Self {
+        Self {
+            last: place,
+            executed: place,
+            ..Self::default()
+        }
+    }
+
+    fn position(&self) -> Position {
+        Position {
+            cluster_id: None,
+            member_id: None,
+            first_index: 0,
+            last: self.last,
+            commit: self.executed,
+            executed: self.executed,
+            needs_state: false,
+            on_leader: false,
+            client_port: 0,
+        }
+    }
+
+    fn progress(&self) -> FromReplicator {
+        let mut progress = executed_through(self.executed.index, None);
+        progress.last_index = self.last.index;
+        FromReplicator::Progress(progress)
+    }
+
+    /// The state after executing this many operations.
+    fn state(&self, index: u64) -> Vec<u8> {
+        let seed = index.to_le_bytes();
+        let bytes = seed.into_iter().cycle().zip((0..=250).cycle());
+        bytes
+            .map(|(seed, byte): (u8, u8)| seed ^ byte)
+            .take(self.state_bytes)
+            .collect()
+    }
+
+    /// Takes a message of the node and returns the responses.
+    fn handle(&mut self, message: ToReplicator) -> Vec<FromReplicator> {
+        match message {
+            ToReplicator::Start { action, .. } => {
+                if let StartAction::Restore(state) = action {
+                    self.restoring = Some((state, Vec::new()));
+                }
+                Vec::new()
+            }
+            ToReplicator::Feed { operations, .. } => {
+                for operation in operations {
+                    self.append(&operation);
+                }
+                self.execute()
+            }
+            ToReplicator::TakeSnapshot { id } => {
+                self.order = Some(id);
+                self.execute()
+            }
+            ToReplicator::Restore { offset, data } => self.restore(offset, &data),
+            ToReplicator::SnapshotKept { index } => {
+                assert!(index >= self.kept);
+                self.kept = index;
+                Vec::new()
+            }
+            ToReplicator::ReadAnswer { .. }
+            | ToReplicator::Query { .. }
+            | ToReplicator::ResultsWanted { .. }
+            | ToReplicator::Leading(_) => Vec::new(),
+        }
+    }
+
+    fn append(&mut self, operation: &ReplicatedOperation) {
+        let (index, term) = (operation.index, operation.term);
+        assert_eq!(index, self.last.index + 1, "operations are consecutive");
+        let hash = running_hash(self.last.running_hash, index, term, &operation.data);
+        assert_eq!(hash, operation.running_hash);
+        self.last = Place {
+            index,
+            term,
+            running_hash: hash,
+        };
+        self.waiting.push(self.last);
+    }
+
+    pub(super) fn execute(&mut self) -> Vec<FromReplicator> {
+        if self.is_stuck {
+            return vec![self.progress()];
+        }
+        self.executed = self.waiting.drain(..).next_back().unwrap_or(self.executed);
+        let mut messages = vec![self.progress()];
+        if let Some(id) = self.order.take_if(|_| !self.ignores_orders) {
+            messages.extend(self.snapshot(id));
+        }
+        messages
+    }
+
+    /// The state as the chunks that answer this order.
+    pub(super) fn snapshot(&self, id: u64) -> Vec<FromReplicator> {
+        let state = self.state(self.executed.index);
+        let snapshot = StateSnapshot {
+            place: self.executed,
+            size: state.len() as u64,
+        };
+        let chunks: Vec<&[u8]> = if state.is_empty() {
+            vec![&[]]
+        } else {
+            state.chunks(100_000).collect()
+        };
+        let mut offset = 0;
+        let mut messages = Vec::new();
+        for chunk in chunks {
+            messages.push(FromReplicator::Snapshot(SnapshotChunk {
+                id,
+                snapshot: (offset == 0).then_some(snapshot),
+                offset,
+                data: chunk.to_vec().into(),
+            }));
+            offset += chunk.len() as u64;
+        }
+        messages
+    }
+
+    fn restore(&mut self, offset: u64, data: &[u8]) -> Vec<FromReplicator> {
+        let (snapshot, state) = self.restoring.as_mut().expect("the node has announced a state");
+        assert_eq!(offset, state.len() as u64, "chunks come in order");
+        state.extend_from_slice(data);
+        let mut messages = Vec::new();
+        if state.len() as u64 == snapshot.size {
+            let (place, state) = (snapshot.place, std::mem::take(state));
+            assert!(
+                state == self.state(place.index),
+                "wrong state for operation {}",
+                place.index
+            );
+            (self.last, self.executed) = (place, place);
+            self.restoring = None;
+            self.restored += 1;
+            messages.push(self.progress());
+        }
+        messages
+    }
+}
+
+/// The node and its replicator.
+pub(super) struct Pod {
+    pub(super) node: TestNode,
+    pub(super) replicator: TestReplicator,
+    pub(super) last_request: RequestId,
+    pub(super) config: NodeConfig,
+}
+
+impl Pod {
+    /// Takes a snapshot after this many entries, or only on request if 0.
+    pub(super) fn new(every_operations: u64, state_bytes: usize) -> Self {
+        let policy = SnapshotPolicy {
+            every_operations,
+            every_bytes: None,
+        };
+        Self::with_policy(policy, state_bytes)
+    }
+
+    pub(super) fn with_policy(snapshots: SnapshotPolicy, state_bytes: usize) -> Self {
+        let config = NodeConfig {
+            snapshots,
+            ..config(1)
+        };
+        let replicator = TestReplicator::with_state_bytes(state_bytes);
+        Self::start(config, empty_disk(), replicator).unwrap()
+    }
+
+    pub(super) fn start(
+        config: NodeConfig,
+        disk: MemoryDisk,
+        replicator: TestReplicator,
+    ) -> Result<Self, OpenError> {
+        let mut pod = Self {
+            node: TestNode::open(config.clone(), disk)?,
+            replicator,
+            last_request: 0,
+            config,
+        };
+        pod.node.run(Duration::from_secs(10));
+        pod.connect();
+        Ok(pod)
+    }
+
+    /// Restarts the node.
+    pub(super) fn restart(self) -> Result<Self, OpenError> {
+        Self::start(self.config, self.node.disk, self.replicator)
+    }
+
+    pub(super) fn restart_with(mut self, supports: Supports) -> Result<Self, OpenError> {
+        self.config.supports = supports;
+        self.restart()
+    }
+
+    /// The replicator sends a message.
+    pub(super) fn send(&mut self, message: FromReplicator) {
+        self.event(ReplicatorEvent::Received(message));
+    }
+
+    pub(super) fn event(&mut self, event: ReplicatorEvent) {
+        self.node.handle(Input::Replicator(event));
+        self.node.run(Duration::ZERO);
+    }
+
+    /// The replicator opens a new stream.
+    pub(super) fn connect(&mut self) {
+        self.event(ReplicatorEvent::Closed);
+        self.node.to_replicator.clear();
+        self.node.stream_ends.clear();
+        self.replicator.order = None;
+        self.replicator.restoring = None;
+        self.event(ReplicatorEvent::Opened);
+        self.send(FromReplicator::Position(self.replicator.position()));
+        self.settle();
+    }
+
+    /// Delivers messages until neither side has more.
+    pub(super) fn settle(&mut self) {
+        while !self.node.to_replicator.is_empty() {
+            for message in std::mem::take(&mut self.node.to_replicator) {
+                if matches!(message, ToReplicator::Restore { .. }) {
+                    self.event(ReplicatorEvent::RestoreTaken);
+                }
+                for response in self.replicator.handle(message) {
+                    self.send(response);
+                }
+            }
+        }
+        for end in std::mem::take(&mut self.node.stream_ends) {
+            let (StreamEnd::StartOver { why } | StreamEnd::Close { why }) = end;
+            self.replicator.closed.push(why);
+        }
+    }
+
+    pub(super) fn submit(
+        &mut self,
+        data: Vec<u8>,
+        session: Option<SessionStamp>,
+    ) -> Result<Committed, Refusal> {
+        let data = data.into();
+        self.propose(Proposed::Operation(Operation { data, session }))
+    }
+
+    pub(super) fn submit_many(&mut self, operations: u64) {
+        for _ in 0..operations {
+            self.submit(b"operation".to_vec(), None).unwrap();
+        }
+    }
+
+    pub(super) fn open_session(&mut self) -> Result<Committed, Refusal> {
+        self.propose(Proposed::OpenSession)
+    }
+
+    fn propose(&mut self, proposed: Proposed) -> Result<Committed, Refusal> {
+        self.last_request += 1;
+        let proposal = Proposal {
+            id: self.last_request,
+            stream: None,
+            proposed,
+        };
+        self.node.handle(Input::ExecutionAwaited);
+        self.node.handle(Input::Submit(vec![proposal]));
+        self.node.run(Duration::from_millis(1));
+        self.settle();
+        let response = self.node.responses.remove(&self.last_request);
+        response.expect("the proposal is committed or refused")
+    }
+
+    pub(super) fn status(&self) -> Status {
+        self.node.status()
+    }
+
+    pub(super) fn snapshot_files(&self) -> Vec<FileName> {
+        let names = self.node.disk.names().into_iter();
+        names
+            .filter(|name| name.to_string().starts_with("snapshot-"))
+            .collect()
+    }
+
+    /// Damages the last sector of a file that holds data.
+    pub(super) fn damage_end(&mut self, file: FileName) {
+        let content = self.node.disk.content(file).unwrap();
+        let at = content.iter().rposition(|&byte| byte != 0).unwrap();
+        assert!(self.node.disk.rot(file, at));
+    }
+}
+
+pub(super) fn stamp(sequence: u64) -> SessionStamp {
+    SessionStamp {
+        client_id: "c".into(),
+        sequence,
+        acknowledged_through: 0,
+    }
+}

@@ -1,0 +1,37 @@
+//! Client sessions.
+
+use std::time::Duration;
+
+use raftlog_raft::entry::{Operation, SessionStamp};
+
+use super::node::{TestNode, empty_disk};
+use crate::{Input, Proposal, Proposed};
+
+/// The session ID depends on the entry, which may have left memory before the response is made.
+#[test]
+fn session_id_does_not_depend_on_entries_in_memory() {
+    let mut node = TestNode::single_voter(empty_disk());
+    node.node.config.bounds.recent_bytes_max = 0;
+    node.run(Duration::from_secs(10));
+    let mut submit = |id, proposed| {
+        let proposal = Proposal {
+            id,
+            stream: None,
+            proposed,
+        };
+        node.handle(Input::Submit(vec![proposal]));
+        node.run(Duration::from_secs(1));
+        node.responses[&id].clone().unwrap()
+    };
+    let opened = submit(1, Proposed::OpenSession);
+    let session = SessionStamp {
+        client_id: opened.session_id().into(),
+        sequence: 1,
+        acknowledged_through: 0,
+    };
+    let operation = Operation {
+        data: "op".into(),
+        session: Some(session),
+    };
+    assert_eq!(submit(2, Proposed::Operation(operation)).operation_index, 1);
+}
