@@ -11,7 +11,7 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::PostParams;
 use kube::{Api, Client};
-use raftlog_telemetry::hostname;
+use raftlog_process::hostname;
 use tokio::time::Instant;
 
 use crate::api::{CallError, call};

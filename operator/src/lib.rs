@@ -28,7 +28,8 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
-use raftlog_telemetry::{exit, logging};
+use raftlog_process::exit;
+use raftlog_telemetry::logging;
 
 use crate::flags::{Command, Flags};
 

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use prometheus_client::registry::Registry;
+use raftlog_net::listener::{self, Connections};
+use raftlog_process::signals::Signals;
 use raftlog_telemetry::http::{self, Answer, Probe};
-use raftlog_telemetry::listener::{self, Connections};
 use raftlog_telemetry::logging::Logging;
 use raftlog_telemetry::process;
-use raftlog_telemetry::signals::Signals;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 

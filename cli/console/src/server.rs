@@ -10,7 +10,8 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
-use raftlog_telemetry::{http, listener::Connections};
+use raftlog_net::listener::Connections;
+use raftlog_telemetry::http;
 use tokio::net::TcpListener;
 
 use crate::{

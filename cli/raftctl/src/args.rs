@@ -4,10 +4,11 @@ use std::{ffi::OsString, net::SocketAddr, ops::Deref, path::PathBuf, time::Durat
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
-use raftlog_authority::Purpose;
 use raftlog_client::{Client, Credentials, Endpoint, OperationLog, Options};
+use raftlog_net::address;
 use raftlog_proto::OPERATION_BYTES_MAX;
-use raftlog_telemetry::{address, logging::LogFormat};
+use raftlog_telemetry::logging::LogFormat;
+use raftlog_tls::ca::Purpose;
 use raftlog_trace::OtlpEndpoint;
 
 use crate::{

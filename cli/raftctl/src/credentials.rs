@@ -232,7 +232,7 @@ impl Modes {
 mod tests {
     use std::{collections::BTreeMap, fs, time::SystemTime};
 
-    use raftlog_authority::{Authority, Purpose};
+    use raftlog_tls::ca::{Authority, Purpose};
 
     use super::*;
 

@@ -49,7 +49,7 @@ impl Program {
     /// Runs the program.
     pub(crate) fn main(self, called_as: OsString, arguments: impl Iterator<Item = OsString>) -> ExitCode {
         if let Err(message) = end_with_parent() {
-            return raftlog_telemetry::exit::failed(self.name(), &message);
+            return raftlog_process::exit::failed(self.name(), &message);
         }
         if self == Self::KubectlRaft {
             return crate::kubectl::main(arguments);

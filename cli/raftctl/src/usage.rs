@@ -6,7 +6,7 @@ use clap::{
     builder::StyledStr,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use raftlog_telemetry::exit;
+use raftlog_process::exit;
 use raftlog_tls::secrets::shown_value;
 
 use crate::failure::{Failure, USAGE};

@@ -7,9 +7,9 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
-use raftlog_telemetry::bucket::Bucket;
-use raftlog_telemetry::clock;
-use raftlog_telemetry::listener::Caller;
+use raftlog_net::listener::Caller;
+use raftlog_process::clock;
+use raftlog_time::bucket::Bucket;
 use tonic::Status;
 
 use crate::identity::Identity;

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use http::{HeaderMap, header};
-use raftlog_telemetry::listener::{Caller, Channel};
+use raftlog_net::listener::{Caller, Channel};
 use raftlog_tls::{Modes, Presented};
 
 use crate::forwarded::{self, FORWARDED_BY};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body::{Frame, SizeHint};
-use raftlog_telemetry::listener::Caller;
+use raftlog_net::listener::Caller;
 use tokio::sync::oneshot;
 use tokio::task::AbortHandle;
 use tonic::Status;

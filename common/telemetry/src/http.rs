@@ -17,9 +17,9 @@ use prometheus_client::registry::Registry;
 use serde_json::Value;
 use tokio::net::TcpListener;
 
-use crate::address;
 use crate::exposition::{self, Format};
-use crate::listener::BoundedListener;
+use raftlog_net::address;
+use raftlog_net::listener::BoundedListener;
 
 /// A connection is closed if no complete request header arrives within this time.
 const HEADER_MAX: Duration = Duration::from_secs(10);
@@ -149,7 +149,7 @@ mod tests {
     use tokio::net::TcpStream;
 
     use super::*;
-    use crate::listener::Connections;
+    use raftlog_net::listener::Connections;
 
     struct Fixed {
         registry: Registry,

@@ -9,8 +9,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
 use tokio::runtime::Handle;
 
-use crate::bucket::Gate;
-use crate::clock;
+use raftlog_process::clock;
+use raftlog_time::bucket::Gate;
 
 /// Maximum number of lines of a kind that are printed at once.
 const BURST: u32 = 20;

@@ -12,6 +12,7 @@
 //! assert!(!Mode::Require.accepts_plaintext() && Mode::Require.dials_tls());
 //! ```
 
+pub mod ca;
 mod certificate;
 mod client;
 mod files;

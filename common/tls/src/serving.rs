@@ -72,7 +72,7 @@ mod tests {
     use std::path::Path;
     use std::time::SystemTime;
 
-    use raftlog_authority::{Authority, Purpose};
+    use crate::ca::{Authority, Purpose};
 
     use super::*;
 

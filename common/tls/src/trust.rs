@@ -162,7 +162,7 @@ fn refusal(label: &str, why: Option<&Error>) -> String {
 mod tests {
     use std::time::{Duration, SystemTime};
 
-    use raftlog_authority::{Authority as Signer, Purpose, VALIDITY};
+    use crate::ca::{Authority as Signer, Purpose, VALIDITY};
     use rustls::pki_types::pem::PemObject as _;
 
     use super::*;

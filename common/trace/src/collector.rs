@@ -10,7 +10,7 @@ use http::{Request, Response, Uri, header};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::rt::TokioIo;
 use prost::Message as _;
-use raftlog_names::Names;
+use raftlog_net::names::Names;
 use raftlog_tls::Client;
 use tokio::net::TcpStream;
 use tonic::Code;

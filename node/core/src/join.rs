@@ -8,8 +8,8 @@ use raftlog_raft::entry::{Entry, HardState};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
-use raftlog_raft::time::Time;
 use raftlog_storage::{Append, WalEvent};
+use raftlog_time::Time;
 
 use super::api::{
     BootstrapRefusal, FromReplicator, Input, MembershipRefusal, Output, Query, QueryRefusal, Refusal,

@@ -25,10 +25,10 @@ mod tests;
 use raftlog_raft::Raft;
 use raftlog_raft::entry::Entry;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
-use raftlog_raft::time::Time;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::snapshots::SnapshotEvent;
 use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome, WalEvent};
+use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{

@@ -4,9 +4,9 @@ use raftlog_raft::Raft;
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::planted::Bug;
-use raftlog_raft::time::Time;
 use raftlog_storage::identity::{Identity, Program};
 use raftlog_storage::{Disk, OpenError};
+use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
 use super::api::{Bounds, NodeConfig, Output};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use super::api::{Disks, Kept, ReadCounts, ReplicatorView, Role, SessionUse, Status};
 use super::{Node, State};

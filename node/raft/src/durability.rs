@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use crate::ids::LogIndex;
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// Number of a write: 1, 2, 3, ... The completion of one write includes all earlier writes.
 pub type Ticket = u64;

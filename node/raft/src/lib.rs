@@ -37,7 +37,8 @@
 //! use std::time::Duration;
 //! use raftlog_raft::{Config, Effect, Raft};
 //! use raftlog_raft::{entry::HardState, replicated_state::ReplicatedState, ids::MemberId, log::Log};
-//! use raftlog_raft::{membership::{Configuration, Member}, time::Time};
+//! use raftlog_raft::membership::{Configuration, Member};
+//! use raftlog_time::Time;
 //! use rand::SeedableRng;
 //!
 //! let id = MemberId::new(1).unwrap();
@@ -73,7 +74,6 @@ mod raft;
 pub mod replicated_state;
 pub mod restored;
 pub mod session;
-pub mod time;
 
 /// The former name of [`replicated_state`], for existing programs.
 #[doc(hidden)]

@@ -5,12 +5,13 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use raftlog_net::address;
+use raftlog_process::hostname;
 use raftlog_raft::config::ELECTION_TIMEOUT_MAX;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::membership::Member;
 use raftlog_telemetry::logging::LogFormat;
-use raftlog_telemetry::{address, hostname};
 use raftlog_tls::secrets::shown_value;
 use raftlog_tls::{Files, Modes};
 use raftlog_trace::OtlpEndpoint;

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
+use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
-use raftlog_telemetry::quantity;
 use raftlog_tls::Mode;
 use raftlog_trace::OtlpEndpoint;
 

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_process::volume::{Volume, VolumeSpace};
 use raftlog_proto::v1;
 use raftlog_raft::entry::Operation;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::Message;
-use raftlog_telemetry::volume::{Volume, VolumeSpace};
 use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 

@@ -31,8 +31,11 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
+use raftlog_process::exit;
+use raftlog_process::hostname;
+use raftlog_process::workers;
 use raftlog_raft::feature::Supports;
-use raftlog_telemetry::{exit, hostname, logging, workers};
+use raftlog_telemetry::logging;
 
 use crate::config::Config;
 use crate::flags::{Command, Flags};

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
-use raftlog_authority::{Authority, Pair, Purpose, VALIDITY};
+use raftlog_tls::ca::{Authority, Pair, Purpose, VALIDITY};
 use raftlog_tls::secrets::pem_problem;
 use rustls::RootCertStore;
 use rustls::client::verify_server_cert_signed_by_trust_anchor;

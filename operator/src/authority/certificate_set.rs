@@ -3,7 +3,7 @@
 //! A rotation has three parts: nodes first trust the next authority, then it signs the certificate, and once that is in use, the previous
 //! authority is no longer trusted. An authority whose key was lost is replaced in the same way: its certificate stays in use meanwhile.
 
-use raftlog_authority::Purpose;
+use raftlog_tls::ca::Purpose;
 
 use super::certificate::{Certified, Seconds, YEAR};
 

@@ -277,7 +277,7 @@ pub fn authorities_of(config_map: &Value) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_authority::Purpose;
+    use raftlog_tls::ca::Purpose;
 
     use super::super::pod::{self, Kept};
     use super::super::tests::{cluster, images};

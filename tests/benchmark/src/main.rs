@@ -25,7 +25,7 @@ use std::{io::Write as _, net::SocketAddr, process::ExitCode};
 
 use clap::Parser as _;
 use raftlog_load::echo;
-use raftlog_telemetry::signals::Signals;
+use raftlog_process::signals::Signals;
 use tokio::net::TcpListener;
 
 use crate::{

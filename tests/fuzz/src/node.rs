@@ -13,7 +13,7 @@ use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Planted;
 use raftlog_raft::replicated_state::running_hash;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 use raftlog_raft::{Raft, RoleName};
 use raftlog_server::fuzzing::{self, PeerMessage};
 use raftlog_core::{

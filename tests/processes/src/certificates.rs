@@ -1,6 +1,6 @@
 //! Authorities and certificates in files, for programs that a test starts.
 
-use raftlog_authority::{Authority, Purpose};
+use raftlog_tls::ca::{Authority, Purpose};
 use raftlog_tls::{Client, authorities, key_pair};
 use std::fs;
 use std::path::{Path, PathBuf};

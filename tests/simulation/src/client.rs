@@ -9,7 +9,7 @@ use raftlog_core::{Proposed, RequestId};
 use raftlog_raft::entry::{Operation, SessionStamp};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::session::owner;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 /// Number of a client: 0, 1, 2, ...
 pub(crate) type ClientNumber = u32;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 /// The rate of an exact clock.
 pub(crate) const TRUE_RATE: u64 = 1_000_000;

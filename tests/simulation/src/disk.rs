@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftlog_raft::time::Time;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, Op, OpId, Outcome};
+use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
 /// Damage to the content of a disk.

@@ -10,7 +10,7 @@ use raftlog_core::{
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
 use raftlog_raft::message::{Body, Message};
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use crate::client::ClientNumber;
 use crate::fault::Fault;

@@ -6,7 +6,7 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 /// Number of registers.
 pub(crate) const REGISTERS: u8 = 4;

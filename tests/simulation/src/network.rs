@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 /// The connection between two nodes.
 #[derive(Debug, Clone, Copy, Default)]

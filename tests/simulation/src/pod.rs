@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use raftlog_core::{Node, ReadCounts, ReplicatorEvent};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{LogIndex, MemberId, Term};
-use raftlog_raft::time::Time;
 use raftlog_replicator::core::{Replicator, StreamId};
+use raftlog_time::Time;
 use replicate_log::{Operation, ToReplicator};
 
 use crate::clock::Clock;

@@ -2,8 +2,8 @@
 
 use std::{env, fs, path::Path};
 
+use raftlog_process::hostname::{hostname, node_number};
 use raftlog_storage::{FileDisk, LOCK_FILE, identity::Identity};
-use raftlog_telemetry::hostname::{hostname, node_number};
 
 use super::args::RestoreArgs;
 use crate::failure::Failure;

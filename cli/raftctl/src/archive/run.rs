@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use indicatif::ProgressBar;
 use raftlog_archive::{Archiver, Event, Settings, Store};
-use raftlog_telemetry::signals::Signals;
+use raftlog_process::signals::Signals;
 use serde::Serialize;
 
 use super::{ArchiveArgs, milliseconds, progress_bar, source};
@@ -41,7 +41,7 @@ pub(super) async fn archive(
     signals: &mut Signals,
     note: &mut dyn FnMut(&Event),
 ) -> Result<(), Failure> {
-    raftlog_telemetry::heap::reuse_blocks(2 * raftlog_archive::chain::SEGMENT_BYTES);
+    raftlog_process::heap::reuse_blocks(2 * raftlog_archive::chain::SEGMENT_BYTES);
     let source = source::open(common, arguments.snapshot_timeout).await?;
     let bar = if arguments.once
         && let Ok(committed) = source.committed().await

@@ -3,7 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use raftlog_archive::{Event, Store};
-use raftlog_telemetry::{http, listener::Connections};
+use raftlog_net::listener::Connections;
+use raftlog_telemetry::http;
 use tokio::time::sleep;
 
 use super::{

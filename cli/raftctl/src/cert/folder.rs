@@ -8,7 +8,7 @@ use std::{
     time::SystemTime,
 };
 
-use raftlog_authority::{Authority, Pair, Purpose};
+use raftlog_tls::ca::{Authority, Pair, Purpose};
 
 /// Everybody may read a certificate.
 const PUBLIC: u32 = 0o644;

@@ -4,7 +4,7 @@ mod folder;
 
 use std::path::Path;
 
-use raftlog_authority::Purpose;
+use raftlog_tls::ca::Purpose;
 use serde::Serialize;
 
 use crate::{

@@ -2,8 +2,8 @@
 
 use std::{ffi::OsString, path::PathBuf};
 
-use raftlog_authority::{Authority, Purpose};
 use raftlog_client::Credentials;
+use raftlog_tls::ca::{Authority, Purpose};
 
 use crate::cert::{self, CLIENTS, Folder, PEERS, shell};
 

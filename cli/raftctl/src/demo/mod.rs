@@ -17,10 +17,8 @@ use std::{
 };
 
 use anstream::{AutoStream, ColorChoice};
-use raftlog_telemetry::{
-    address,
-    lines::{Lines, Problem},
-};
+use raftlog_net::address;
+use raftlog_telemetry::lines::{Lines, Problem};
 use raftlog_version::DEBUG_NOTICE;
 use tempfile::TempDir;
 use tokio::{

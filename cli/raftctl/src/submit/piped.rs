@@ -12,7 +12,7 @@ use std::{
 
 use indicatif::{ProgressBar, ProgressStyle};
 use raftlog_client::{Answered, Client, Error, OperationReceiver, OperationSender};
-use raftlog_telemetry::signals::Signals;
+use raftlog_process::signals::Signals;
 use serde::Serialize;
 use tokio::sync::mpsc;
 

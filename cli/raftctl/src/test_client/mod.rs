@@ -11,8 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_client::{Client, Committed, Error, Options, Submission};
+use raftlog_process::signals::Signals;
 use raftlog_proto::reason;
-use raftlog_telemetry::signals::Signals;
 use tokio::time::MissedTickBehavior;
 
 use self::{

@@ -6,7 +6,8 @@ mod reads;
 
 use std::net::SocketAddr;
 
-use raftlog_telemetry::{address, http};
+use raftlog_net::address;
+use raftlog_telemetry::http;
 use tokio::net::TcpListener;
 
 use crate::{

@@ -12,8 +12,8 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::Message;
-use raftlog_raft::time::Time;
 use raftlog_storage::{DiskError, Op, OpId, Outcome};
+use raftlog_time::Time;
 
 use super::notice::Notice;
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_raft::time::Time;
 use raftlog_raft::{Progress, Raft};
+use raftlog_time::Time;
 
 use crate::snapshot::sender::{Sending, SnapshotSender};
 

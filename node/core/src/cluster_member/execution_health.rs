@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::Raft;
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use super::replicator::ReplicatorLink;
 use crate::api::Progress;

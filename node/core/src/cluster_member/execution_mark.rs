@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_raft::Raft;
 use raftlog_raft::effect::RequestId;
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use super::ClusterMember;
 use super::replicator::{ReplicatorLink, view};

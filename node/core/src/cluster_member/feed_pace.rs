@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 /// Minimum time between reports, unless clients wait for them.
 const INTERVAL: Duration = Duration::from_millis(10);

@@ -14,7 +14,7 @@ use crate::log_budget::LogBudget;
 use crate::log_size::LogSize;
 use crate::snapshot::contents;
 use crate::store::Store;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 #[derive(Debug)]
 pub(super) struct LogRetention {

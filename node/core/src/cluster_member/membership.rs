@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftlog_raft::Raft;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::Configuration;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use super::removal::{LoggedVersions, Removal};
 

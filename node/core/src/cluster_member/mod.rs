@@ -22,8 +22,8 @@ use raftlog_raft::effect::{Effect, Persist, RequestId};
 use raftlog_raft::entry::Entry;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
 use raftlog_raft::membership::Configuration;
-use raftlog_raft::time::Time;
 use raftlog_storage::WalEvent;
+use raftlog_time::Time;
 
 use super::api::{Output, Proposal, Query};
 use super::log_budget::LogBudget;

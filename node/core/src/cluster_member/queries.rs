@@ -10,7 +10,7 @@ use bytes::Bytes;
 use raftlog_proto::QUERIES_MAX;
 use raftlog_raft::effect::RequestId;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use crate::api::{Leader, Output, Query, QueryRefusal, QueryRefused, QueryResult, ToReplicator, WhyRefused};
 

@@ -4,7 +4,7 @@
 //! committed and on disk: the member was added again.
 
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use crate::store::FULL_DISK_RETRY_INTERVAL;
 

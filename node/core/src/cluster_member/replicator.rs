@@ -7,7 +7,7 @@ use raftlog_raft::Raft;
 use raftlog_raft::effect::RequestId;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
 use raftlog_raft::planted::Bug;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use super::ClusterMember;
 use super::execution_health::ExecutionHealth;

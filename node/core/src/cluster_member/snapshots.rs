@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use raftlog_raft::Raft;
 use raftlog_raft::effect::RequestId;
-use raftlog_raft::time::Time;
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
+use raftlog_time::Time;
 
 use super::ClusterMember;
 use super::log_io::{ReadPurpose, ReadRange};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftlog_raft::RoleName;
 use raftlog_raft::ids::MemberId;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use super::ClusterMember;
 use super::replicator::newest_contents;

@@ -2,9 +2,9 @@
 
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_raft::time::Time;
 use raftlog_raft::{Installed, RoleName};
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent};
+use raftlog_time::Time;
 
 use super::ClusterMember;
 use crate::api::{

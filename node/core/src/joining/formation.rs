@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::membership::Member;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use crate::api::PeerReport;
 

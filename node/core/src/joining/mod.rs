@@ -6,7 +6,7 @@ pub(super) mod formation;
 use raftlog_raft::effect::RequestId;
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use super::api::BootstrapRefusal;
 use formation::Formation;

@@ -9,9 +9,9 @@ use raftlog_raft::durability::Ticket;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::replicated_state::{Decoder, ReplicatedState};
-use raftlog_raft::time::Time;
 use raftlog_raft::{Raft, RoleName};
 use raftlog_storage::snapshots::{Manifest, Refused, SnapshotEvent, Snapshots};
+use raftlog_time::Time;
 
 use super::contents::{self, Contents};
 use super::replicated_state::{self, ReplicatedStateError};

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, MemberId};
-use raftlog_raft::time::Time;
 use raftlog_storage::snapshots::{Manifest, Refused, Snapshots};
+use raftlog_time::Time;
 
 use crate::api::{SnapshotAnswer, SnapshotId, SnapshotPart};
 

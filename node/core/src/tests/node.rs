@@ -10,9 +10,9 @@ use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Planted;
-use raftlog_raft::time::Time;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, OpenError};
+use raftlog_time::Time;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 

@@ -10,10 +10,10 @@ use raftlog_raft::log::Base;
 use raftlog_raft::membership::Member;
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_raft::time::Time;
 use raftlog_storage::Disk as _;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{Manifest, Whole};
+use raftlog_time::Time;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 

@@ -15,7 +15,7 @@ use crate::entry::{Entry, Payload};
 use crate::ids::{LogIndex, MemberId, NodeNumber};
 use crate::message::{Body, Comparison, LogPosition};
 use crate::replicated_state::running_hash;
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// A comparison in progress.
 #[derive(Debug)]

@@ -11,7 +11,7 @@ use crate::ids::{LogIndex, MemberId, Term};
 use crate::membership::Configuration;
 use crate::message::{Body, RequestVote, VoteAnswer};
 use crate::planted::Bug;
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// The votes of a pre-vote or an election.
 #[derive(Debug)]

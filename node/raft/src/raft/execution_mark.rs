@@ -4,7 +4,7 @@
 use super::Raft;
 use crate::entry::Payload;
 use crate::ids::{OperationIndex, Term};
-use crate::time::Time;
+use raftlog_time::Time;
 
 impl Raft {
     /// The term in which this leader's replicator may execute. `None` until the leader has committed an entry of its

@@ -7,7 +7,7 @@ use crate::entry::Entry;
 use crate::ids::{LogIndex, MemberId, Term};
 use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict, LogPosition};
 use crate::planted::Bug;
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// State of a follower.
 #[derive(Debug)]

@@ -13,7 +13,7 @@ use crate::ids::{LogIndex, MemberId};
 use crate::membership::change::ChangeRefusal;
 use crate::message::Full;
 use crate::planted::Bug;
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// State of a leader.
 #[derive(Debug)]

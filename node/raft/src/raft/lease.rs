@@ -13,7 +13,7 @@
 
 use super::{Raft, Role};
 use crate::planted::Bug;
-use crate::time::Time;
+use raftlog_time::Time;
 
 impl Raft {
     /// Whether this member holds a lease: no other member can have been elected until `now`.

@@ -10,7 +10,7 @@ use crate::ids::{LogIndex, MemberId};
 use crate::membership::Configuration;
 use crate::membership::change::{ChangeRefusal, MembershipChange};
 use crate::planted::Bug;
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// Limit on requests that wait for one change; they are repetitions of the same request.
 const WAITING_MAX: usize = 64;

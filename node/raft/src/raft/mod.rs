@@ -36,7 +36,7 @@ use crate::log::Log;
 use crate::membership::Configuration;
 use crate::message::{Body, Full, Message};
 use crate::planted::Bug;
-use crate::time::Time;
+use raftlog_time::Time;
 
 use divergence::DivergenceCheck;
 use election::Votes;

@@ -7,7 +7,7 @@ use crate::feature::Supports;
 use crate::ids::{LogIndex, OperationIndex};
 use crate::log::Log;
 use crate::message::{READS_MAX, ReadAnswer};
-use crate::time::Time;
+use raftlog_time::Time;
 
 use super::watchdog::EXECUTION_FAILS_MAX;
 

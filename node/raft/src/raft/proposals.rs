@@ -9,7 +9,7 @@ use crate::ids::{LogIndex, OperationIndex};
 use crate::planted::Bug;
 use crate::session::owner::{self, Foreign, OWNER_BYTES_MAX};
 use crate::session::{self, Verdict};
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// Sessions that may be opened before the first operation while log space is short: one of them will submit it.
 const SESSIONS_BEFORE_OPERATIONS: usize = 64;

@@ -8,7 +8,7 @@ use crate::effect::{Effect, RequestId};
 use crate::ids::{MemberId, OperationIndex};
 use crate::message::{AppendEntriesResponse, Body, ReadAnswer};
 use crate::planted::Bug;
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// The source of a ReadIndex request: this member or a follower.
 #[derive(Debug, Clone, Copy)]

@@ -9,7 +9,7 @@ use super::Raft;
 use crate::effect::{Proposal, Proposed, Refusal, RequestId, StreamId};
 use crate::entry::Entry;
 use crate::ids::{OperationIndex, Term};
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// Maximum number of operations that wait for their first copy. Clients retry further operations.
 const REPEATS_MAX: usize = 64;

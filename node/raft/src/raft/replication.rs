@@ -11,7 +11,7 @@ use crate::ids::MemberId;
 use crate::log::Base;
 use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict, LogPosition};
 use crate::planted::Bug;
-use crate::time::Time;
+use raftlog_time::Time;
 
 impl Raft {
     /// Sends each follower everything that is due: entries, the commit index, a heartbeat, responses to

@@ -9,7 +9,7 @@ use crate::log::Log;
 use crate::message::LogPosition;
 use crate::planted::Bug;
 use crate::replicated_state::ReplicatedState;
-use crate::time::Time;
+use raftlog_time::Time;
 
 /// The effect of a snapshot on the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

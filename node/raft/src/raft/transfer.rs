@@ -5,7 +5,7 @@ use super::{Raft, Role};
 use crate::effect::{Effect, ElectedBy, Notice, RequestId, TransferRefusal};
 use crate::ids::{MemberId, NodeNumber, Term};
 use crate::message::Body;
-use crate::time::Time;
+use raftlog_time::Time;
 
 const RESIGNED: &str = "it is no voter any more";
 

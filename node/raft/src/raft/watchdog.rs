@@ -14,7 +14,7 @@ use super::{Progress, Raft, Role};
 use crate::effect::{ElectedBy, Notice, Refusal};
 use crate::ids::MemberId;
 use crate::planted::Bug;
-use crate::time::Time;
+use raftlog_time::Time;
 
 const DISK_BEHIND: &str = "its own disk is behind those of a majority";
 const DISK_FULL: &str = "its own disk is full";

@@ -3,9 +3,10 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
+use raftlog_net::address;
+use raftlog_process::hostname;
 use raftlog_raft::ids::NodeNumber;
 use raftlog_telemetry::logging::LogFormat;
-use raftlog_telemetry::{address, hostname};
 use raftlog_trace::OtlpEndpoint;
 
 use super::executor_config::ExecutorConfig;

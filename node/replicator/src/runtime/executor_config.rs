@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raftlog_telemetry::address;
+use raftlog_net::address;
 
 use super::executor::{CommandLine, OnFailure, Policy};
 use super::executor_flags::{ExecMode, Executor, ExecutorFlags, KeyFormat};

@@ -7,7 +7,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use raftlog_telemetry::quantity;
+use raftlog_process::quantity;
 
 use super::executor::http::{headers, url};
 use super::executor::{CommandLine, DEAD_LETTERS_MIN, OnFailure};

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Parser, ValueEnum};
+use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
-use raftlog_telemetry::quantity;
 use raftlog_trace::OtlpEndpoint;
 
 use super::executor_flags::ExecutorFlags;

@@ -23,7 +23,10 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Command, CommandFactory as _, Parser as _};
-use raftlog_telemetry::{exit, hostname, logging, workers};
+use raftlog_process::exit;
+use raftlog_process::hostname;
+use raftlog_process::workers;
+use raftlog_telemetry::logging;
 
 use config::Config;
 use executor::guard;

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_access::{AccessFiles, Guard};
+use raftlog_net::listener::{self, Connections};
+use raftlog_process::signals::Signals;
+use raftlog_process::volume::Volume;
 use raftlog_storage::{FileDisk, IN_USE_MAX, OpenError, quarantine};
-use raftlog_telemetry::listener::{self, Connections};
+use raftlog_telemetry::http;
 use raftlog_telemetry::logging::Logging;
-use raftlog_telemetry::signals::Signals;
+use raftlog_telemetry::process;
 use raftlog_telemetry::story::{Story, Suppressed};
-use raftlog_telemetry::volume::Volume;
-use raftlog_telemetry::{http, process};
 use raftlog_tls::Security;
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;

@@ -7,8 +7,8 @@ use raftlog_raft::effect::Effect;
 use raftlog_raft::entry::HardState;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::message::{AppendEntries, Body, Message};
-use raftlog_raft::time::Time;
 use raftlog_raft::{Config, Raft};
+use raftlog_time::Time;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 

@@ -9,8 +9,8 @@ use raftlog_raft::effect::{Effect, Proposal, Proposed};
 use raftlog_raft::entry::HardState;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::message::{AppendEntriesResponse, Body, Full, Message, VoteAnswer};
-use raftlog_raft::time::Time;
 use raftlog_raft::{Config, Raft, RoleName};
+use raftlog_time::Time;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 

@@ -7,13 +7,13 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_process::clock;
 use raftlog_proto::v1;
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::{AppendEntriesResponse, Body, Message};
-use raftlog_raft::time::Time;
 use raftlog_storage::{Op, OpId};
-use raftlog_telemetry::clock;
+use raftlog_time::Time;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 

@@ -1,7 +1,7 @@
 //! Keeps clients from taking the connections that are reserved for nodes.
 
+use raftlog_net::listener::Caller;
 use raftlog_proto::{error, reason};
-use raftlog_telemetry::listener::Caller;
 use tonic::codegen::http::HeaderMap;
 use tonic::{Code, Extensions, Request, Status};
 

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 
 use raftlog_access::Identity;
+use raftlog_net::listener::Caller;
 use raftlog_raft::ids::MemberId;
-use raftlog_telemetry::listener::Caller;
 use tokio::time::Instant;
 use tonic::{Request, Status};
 

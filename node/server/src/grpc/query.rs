@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use raftlog_process::clock;
 use raftlog_proto::v1::{QueryRequest, QueryResponse};
 use raftlog_proto::{QUERY_BYTES_MAX, error, reason};
-use raftlog_telemetry::clock;
 use tonic::{Code, Status};
 
 use crate::grpc::operations::OperationsService;

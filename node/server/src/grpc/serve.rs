@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{Guard, GuardLayer};
+use raftlog_net::listener::{self, BoundedListener};
 use raftlog_proto::v1::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER};
 use raftlog_proto::v1::operations_server::{OperationsServer, SERVICE_NAME as OPERATIONS};
 use raftlog_proto::v1::raft_server::{RaftServer, SERVICE_NAME as RAFT};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX};
-use raftlog_telemetry::listener::{self, BoundedListener};
 use tokio_util::sync::CancellationToken;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Error, Server};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_names::{Connection, Names};
+use raftlog_net::names::{Connection, Names};
 use raftlog_tls::{Client, Security, Settings};
 use tonic::transport::{Channel, Endpoint};
 

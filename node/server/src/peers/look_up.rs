@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_names::{Names, name_in};
+use raftlog_net::names::{Names, name_in};
 use raftlog_raft::membership::Member;
 use tokio::task::JoinSet;
 

@@ -172,7 +172,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use prometheus_client::registry::Registry;
-    use raftlog_telemetry::volume::Volume;
+    use raftlog_process::volume::Volume;
     use tokio::sync::watch;
 
     use super::*;

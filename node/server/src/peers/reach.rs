@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_names::Connection;
+use raftlog_net::names::Connection;
 use raftlog_proto::v1::{self, cluster_client::ClusterClient};
 use raftlog_raft::ids::ClusterId;
 use raftlog_raft::membership::{Configuration, Member};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_names::Connection;
+use raftlog_net::names::Connection;
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::replicate_log_request::Message;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use prometheus_client::metrics::histogram::Histogram;
 use raftlog_raft::ids::{OperationIndex, Term};
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 use raftlog_trace::{Kind, Span, TraceContext, operations};
 
 use raftlog_core::{Node, Role, Status};

@@ -9,8 +9,8 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_telemetry::volume::VolumeSpace;
 
 use raftlog_core::{Role, Status};
 

@@ -18,9 +18,9 @@ use std::sync::Arc;
 
 use prometheus_client::registry::Registry;
 use raftlog_access::Guard;
+use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_telemetry::http::{Answer, Probe};
-use raftlog_telemetry::volume::VolumeSpace;
 use serde_json::{Value, json};
 
 use crate::config::Config;

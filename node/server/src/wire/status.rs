@@ -1,9 +1,9 @@
 //! The status of a node, for clients and peers.
 
 use raftlog_access::Guard;
+use raftlog_process::volume::VolumeSpace;
 use raftlog_proto::v1;
 use raftlog_raft::ids::{ClusterId, MemberId};
-use raftlog_telemetry::volume::VolumeSpace;
 
 use super::Malformed;
 use super::member::{configuration_from_wire, configuration_to_wire, leader_to_wire, members_from_wire};

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Patch, PostParams};
 use kube::{Api, Client, ResourceExt as _};
-use raftlog_authority::{Pair, Purpose};
+use raftlog_tls::ca::{Pair, Purpose};
 use raftlog_tls::{Client as TlsClient, Mode};
 use serde_json::{Value, json};
 

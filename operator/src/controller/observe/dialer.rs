@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use raftlog_names::Names;
+use raftlog_net::names::Names;
 use raftlog_tls::Client;
 use tonic::transport::Channel;
 

@@ -12,7 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::api::PostParams;
 use kube::runtime::events::EventType;
 use kube::{Api, Client};
-use raftlog_telemetry::hostname;
+use raftlog_process::hostname;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::api::{CallError, call};

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftlog_names::{Names, name_in};
+use raftlog_net::names::{Names, name_in};
 use tonic::transport::{Endpoint as Settings, Error};
 
 use crate::{

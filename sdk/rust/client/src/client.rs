@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use raftlog_names::Names;
+use raftlog_net::names::Names;
 use raftlog_proto::{
     CLIENT_ID_BYTES_MAX, MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, QUERY_BYTES_MAX, reason,
     v1::{

@@ -6,7 +6,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftlog_names::Names;
+use raftlog_net::names::Names;
 use raftlog_proto::{
     MESSAGE_BYTES_MAX,
     error::first_index_of,

@@ -10,8 +10,8 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use raftlog_authority::{Authority, Purpose};
 use raftlog_client::{Client, Credentials, Endpoint, Error, Options, Submission};
+use raftlog_net::listener::{Caller, Channel, Connections};
 use raftlog_proto::{
     error::status,
     v1::{
@@ -21,7 +21,7 @@ use raftlog_proto::{
         operations_server::{Operations, OperationsServer},
     },
 };
-use raftlog_telemetry::listener::{Caller, Channel, Connections};
+use raftlog_tls::ca::{Authority, Purpose};
 use raftlog_tls::{Audience, Files, Mode, Modes, Presented, Security};
 use tempfile::TempDir;
 use tokio::{net::TcpListener, sync::mpsc};

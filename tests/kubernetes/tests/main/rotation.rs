@@ -10,7 +10,7 @@ use kubernetes_tests::requirements::{self, Images};
 use kubernetes_tests::toolbox::Toolbox;
 use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::Writer;
-use raftlog_authority::{Authority, Purpose, VALIDITY};
+use raftlog_tls::ca::{Authority, Purpose, VALIDITY};
 use serde_json::{Value, json};
 
 const REPLICAS: u32 = 3;

@@ -10,7 +10,7 @@ use kubernetes_tests::requirements::{self, Images};
 use kubernetes_tests::toolbox::{self, Toolbox};
 use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::Writer;
-use raftlog_authority::{Authority, Purpose};
+use raftlog_tls::ca::{Authority, Purpose};
 use serde_json::json;
 
 const REPLICAS: u32 = 3;

@@ -259,7 +259,7 @@ async fn alerts_fire_for_certificates_and_connections() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let (mut options, certificates) = situations::secured(folder.path(), "clients: allow");
     let week = Duration::from_hours(7 * 24);
-    certificates.issue_for_members_at(SystemTime::now() + week - raftlog_authority::VALIDITY);
+    certificates.issue_for_members_at(SystemTime::now() + week - raftlog_tls::ca::VALIDITY);
     let host = Host {
         address: Ipv4Addr::LOCALHOST,
         peer_address: Ipv4Addr::LOCALHOST,

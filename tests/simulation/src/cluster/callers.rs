@@ -10,7 +10,7 @@ use raftlog_core::{Committed, Refusal};
 use raftlog_raft::entry::{Operation, SessionStamp};
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::planted::Bug;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use super::Cluster;
 use crate::client::Request;

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftlog_core::RequestId;
 use raftlog_raft::Raft;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 use super::Cluster;
 use crate::client::Request;

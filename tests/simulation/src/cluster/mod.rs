@@ -25,7 +25,7 @@ use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Bug;
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 

@@ -11,8 +11,8 @@ use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::message::{AppendEntries, Body, Message, VoteAnswer};
-use raftlog_raft::time::Time;
 use raftlog_storage::Op;
+use raftlog_time::Time;
 use replicate_log::{StartAction, ToReplicator};
 
 use super::processes::{Process, address};

@@ -5,10 +5,10 @@ use std::time::Duration;
 use raftlog_core::{Input, Node, NodeConfig, ReadCounts, ReplicatorEvent, SnapshotPolicy};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
-use raftlog_raft::time::Time;
 use raftlog_replicator::core::{
     Config as ReplicatorConfig, Event, ExecuteOn, ExecutorKind, Replicator, StreamId,
 };
+use raftlog_time::Time;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use replicate_log::{Hello, PROTOCOL_VERSION};

@@ -20,8 +20,8 @@ use raftlog_raft::log::Log;
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::planted::{Bug, Planted};
 use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_raft::time::Time;
 use raftlog_storage::snapshots::{Manifest, Snapshots, Whole};
+use raftlog_time::Time;
 
 use super::contents::{Contents, Origin};
 use crate::api::{

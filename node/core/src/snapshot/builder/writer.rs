@@ -6,8 +6,8 @@ use bytes::Bytes;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::replicated_state::{EncodeProgress, ReplicatedState};
-use raftlog_raft::time::Time;
 use raftlog_storage::snapshots::{Refused, Snapshots};
+use raftlog_time::Time;
 
 use crate::snapshot::contents::Contents;
 

@@ -4,8 +4,8 @@ use std::io;
 use std::sync::mpsc;
 use std::thread;
 
+use raftlog_process::volume::Volume;
 use raftlog_storage::{Disk, DiskError, FileDisk, Op, OpId, Outcome};
-use raftlog_telemetry::volume::Volume;
 use tokio::sync::mpsc as tokio_mpsc;
 
 /// Maximum number of pending operations: the core allows one write, one preparation of a segment, one repair

@@ -10,10 +10,10 @@ use std::sync::PoisonError;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::quarantine;
 use raftlog_telemetry::story::Story;
-use raftlog_telemetry::volume::VolumeSpace;
 use replicate_log::{FromReplicator, Place, ToReplicator};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};

@@ -21,6 +21,7 @@
 
 use std::time::Duration;
 
+use raftlog_net::listener::Caller;
 use raftlog_proto::error::{self, status};
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::OperationLog;
@@ -29,7 +30,6 @@ use raftlog_proto::v1::{
     WatchResponse,
 };
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_telemetry::listener::Caller;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use raftlog_access::{Guard, GuardLayer};
+use raftlog_net::listener::{Caller, Connections, identify};
 use raftlog_proto::error::status;
 use raftlog_proto::v1::operation_log_server::{OperationLogServer, SERVICE_NAME as OPERATION_LOG};
 use raftlog_proto::v1::replicator_server::{ReplicatorServer, SERVICE_NAME as REPLICATOR};
 use raftlog_proto::v1::result_log_server::{ResultLogServer, SERVICE_NAME as RESULT_LOG};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, reason};
-use raftlog_telemetry::listener::{Caller, Connections, identify};
 use raftlog_tls::Audience;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;

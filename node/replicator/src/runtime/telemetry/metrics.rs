@@ -7,7 +7,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use raftlog_telemetry::volume::VolumeSpace;
+use raftlog_process::volume::VolumeSpace;
 
 use crate::core::Status;
 

@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_access::Guard;
+use raftlog_process::volume::{Volume, VolumeSpace};
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_telemetry::http::{Answer, Probe};
-use raftlog_telemetry::volume::{Volume, VolumeSpace};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;

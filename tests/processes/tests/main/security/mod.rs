@@ -10,7 +10,7 @@ use processes::certificates::Certificates;
 use processes::cluster::{Cluster, Options};
 use processes::http;
 use processes::wait::eventually;
-use raftlog_names::Names;
+use raftlog_net::names::Names;
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use raftlog_proto::v1::operations_client::OperationsClient;
@@ -118,7 +118,7 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
     );
 
     let day = Duration::from_hours(24);
-    let expired = certificates.client("late", now - raftlog_authority::VALIDITY - day);
+    let expired = certificates.client("late", now - raftlog_tls::ca::VALIDITY - day);
     let early = certificates.client("early", now + day * 2);
     let other = certificates.client("other", now);
     for at in [leader, follower] {

@@ -4,7 +4,7 @@ use processes::binaries;
 use processes::ledger::Python;
 use processes::process::{self, Finished};
 use processes::wait::eventually;
-use raftlog_authority::VALIDITY;
+use raftlog_tls::ca::VALIDITY;
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, SystemTime};

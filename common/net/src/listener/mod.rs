@@ -29,8 +29,8 @@ use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
 use tokio_stream::Stream;
 
-use crate::bucket::Bucket;
-use crate::clock;
+use raftlog_process::clock;
+use raftlog_time::bucket::Bucket;
 
 pub use connection::{Caller, Connection, identify, manage};
 pub use secured::Channel;
@@ -338,7 +338,7 @@ mod tests {
     use std::path::Path;
     use std::time::SystemTime;
 
-    use raftlog_authority::{Authority, Purpose};
+    use raftlog_tls::ca::{Authority, Purpose};
     use raftlog_tls::{Files, Mode, Modes, Presented};
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tonic::transport::server::Connected as _;

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use raftlog_raft::time::Time;
+use crate::Time;
 
 /// Microseconds in a second.
 const SECOND: u64 = 1_000_000;

@@ -3,7 +3,7 @@
 //! ```
 //! use std::time::SystemTime;
 //!
-//! use raftlog_authority::{Authority, Purpose};
+//! use raftlog_tls::ca::{Authority, Purpose};
 //!
 //! let authority = Authority::create("demo", SystemTime::now())?;
 //! let names = ["node1".to_owned(), "127.0.0.1".to_owned()];

@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 
 /// A connection on trial has at least this long for its first call, however many others arrive. A node calls at once. If many clients
 /// connect all the time, a longer time would let fewer of the nodes' attempts in.

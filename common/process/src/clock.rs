@@ -1,6 +1,6 @@
 //! The clock whose time the runtimes pass to the pure cores.
 
-use raftlog_raft::time::Time;
+use raftlog_time::Time;
 use rustix::time::{ClockId, clock_gettime};
 
 /// The current time of a clock that also runs while the machine is suspended: after a suspension, a node must not take its lease or its

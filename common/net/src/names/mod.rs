@@ -1,0 +1,214 @@
+//! gRPC connections by host name. They also work while names cannot be resolved: [`Names`] remembers the last addresses of each name,
+//! for as long as the process runs.
+//!
+//! A remembered address may belong to another machine by now. So callers check that the right server answers.
+
+mod cache;
+
+use std::future::Future;
+use std::io;
+use std::net::SocketAddr;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
+use std::time::Duration;
+use std::vec;
+
+use http::Uri;
+use hyper_util::client::legacy::connect::HttpConnector;
+use hyper_util::client::legacy::connect::dns::Name;
+use raftlog_tls::{Client, Connector};
+use tonic::transport::{Channel, Endpoint, Error};
+use tower::Service;
+
+pub use cache::{LookUp, Names, Resolved};
+
+/// A connection that is open.
+#[derive(Debug)]
+pub struct Connection {
+    /// The connection. When it reconnects by itself, it uses no remembered addresses.
+    pub channel: Channel,
+    /// The name could not be resolved: this is its last address.
+    pub is_remembered: bool,
+}
+
+impl Names {
+    /// Connects to `http://HOST:PORT` or `unix:///PATH`, and uses TLS if `tls` is given. `timeout` limits the time to resolve the name,
+    /// and the time to connect.
+    pub async fn connect(
+        &self,
+        url: &str,
+        tls: Option<Client>,
+        timeout: Duration,
+        settings: impl FnOnce(Endpoint) -> Endpoint,
+    ) -> Result<Connection, Error> {
+        let endpoint = settings(endpoint(url, tls.is_some())?);
+        if is_socket(url) {
+            let channel = endpoint.connect().await?;
+            return Ok(Connection {
+                channel,
+                is_remembered: false,
+            });
+        }
+        let memory = Arc::new(Memory::default());
+        let connector = Connector::new(self.connector(timeout, &memory), tls);
+        let channel = endpoint.connect_with_connector(connector).await?;
+        memory.is_closed.store(true, Ordering::Relaxed);
+        Ok(Connection {
+            channel,
+            is_remembered: memory.was_used.load(Ordering::Relaxed),
+        })
+    }
+
+    /// A connection to `http://HOST:PORT` that opens on first use, and again whenever it broke, if necessary to a remembered address.
+    pub fn connect_lazy(
+        &self,
+        url: &str,
+        tls: Option<Client>,
+        timeout: Duration,
+        settings: impl FnOnce(Endpoint) -> Endpoint,
+    ) -> Result<Channel, Error> {
+        let endpoint = settings(endpoint(url, tls.is_some())?);
+        let connector = Connector::new(self.connector(timeout, &Arc::default()), tls);
+        Ok(endpoint.connect_with_connector_lazy(connector))
+    }
+
+    fn connector(&self, timeout: Duration, memory: &Arc<Memory>) -> HttpConnector<Resolver> {
+        let mut connector = HttpConnector::new_with_resolver(Resolver {
+            names: self.clone(),
+            timeout,
+            memory: Arc::clone(memory),
+        });
+        connector.enforce_http(false);
+        connector.set_nodelay(true);
+        connector.set_connect_timeout(Some(timeout));
+        connector
+    }
+}
+
+/// The host in `HOST:PORT` if it is a name that has to be resolved, and not an IP address.
+pub fn name_in(address: &str) -> Option<&str> {
+    let (host, _) = address.rsplit_once(':')?;
+    let is_address = host.starts_with('[') || host.parse::<std::net::IpAddr>().is_ok();
+    (!is_address && !host.is_empty()).then_some(host)
+}
+
+/// Calls over TLS have the scheme `https`, which some proxies check. The address keeps `http`, because the connector adds TLS by itself.
+fn endpoint(url: &str, is_tls: bool) -> Result<Endpoint, Error> {
+    let endpoint = Endpoint::from_shared(url.to_owned())?;
+    let origin = url.strip_prefix("http://").filter(|_| is_tls);
+    let origin = origin.and_then(|address| format!("https://{address}").parse::<Uri>().ok());
+    Ok(match origin {
+        Some(origin) => endpoint.origin(origin),
+        None => endpoint,
+    })
+}
+
+fn is_socket(url: &str) -> bool {
+    url.starts_with("unix:")
+}
+
+/// Whether a connection may use remembered addresses, and whether it has.
+#[derive(Debug, Default)]
+struct Memory {
+    is_closed: AtomicBool,
+    was_used: AtomicBool,
+}
+
+/// Resolves the host name of one connection.
+#[derive(Debug, Clone)]
+struct Resolver {
+    names: Names,
+    timeout: Duration,
+    memory: Arc<Memory>,
+}
+
+impl Service<Name> for Resolver {
+    type Response = vec::IntoIter<SocketAddr>;
+    type Error = io::Error;
+    type Future = Pin<Box<dyn Future<Output = io::Result<Self::Response>> + Send>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: Name) -> Self::Future {
+        let Self {
+            names,
+            timeout,
+            memory,
+        } = self.clone();
+        Box::pin(async move {
+            let resolved = names.resolve(name.as_str(), timeout).await?;
+            if let Some(why) = resolved.failure {
+                if memory.is_closed.load(Ordering::Relaxed) {
+                    return Err(io::Error::other(why));
+                }
+                memory.was_used.store(true, Ordering::Relaxed);
+            }
+            Ok(resolved.addresses.into_iter())
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::net::TcpListener;
+
+    use super::*;
+
+    #[test]
+    fn only_names_have_to_be_resolved() {
+        for (address, name) in [
+            ("node1:5001", Some("node1")),
+            (
+                "demo-0.demo-peers.shop.svc:5001",
+                Some("demo-0.demo-peers.shop.svc"),
+            ),
+            ("127.0.0.1:5001", None),
+            ("[::1]:5001", None),
+            (":5001", None),
+            ("node1", None),
+        ] {
+            assert_eq!(name_in(address), name, "{address}");
+        }
+    }
+
+    /// A server that accepts connections and never answers. tonic connects as soon as the socket does.
+    async fn server() -> (TcpListener, String) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://node1:{}", listener.local_addr().unwrap().port());
+        (listener, url)
+    }
+
+    #[tokio::test]
+    async fn names_that_cannot_be_resolved_any_more_are_connected_to_at_their_last_address() {
+        let works = Arc::new(AtomicBool::new(true));
+        let dns = Arc::clone(&works);
+        let names = Names::new(Arc::new(move |_| {
+            let answer = if dns.load(Ordering::Relaxed) {
+                Ok(vec![SocketAddr::from(([127, 0, 0, 1], 0))])
+            } else {
+                Err(io::Error::other("Name or service not known"))
+            };
+            Box::pin(async { answer })
+        }));
+        let (_listener, url) = server().await;
+        let timeout = Duration::from_secs(20);
+        let before = names
+            .connect(&url, None, timeout, |endpoint| endpoint)
+            .await
+            .unwrap();
+        assert!(!before.is_remembered);
+        works.store(false, Ordering::Relaxed);
+        let after = names
+            .connect(&url, None, timeout, |endpoint| endpoint)
+            .await
+            .unwrap();
+        assert!(after.is_remembered);
+        let unknown = url.replace("node1", "node2");
+        let error = names.connect(&unknown, None, timeout, |endpoint| endpoint).await;
+        assert!(format!("{:?}", error.unwrap_err()).contains("not known"));
+    }
+}

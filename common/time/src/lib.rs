@@ -1,0 +1,6 @@
+//! Time as a value, and the pacing that is computed from it. Nothing here reads a clock, so pure cores can use it.
+
+pub mod bucket;
+mod time;
+
+pub use time::Time;
