@@ -1,8 +1,6 @@
 //! Texts of other programs, shortened for messages.
 
-/// `text` as one line of at most 300 characters.
-pub(crate) fn one_line(text: &str) -> String {
-    const CHARACTERS_MAX: usize = 300;
-    let words: Vec<&str> = text.split_whitespace().collect();
-    words.join(" ").chars().take(CHARACTERS_MAX).collect()
+/// `text` as one line that fits into a condition next to others.
+pub(crate) fn excerpt(text: &str) -> String {
+    raftlog_text::one_line(text, 300)
 }

@@ -1,7 +1,7 @@
 //! The errors of all services in this package: a gRPC code, one line for people, and a reason for programs in `google.rpc.ErrorInfo`.
 
 use std::collections::HashMap;
-use std::error::Error as _;
+use std::error::Error;
 
 use tonic::{Code, ConnectError, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
@@ -110,14 +110,7 @@ pub fn retry(status: &Status) -> Retry {
 
 /// Whether a request was not sent because no connection could be made.
 pub fn never_sent(status: &Status) -> bool {
-    let mut source = status.source();
-    while let Some(error) = source {
-        if error.is::<ConnectError>() {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    raftlog_text::causes(status).any(<dyn Error>::is::<ConnectError>)
 }
 
 #[cfg(test)]

@@ -773,7 +773,7 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use crate::usage::one_line;
+    use crate::usage::describe;
 
     fn parse(arguments: &[&str]) -> Result<Arguments, String> {
         let all = std::iter::once(&"raftctl").chain(arguments);

@@ -45,7 +45,7 @@ pub(crate) async fn run(common: &Common, arguments: &QueryArgs) -> Result<(), Fa
 
 fn view(answer: &QueryAnswer) -> AnswerView {
     let utf8 = std::str::from_utf8(&answer.result).ok();
-    let hex = || text::hex(&answer.result);
+    let hex = || hex::encode(&answer.result);
     AnswerView {
         index: answer.index,
         term: answer.term,

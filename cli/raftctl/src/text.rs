@@ -92,16 +92,6 @@ pub(crate) fn id(id: u64) -> String {
     }
 }
 
-/// Formats bytes as hex digits.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    bytes
-        .iter()
-        .fold(String::with_capacity(2 * bytes.len()), |mut text, byte| {
-            let _ = write!(text, "{byte:02x}");
-            text
-        })
-}
-
 /// Formats a number with its noun, such as `1 operation` or `2 operations`.
 pub(crate) fn count(number: u64, noun: &str) -> String {
     if number == 1 {

@@ -35,7 +35,7 @@ pub(crate) fn report(error: &clap::Error) -> ExitCode {
         let _ = write!(anstream::stdout(), "{}", help.ansi());
         return ExitCode::from(USAGE);
     }
-    Failure::usage(one_line(error)).report()
+    Failure::usage(describe(error)).report()
 }
 
 /// The help of `raftctl`, or of a group such as `raftctl member`, if the error is that no command follows.
@@ -56,7 +56,7 @@ fn missing_help(error: &clap::Error) -> Option<StyledStr> {
 }
 
 /// The error message of clap as one line, without usage.
-pub(crate) fn one_line(error: &clap::Error) -> String {
+pub(crate) fn describe(error: &clap::Error) -> String {
     let message = match text(error, ContextKind::InvalidSubcommand) {
         Some(word) => unknown_command(error, &shown_value(&word)),
         None => message(error),

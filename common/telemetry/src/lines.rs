@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;
+use raftlog_time::Backoff;
 use tokio::sync::{mpsc, watch};
 
 /// Maximum number of queued lines.
@@ -223,14 +224,15 @@ impl<W: Write> Out<W> {
 
     /// Writes the buffer, and retries until that succeeds or the reader is gone; then the lines are discarded.
     fn flush(&mut self) {
-        let (mut done, mut attempts, mut wait) = (0, 0_u64, RETRY_FIRST);
+        let (mut done, mut attempts, mut backoff) = (0, 0_u64, Backoff::new(RETRY_FIRST, RETRY_LONGEST));
         loop {
             let before = done;
             let Err(error) = self.flush_from(&mut done) else {
                 break;
             };
             if done > before {
-                (attempts, wait) = (0, RETRY_FIRST);
+                attempts = 0;
+                backoff.reset();
             }
             // The reader of a non-blocking pipe is only slow.
             if error.kind() != ErrorKind::WouldBlock {
@@ -242,8 +244,7 @@ impl<W: Write> Out<W> {
                 attempts += 1;
                 self.report(&error, attempts);
             }
-            thread::sleep(wait);
-            wait = wait.saturating_mul(2).min(RETRY_LONGEST);
+            thread::sleep(backoff.fail());
         }
         self.buffer.clear();
         self.problem

@@ -97,10 +97,7 @@ pub(crate) fn has_p521_key(certificate: &CertificateDer<'_>) -> bool {
 /// The SHA-256 hash of a certificate, in lower-case hexadecimal digits.
 pub fn fingerprint(certificate: &CertificateDer<'_>) -> String {
     let hash = ring::digest::digest(&ring::digest::SHA256, certificate);
-    hash.as_ref().iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    hex::encode(hash)
 }
 
 fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftlog_proto::v1::LoggedOperation;
 use tokio::time::{Instant, sleep_until};
 
-use super::{Backoff, Ended, Event, RETRY_DELAYS, Session};
+use super::{Backoff, Ended, Event, RETRIES, Session};
 use crate::{
     chain::{Chain, Object},
     error::Error,
@@ -44,7 +44,7 @@ impl<'a, S: Source> Copying<'a, S> {
                 session.settings.flush_interval,
                 (session.wall)(),
             ),
-            backoff: Backoff::new(),
+            backoff: RETRIES,
             retry_at: Instant::now(),
             gap_snapshot: 0,
         }
@@ -143,11 +143,11 @@ impl<'a, S: Source> Copying<'a, S> {
         match self.write().await {
             Err(error) if error.is_temporary() && !self.session.settings.once => {
                 (self.session.report)(Event::Failing(error));
-                self.retry_at = Instant::now() + self.backoff.next(RETRY_DELAYS.1);
+                self.retry_at = Instant::now() + self.backoff.fail();
                 Ok(None)
             }
             written => {
-                self.backoff = Backoff::new();
+                self.backoff.reset();
                 written
             }
         }

@@ -4,7 +4,7 @@ use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Backoff, Copying, Event, Session, presence};
+use super::{Backoff, Copying, Event, RETRY_DELAYS, Session, presence};
 use crate::{
     error::Error,
     object::Place,
@@ -29,7 +29,7 @@ impl<S: Source> Session<'_, S> {
         }
         sleep(self.until_next_snapshot(contents).await).await;
         loop {
-            let mut backoff = Backoff::new();
+            let mut backoff = Backoff::new(RETRY_DELAYS.0, RETRY_DELAY_MAX);
             let mut is_tidy = loop {
                 let taken = self
                     .archive_snapshot(async |index| self.wait_for_log(index).await)
@@ -38,7 +38,7 @@ impl<S: Source> Session<'_, S> {
                 let is_tidy = self.tidy().await;
                 let Err(error) = taken else { break is_tidy };
                 (self.report)(Event::NoSnapshot(error));
-                sleep(backoff.next(RETRY_DELAY_MAX)).await;
+                sleep(backoff.fail()).await;
             };
             let taken = Instant::now();
             let rest = || self.settings.snapshot_every.saturating_sub(taken.elapsed());

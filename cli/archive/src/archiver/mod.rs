@@ -16,6 +16,7 @@ use std::{
 };
 
 use futures::{FutureExt as _, future::FusedFuture};
+use raftlog_time::Backoff;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep, timeout},
@@ -27,6 +28,7 @@ use gap::Patience;
 
 /// The first and the longest delay after a failure.
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(30));
+const RETRIES: Backoff = Backoff::new(RETRY_DELAYS.0, RETRY_DELAYS.1);
 /// Time limit for the last write of an archiver that is stopped. Kubernetes kills it after 30 s.
 const LAST_WRITE_MAX: Duration = Duration::from_secs(20);
 
@@ -86,21 +88,6 @@ pub struct Archiver<'a, S, W> {
     pub wall: W,
 }
 
-/// A delay that doubles with each failure.
-struct Backoff(Duration);
-
-impl Backoff {
-    fn new() -> Self {
-        Self(RETRY_DELAYS.0)
-    }
-
-    fn next(&mut self, longest: Duration) -> Duration {
-        let delay = self.0.min(longest);
-        self.0 = delay * 2;
-        delay
-    }
-}
-
 /// The state that both halves of a session share.
 struct Session<'a, S> {
     source: &'a S,
@@ -146,7 +133,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             () = &mut stop => return self.stopped(),
             checked = self.store.check_create_only() => checked?,
         }
-        let (mut backoff, patience) = (Backoff::new(), Patience::default());
+        let (mut backoff, patience) = (RETRIES, Patience::default());
         loop {
             let begun = Instant::now();
             let ended = self.session(&mut stop, started, &patience, &report).await;
@@ -160,11 +147,11 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
                 Err(error) => return Err(error),
             }
             if begun.elapsed() > RETRY_DELAYS.1 {
-                backoff = Backoff::new();
+                backoff.reset();
             }
             tokio::select! {
                 () = &mut stop => return self.stopped(),
-                () = sleep(backoff.next(RETRY_DELAYS.1)) => {}
+                () = sleep(backoff.fail()) => {}
             }
         }
     }

@@ -3,6 +3,7 @@
 use std::{error::Error, fmt, io};
 
 use http::{HeaderMap, StatusCode};
+use raftlog_text::causes;
 use rustls::CertificateError;
 
 /// Maximum length of a text from a server in a message.
@@ -88,19 +89,6 @@ impl From<Failure> for object_store::Error {
             store: "S3",
             source: Box::new(failure),
         }
-    }
-}
-
-/// An error and its causes.
-fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
-    std::iter::successors(Some(error), |&error| cause(error))
-}
-
-/// The cause of an error. An I/O error hides its own.
-fn cause<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a (dyn Error + 'static)> {
-    match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
-        Some(inner) => Some(inner),
-        None => error.source(),
     }
 }
 

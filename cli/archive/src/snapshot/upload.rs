@@ -99,7 +99,7 @@ fn manifest(taken: &Taken, parts: Vec<u32>, parent: Option<ParentView>, is_in_lo
     Manifest {
         last_log_index,
         last_log_term,
-        metadata: hex(metadata),
+        metadata: hex::encode(metadata),
         bytes,
         crc,
         parts,
@@ -193,11 +193,4 @@ impl<'a> Upload<'a> {
         })?;
         Ok((self.parts, replicated_state.parent.map(ParentView::from)))
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |mut text, byte| {
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
 }

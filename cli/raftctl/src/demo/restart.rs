@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use raftlog_time::Backoff;
+
 /// The delay after a process was killed, long enough to see how the others continue without it. Doubles each time.
 const KILLED_DELAY: Duration = Duration::from_secs(5);
 const KILLED_DELAY_MAX: Duration = Duration::from_secs(40);
@@ -39,10 +41,9 @@ impl RecentEnds {
         }
         match cause {
             Cause::Killed => {
-                let delay = KILLED_DELAY.saturating_mul(1 << self.killed.min(8));
                 self.killed += 1;
                 self.failed = 0;
-                Some(delay.min(KILLED_DELAY_MAX))
+                Some(Backoff::new(KILLED_DELAY, KILLED_DELAY_MAX).after(self.killed.into()))
             }
             Cause::Failed => {
                 self.failed += 1;

@@ -175,7 +175,7 @@ pub(crate) fn print(
 
 fn view(operation: &LoggedOperation, resume_token: Option<String>) -> OperationView {
     let utf8 = std::str::from_utf8(&operation.data).ok();
-    let hex = || text::hex(&operation.data);
+    let hex = || hex::encode(&operation.data);
     OperationView {
         index: operation.index,
         term: operation.term,

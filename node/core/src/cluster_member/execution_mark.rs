@@ -47,12 +47,7 @@ impl ReplicatorLink {
 
 impl ClusterMember {
     /// Transfers leadership, after a mark that saves the next leader's replicator from executing operations again.
-    pub(in crate::node) fn transfer_leadership(
-        &mut self,
-        now: Time,
-        id: RequestId,
-        target: Option<NodeNumber>,
-    ) {
+    pub(crate) fn transfer_leadership(&mut self, now: Time, id: RequestId, target: Option<NodeNumber>) {
         self.replicator.mark_execution(now, &mut self.raft);
         self.raft.transfer_leadership(now, id, target);
     }

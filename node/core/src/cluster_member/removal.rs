@@ -10,7 +10,7 @@ use crate::store::FULL_DISK_RETRY_INTERVAL;
 
 /// Versions of committed configurations that do not list this member; 0 for none.
 #[derive(Debug, Default)]
-pub(in crate::node) struct Removal {
+pub(crate) struct Removal {
     /// The latest that a voter has reported.
     reported: LogIndex,
     /// The version on disk.
@@ -31,7 +31,7 @@ pub(super) struct LoggedVersions {
 
 impl Removal {
     /// `stored` is the version on disk.
-    pub(in crate::node) fn new(stored: Option<LogIndex>) -> Self {
+    pub(crate) fn new(stored: Option<LogIndex>) -> Self {
         Self {
             stored: stored.unwrap_or_default(),
             ..Self::default()

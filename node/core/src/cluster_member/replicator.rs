@@ -105,7 +105,7 @@ impl ReplicatorReads {
 }
 
 impl ClusterMember {
-    pub(in crate::node) fn replicator_event(
+    pub(crate) fn replicator_event(
         &mut self,
         now: Time,
         event: ReplicatorEvent,
@@ -212,7 +212,7 @@ impl ClusterMember {
         has_read
     }
 
-    pub(in crate::node) fn execution_awaited(&mut self, now: Time) {
+    pub(crate) fn execution_awaited(&mut self, now: Time) {
         self.replicator.pace.awaited(now);
     }
 

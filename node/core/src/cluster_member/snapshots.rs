@@ -20,7 +20,7 @@ use crate::store::Store;
 
 impl ClusterMember {
     /// Takes a request for a snapshot of everything that is executed now.
-    pub(in crate::node) fn take_snapshot(&mut self, now: Time, id: RequestId, within: Duration) {
+    pub(crate) fn take_snapshot(&mut self, now: Time, id: RequestId, within: Duration) {
         let feed = &self.replicator.feed;
         let mut executed = feed.executed_by_now();
         // A replicator that keeps up would have executed the commits whose report is delayed.
@@ -31,7 +31,7 @@ impl ClusterMember {
     }
 
     /// Takes a client's request for data of a snapshot.
-    pub(in crate::node) fn read_snapshot(
+    pub(crate) fn read_snapshot(
         &mut self,
         id: RequestId,
         snapshot: SnapshotId,
@@ -48,7 +48,7 @@ impl ClusterMember {
     }
 
     /// Takes an event of the snapshots on disk.
-    pub(in crate::node) fn snapshot_event(
+    pub(crate) fn snapshot_event(
         &mut self,
         now: Time,
         event: SnapshotEvent,

@@ -12,7 +12,7 @@ use crate::api::{Disks, Kept, MemberProgress, Role, SessionUse, SnapshotFailure,
 use crate::store::Store;
 
 impl ClusterMember {
-    pub(in crate::node) fn fill_status(&self, now: Time, store: &Store, status: &mut Status) {
+    pub(crate) fn fill_status(&self, now: Time, store: &Store, status: &mut Status) {
         let (raft, log) = (&self.raft, self.raft.log());
         status.cluster_id = Some(self.membership.cluster);
         status.bootstrap = Some(Arc::clone(&self.membership.bootstrap));

@@ -46,7 +46,7 @@ impl ClusterMember {
     }
 
     /// Takes a part of a leader's snapshot. An error stops the node.
-    pub(in crate::node) fn snapshot_message(
+    pub(crate) fn snapshot_message(
         &mut self,
         now: Time,
         message: InstallSnapshot,
@@ -66,7 +66,7 @@ impl ClusterMember {
     }
 
     /// Takes a follower's response to a part of this leader's snapshot.
-    pub(in crate::node) fn snapshot_response(
+    pub(crate) fn snapshot_response(
         &mut self,
         now: Time,
         response: InstallSnapshotResponse,
@@ -90,12 +90,12 @@ impl ClusterMember {
     }
 
     /// Parts of a snapshot that were sent to that member may be lost.
-    pub(in crate::node) fn snapshot_stream_broken(&mut self, member: MemberId) {
+    pub(crate) fn snapshot_stream_broken(&mut self, member: MemberId) {
         self.transfers.sender.interrupted(member);
     }
 
     /// Takes an event of the snapshots on disk that concerns a transfer. An error stops the node.
-    pub(in crate::node) fn transfer_event(
+    pub(crate) fn transfer_event(
         &mut self,
         now: Time,
         event: &SnapshotEvent,

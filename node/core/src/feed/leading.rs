@@ -10,13 +10,13 @@ use crate::api::{Leading, ToReplicator};
 
 impl Feed {
     /// Whether the replicator executes only while its node leads.
-    pub(in crate::node) fn is_on_leader(&self) -> bool {
+    pub(crate) fn is_on_leader(&self) -> bool {
         self.leading.is_some()
     }
 
     /// The last operation that is durably executed, while the replicator is fed: after a crash the replicator still knows it, and so does
     /// the replicator of the next leader.
-    pub(in crate::node) fn executed(&self) -> Option<OperationIndex> {
+    pub(crate) fn executed(&self) -> Option<OperationIndex> {
         let durable = self.progress.durable_executed_index;
         let executed = self
             .leading
@@ -25,7 +25,7 @@ impl Feed {
     }
 
     /// The last operation that the replicator has executed, durably or not, while it is fed.
-    pub(in crate::node) fn executed_by_now(&self) -> Option<OperationIndex> {
+    pub(crate) fn executed_by_now(&self) -> Option<OperationIndex> {
         let executed = self.progress.executed_index;
         let executed = match self.leading {
             // The replicator has not reported progress since it received the latest message about leadership. Its earlier progress
@@ -39,7 +39,7 @@ impl Feed {
     }
 
     /// The last operation that this leader's replicator has executed in this leader's term, as far as the log may record it.
-    pub(in crate::node) fn executed_for_all(&self, view: View<'_>) -> Option<OperationIndex> {
+    pub(crate) fn executed_for_all(&self, view: View<'_>) -> Option<OperationIndex> {
         let term = view.executes_in?;
         let leading = self.leading.filter(|_| self.is_fed())?;
         if leading.leads != Some(term) || self.progress.leading_term != Some(term) {

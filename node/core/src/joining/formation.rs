@@ -18,7 +18,7 @@ const ROUND_INTERVAL_MIN: Duration = Duration::from_millis(200);
 const ROUND_INTERVAL_MAX: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
-pub(in crate::node) struct Formation {
+pub(crate) struct Formation {
     own: Member,
     peers: BTreeMap<NodeNumber, String>,
     /// The node has initial peers. Without them it waits to be bootstrapped or added.
@@ -35,7 +35,7 @@ pub(in crate::node) struct Formation {
 
 /// The result of a round.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::node) enum Decision {
+pub(crate) enum Decision {
     Wait,
     /// Form a cluster of these members, under a new cluster ID.
     Form(Vec<Member>),
@@ -45,7 +45,7 @@ pub(in crate::node) enum Decision {
 
 impl Formation {
     /// `peers` are the initial voters, including this node. Without any, the node waits to be bootstrapped or added.
-    pub(in crate::node) fn new(own: Member, mut peers: BTreeMap<NodeNumber, String>, now: Time) -> Self {
+    pub(crate) fn new(own: Member, mut peers: BTreeMap<NodeNumber, String>, now: Time) -> Self {
         let has_peers = !peers.is_empty();
         peers.remove(&own.node);
         Self {
@@ -61,18 +61,18 @@ impl Formation {
     }
 
     /// A member with this data folder was removed from a cluster: this node must not form another cluster.
-    pub(in crate::node) fn forbid_forming(&mut self) {
+    pub(crate) fn forbid_forming(&mut self) {
         self.was_removed = true;
     }
 
     /// When [`Formation::begin_round`] is due.
-    pub(in crate::node) fn due(&self) -> Time {
+    pub(crate) fn due(&self) -> Time {
         if self.has_peers { self.due } else { Time::NEVER }
     }
 
     /// Begins a round and returns the peers to ask. Only reports of one round count together, because older reports may be
     /// outdated.
-    pub(in crate::node) fn begin_round(&mut self, now: Time) -> Vec<(NodeNumber, String)> {
+    pub(crate) fn begin_round(&mut self, now: Time) -> Vec<(NodeNumber, String)> {
         self.due = now + self.round_interval;
         self.round_interval = (self.round_interval * 2).min(ROUND_INTERVAL_MAX);
         if !self.reports.is_empty() {
@@ -85,14 +85,14 @@ impl Formation {
     }
 
     /// Takes a peer's answer.
-    pub(in crate::node) fn report(&mut self, node: NodeNumber, report: PeerReport) {
+    pub(crate) fn report(&mut self, node: NodeNumber, report: PeerReport) {
         if self.peers.contains_key(&node) {
             self.reports.insert(node, report);
         }
     }
 
     /// Decides by the reports of this round.
-    pub(in crate::node) fn decide(&self) -> Decision {
+    pub(crate) fn decide(&self) -> Decision {
         for report in self.reports.values() {
             // The cluster lists this member if it missed the Bootstrap request, or was added since.
             if let PeerReport::Formed {
@@ -134,7 +134,7 @@ impl Formation {
     }
 
     /// The reason why the node waits, for people.
-    pub(in crate::node) fn waiting_for(&self) -> String {
+    pub(crate) fn waiting_for(&self) -> String {
         if !self.has_peers {
             return "belongs to no cluster and has no --peer; it waits to be bootstrapped or added"
                 .to_owned();

@@ -75,7 +75,7 @@ pub(super) fn begin(
 
 /// The configuration with this member as its only voter, at the addresses that the log has for its node; `None` if the log's
 /// configuration does not list the node.
-pub(in crate::node) fn single_voter(
+pub(crate) fn single_voter(
     identity: &Identity,
     replicated_state: &ReplicatedState,
     version: LogIndex,

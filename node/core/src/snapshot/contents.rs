@@ -21,23 +21,23 @@ const INDEX_MAX: LogIndex = LogIndex::MAX / 2;
 
 /// The member that took a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) struct Origin {
-    pub(in crate::node) cluster: ClusterId,
-    pub(in crate::node) member: MemberId,
+pub(crate) struct Origin {
+    pub(crate) cluster: ClusterId,
+    pub(crate) member: MemberId,
 }
 
 /// The decoded metadata of a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) struct Contents {
+pub(crate) struct Contents {
     /// The last operation in the snapshot.
-    pub(in crate::node) place: Place,
+    pub(crate) place: Place,
     /// Length of the replicator's state. The rest of the data is the replicated state.
-    pub(in crate::node) state_bytes: u64,
-    pub(in crate::node) origin: Origin,
+    pub(crate) state_bytes: u64,
+    pub(crate) origin: Origin,
 }
 
 impl Contents {
-    pub(in crate::node) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(CONTENTS_BYTES);
         out.put_u8(CONTENTS_VERSION);
         out.put_u64_le(self.place.index);
@@ -50,7 +50,7 @@ impl Contents {
     }
 
     /// Decodes and checks the metadata of a snapshot, which may come from another member. That member prints the error in its log.
-    pub(in crate::node) fn of(manifest: &Manifest) -> Result<Self, String> {
+    pub(crate) fn of(manifest: &Manifest) -> Result<Self, String> {
         let mut from = manifest.metadata.clone();
         if from.len() != CONTENTS_BYTES || from.get_u8() != CONTENTS_VERSION {
             return Err("its metadata are of another version".to_owned());
@@ -96,7 +96,7 @@ impl Contents {
 }
 
 /// The last entry that a snapshot covers.
-pub(in crate::node) fn position(manifest: &Manifest) -> LogPosition {
+pub(crate) fn position(manifest: &Manifest) -> LogPosition {
     LogPosition {
         index: manifest.index,
         term: manifest.term,
@@ -104,7 +104,7 @@ pub(in crate::node) fn position(manifest: &Manifest) -> LogPosition {
 }
 
 /// The base of a log that is compacted up to a snapshot.
-pub(in crate::node) fn base(manifest: &Manifest) -> Result<Base, String> {
+pub(crate) fn base(manifest: &Manifest) -> Result<Base, String> {
     let Place {
         index, running_hash, ..
     } = Contents::of(manifest)?.place;

@@ -22,7 +22,7 @@ const READ_ID_BIT: u64 = 1 << 61;
 
 /// The snapshot that is being received, if any.
 #[derive(Debug, Default)]
-pub(in crate::node) struct SnapshotReceiver {
+pub(crate) struct SnapshotReceiver {
     incoming: Option<Incoming>,
     last_read: u64,
 }
@@ -50,7 +50,7 @@ enum Stage {
 
 /// The next action for the node.
 #[derive(Debug, PartialEq)]
-pub(in crate::node) enum Step {
+pub(crate) enum Step {
     /// Send a response to the leader.
     Respond(MemberId, SnapshotId, SnapshotAnswer),
     /// Start the core from the snapshot, which is on disk.
@@ -78,12 +78,12 @@ impl Incoming {
 
 impl SnapshotReceiver {
     /// Whether a snapshot is being received. Meanwhile this member takes none.
-    pub(in crate::node) fn is_under_way(&self) -> bool {
+    pub(crate) fn is_under_way(&self) -> bool {
         self.incoming.is_some()
     }
 
     /// Takes a message from a leader.
-    pub(in crate::node) fn message(
+    pub(crate) fn message(
         &mut self,
         now: Time,
         message: InstallSnapshot,
@@ -205,12 +205,7 @@ impl SnapshotReceiver {
     }
 
     /// Continues once the disk or the core has made progress.
-    pub(in crate::node) fn poll(
-        &mut self,
-        now: Time,
-        raft: &Raft,
-        snapshots: &mut Snapshots,
-    ) -> Option<Step> {
+    pub(crate) fn poll(&mut self, now: Time, raft: &Raft, snapshots: &mut Snapshots) -> Option<Step> {
         let incoming = self.incoming.as_ref()?;
         match incoming.stage {
             // Another leader may have sent the entries, this member may lead, or its log may have room again.
@@ -252,11 +247,7 @@ impl SnapshotReceiver {
     }
 
     /// Takes an event of the snapshot store.
-    pub(in crate::node) fn snapshot_event(
-        &mut self,
-        event: &SnapshotEvent,
-        snapshots: &Snapshots,
-    ) -> Option<Step> {
+    pub(crate) fn snapshot_event(&mut self, event: &SnapshotEvent, snapshots: &Snapshots) -> Option<Step> {
         let own_read = READ_ID_BIT | self.last_read;
         let incoming = self.incoming.as_mut()?;
         match event {

@@ -10,7 +10,7 @@ use super::contents::Contents;
 
 /// Why the replicated state of a snapshot cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::node) enum ReplicatedStateError {
+pub(crate) enum ReplicatedStateError {
     /// It is damaged, or belongs to another snapshot.
     Damaged(String),
     /// This version does not support its feature level. The text says what to do.
@@ -24,12 +24,12 @@ impl From<String> for ReplicatedStateError {
 }
 
 /// The error of a folder whose feature level is not supported.
-pub(in crate::node) fn unsupported(folder: &str, why: &str) -> OpenError {
+pub(crate) fn unsupported(folder: &str, why: &str) -> OpenError {
     OpenError::Identity(format!("cannot use data folder {folder}: {why}"))
 }
 
 /// The replicated state of a snapshot. `decoder` has received all its data after the replicator's state.
-pub(in crate::node) fn decoded(
+pub(crate) fn decoded(
     manifest: &Manifest,
     decoder: Decoder,
     supports: Supports,
@@ -59,7 +59,7 @@ pub(in crate::node) fn decoded(
 }
 
 /// Reads the replicated state of a snapshot from disk while the node opens.
-pub(in crate::node) fn read(
+pub(crate) fn read(
     snapshots: &Snapshots,
     disk: &mut dyn Disk,
     manifest: &Manifest,

@@ -25,7 +25,7 @@ const READ_ID_BIT: u64 = 1 << 62;
 
 /// All transfers of this leader.
 #[derive(Debug, Default)]
-pub(in crate::node) struct SnapshotSender {
+pub(crate) struct SnapshotSender {
     transfers: BTreeMap<MemberId, Transfer>,
     /// Pending reads: the follower, the snapshot and the offset.
     reads: BTreeMap<u64, (MemberId, SnapshotId, u64)>,
@@ -79,7 +79,7 @@ impl Transfer {
 
 /// The state of a transfer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::node) enum Sending {
+pub(crate) enum Sending {
     /// The follower is receiving the snapshot that ends with the entry `last`, and has this many bytes of it on its disk.
     To { last: LogIndex, received: u64 },
     /// The follower refuses the snapshot.
@@ -88,7 +88,7 @@ pub(in crate::node) enum Sending {
 
 /// The state of a transfer after a response.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::node) enum Outcome {
+pub(crate) enum Outcome {
     UnderWay,
     /// The follower has everything that the snapshot covers.
     Done,
@@ -99,7 +99,7 @@ pub(in crate::node) enum Outcome {
 impl SnapshotSender {
     /// The core reports that a follower needs a snapshot. Returns the message to send, and whether it begins a transfer. Snapshots that
     /// end before `base`, where the leader's log begins, are too old.
-    pub(in crate::node) fn request(
+    pub(crate) fn request(
         &mut self,
         now: Time,
         member: MemberId,
@@ -129,12 +129,7 @@ impl SnapshotSender {
     }
 
     /// Takes a follower's response.
-    pub(in crate::node) fn response(
-        &mut self,
-        from: MemberId,
-        id: SnapshotId,
-        answer: SnapshotAnswer,
-    ) -> Outcome {
+    pub(crate) fn response(&mut self, from: MemberId, id: SnapshotId, answer: SnapshotAnswer) -> Outcome {
         let Some(transfer) = self
             .transfers
             .get_mut(&from)
@@ -174,7 +169,7 @@ impl SnapshotSender {
     }
 
     /// The state of the transfer to a follower, if there is any.
-    pub(in crate::node) fn sending(&self, member: MemberId) -> Option<Sending> {
+    pub(crate) fn sending(&self, member: MemberId) -> Option<Sending> {
         let transfer = self.transfers.get(&member)?;
         Some(if transfer.refused.is_some() {
             Sending::Refused
@@ -187,7 +182,7 @@ impl SnapshotSender {
     }
 
     /// The followers that are receiving the snapshot that ends with this entry.
-    pub(in crate::node) fn receivers(&self, last: LogIndex) -> impl Iterator<Item = MemberId> {
+    pub(crate) fn receivers(&self, last: LogIndex) -> impl Iterator<Item = MemberId> {
         let of = self
             .transfers
             .iter()
@@ -196,7 +191,7 @@ impl SnapshotSender {
     }
 
     /// Messages to a member may be lost. The core's next request offers it the same snapshot again, and it keeps the received chunks.
-    pub(in crate::node) fn interrupted(&mut self, member: MemberId) {
+    pub(crate) fn interrupted(&mut self, member: MemberId) {
         if let Some(transfer) = self.transfers.get_mut(&member) {
             transfer.next = None;
             transfer.unanswered = UNANSWERED_REQUESTS_MAX * PATIENCE_MAX;
@@ -204,18 +199,18 @@ impl SnapshotSender {
     }
 
     /// Ends transfers that the core has not requested for this long: the follower does not respond, or needs no snapshot any more.
-    pub(in crate::node) fn end_unrequested(&mut self, now: Time, within: Duration) {
+    pub(crate) fn end_unrequested(&mut self, now: Time, within: Duration) {
         self.transfers
             .retain(|_, transfer| now < transfer.requested_at + within);
     }
 
     /// Ends all transfers: this member no longer leads.
-    pub(in crate::node) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.transfers.clear();
     }
 
     /// Starts the reads that are due.
-    pub(in crate::node) fn poll(&mut self, snapshots: &mut Snapshots) {
+    pub(crate) fn poll(&mut self, snapshots: &mut Snapshots) {
         let mut removed = Vec::new();
         for (&member, transfer) in &mut self.transfers {
             let Some(offset) = transfer.next_read() else {
@@ -240,11 +235,7 @@ impl SnapshotSender {
 
     /// Takes the data of a read, `None` if the snapshot was removed or is damaged. Returns the message to send; `None` if the read is not
     /// the sender's, or its transfer has ended.
-    pub(in crate::node) fn read_done(
-        &mut self,
-        read: u64,
-        data: Option<Bytes>,
-    ) -> Option<(MemberId, SnapshotPart)> {
+    pub(crate) fn read_done(&mut self, read: u64, data: Option<Bytes>) -> Option<(MemberId, SnapshotPart)> {
         let (member, id, offset) = self.reads.remove(&read)?;
         let transfer = self
             .transfers

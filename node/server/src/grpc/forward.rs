@@ -209,7 +209,7 @@ pub(crate) fn failure(address: &str, status: &Status) -> Status {
         return Status::with_details(status.code(), status.message(), status.details().to_vec().into());
     }
     if error::never_sent(status) {
-        return unreachable(address, &connect::root_cause(status));
+        return unreachable(address, &raftlog_text::root_cause(status));
     }
     match status.code() {
         // A leader of an earlier version does not have the method.

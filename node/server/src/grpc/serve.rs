@@ -82,12 +82,7 @@ pub(crate) async fn serve(
             tokio::try_join!(run(router, clients, &drain), run(second, peers, &drain)).map(|_| ())
         }
     };
-    served.map_err(|error| {
-        format!(
-            "serving gRPC failed: {}",
-            crate::peers::connect::root_cause(&error)
-        )
-    })
+    served.map_err(|error| format!("serving gRPC failed: {}", raftlog_text::root_cause(&error)))
 }
 
 fn limited(operations: Arc<OperationsService>) -> OperationsServer<OperationsService> {

@@ -142,16 +142,8 @@ fn unreachable(member: &Member, why: &str) -> Unreachable {
         member_id: member.id,
         node: member.node,
         peer_address: member.peer_address.clone(),
-        why: one_line(why),
+        why: raftlog_text::one_line(why, WHY_CHARS_MAX),
     }
-}
-
-/// The reason may contain the answer of a server that is no node.
-fn one_line(text: &str) -> String {
-    let letters = text.chars().take(WHY_CHARS_MAX);
-    letters
-        .map(|letter| if letter.is_control() { ' ' } else { letter })
-        .collect()
 }
 
 #[cfg(test)]

@@ -87,7 +87,7 @@ fn failed(status: &tonic::Status) -> CallResult {
     .map(Some)
     .contains(&reason.as_deref());
     if status.source().is_some() || is_useless {
-        Err(connect::root_cause(status))
+        Err(raftlog_text::root_cause(status))
     } else {
         Ok(Vec::new())
     }

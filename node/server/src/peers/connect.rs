@@ -4,6 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_net::names::{Connection, Names};
+use raftlog_text::root_cause;
+use raftlog_time::Backoff;
 use raftlog_tls::{Client, Security, Settings};
 use tonic::transport::{Channel, Endpoint};
 
@@ -124,18 +126,12 @@ fn settings(timeout: Duration) -> impl FnOnce(Endpoint) -> Endpoint {
     }
 }
 
+/// The waits before a link connects again.
+pub(crate) const RECONNECTS: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
+
 /// Why a call failed. The text of a status itself has a dump of its source.
 pub(super) fn describe(status: &tonic::Status) -> String {
     std::error::Error::source(status).map_or_else(|| status.message().to_owned(), root_cause)
-}
-
-/// The innermost error: outer errors only say "transport error".
-pub(crate) fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use std::time::Duration;
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::membership::Member;
+use raftlog_time::{Backoff, jitter};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -16,8 +17,8 @@ use tonic::{Request, Streaming};
 
 use crate::handle::Handle;
 use crate::peers::addresses::Addresses;
-use crate::peers::backoff::Backoff;
 use crate::peers::calls::{CallResult, compare_hash, request_vote, timeout_now};
+use crate::peers::connect::RECONNECTS;
 use crate::peers::outbox::Outgoing;
 use crate::peers::snapshot_stream::{self, SnapshotStream};
 use crate::peers::{header, reach};
@@ -58,7 +59,7 @@ pub(super) struct Link {
 impl Link {
     /// Runs until the outbox drops the queue.
     pub(super) async fn run(self, mut queue: mpsc::Receiver<Outgoing>) {
-        let mut backoff = Backoff::default();
+        let mut backoff = RECONNECTS;
         loop {
             let stays_open = self.stays_open();
             let first = if stays_open {
@@ -102,7 +103,7 @@ impl Link {
                     listed.peer_address
                 );
                 self.addresses.failed(&listed, &why);
-                tokio::time::sleep(backoff.next(rand::random())).await;
+                tokio::time::sleep(jitter(backoff.fail(), rand::random())).await;
             }
         }
     }
@@ -125,7 +126,7 @@ impl Link {
 
     /// The peer has responded.
     fn responded(&self, backoff: &mut Backoff) {
-        if !backoff.is_reset() {
+        if backoff.failures() > 0 {
             self.addresses.clear(self.peer.id);
             backoff.reset();
         }

@@ -9,7 +9,6 @@
 
 pub(crate) mod addresses;
 pub(crate) mod announce;
-pub(crate) mod backoff;
 mod calls;
 pub(crate) mod connect;
 pub(crate) mod header;

@@ -10,6 +10,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_time::{Backoff, jitter};
 use replicate_log::{FromReplicator, Hello, PROTOCOL_VERSION, ToReplicator};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -18,8 +19,8 @@ use tonic::{Code, Streaming};
 
 use crate::config::Config;
 use crate::handle::{Command, Handle};
-use crate::peers::backoff::Backoff;
 use crate::peers::connect::Dialer;
+use crate::peers::connect::RECONNECTS;
 use crate::replicator::results::Results;
 use crate::telemetry::lines::{Replicate, Stories};
 use crate::telemetry::metrics::Metrics;
@@ -57,7 +58,7 @@ enum End {
 impl ReplicatorLink {
     /// Runs until the core ends.
     pub(crate) async fn run(self) {
-        let mut backoff = Backoff::default();
+        let mut backoff = RECONNECTS;
         let mut last_reason = String::new();
         let mut requires_tls = false;
         loop {
@@ -74,11 +75,11 @@ impl ReplicatorLink {
                 () = self.dialer.distrusts(settings), if uses_tls => End::Broken("its authority may not be trusted any more".to_owned()),
             };
             self.core.input(Input::Replicator(ReplicatorEvent::Closed)).await;
-            let was_connected = backoff.is_reset();
+            let was_connected = backoff.failures() == 0;
             let (why, wait) = match end {
                 End::Broken(why) => {
                     requires_tls = false;
-                    (why, backoff.next(rand::random()))
+                    (why, jitter(backoff.fail(), rand::random()))
                 }
                 End::Refused(why) => (format!("refused: {why}"), REFUSED_WAIT),
                 End::NeedsTls => {

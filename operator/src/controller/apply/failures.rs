@@ -1,5 +1,6 @@
 //! Failed steps, and when each may be retried. A step that fails does not delay the others.
 
+use raftlog_time::Backoff;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
@@ -108,8 +109,7 @@ fn pause(step: &str, attempts: u32) -> Duration {
         "evict" => PAUSE_MAX_EVICTION,
         _ => PAUSE_MAX,
     };
-    let doubled = 2_u32.saturating_pow(attempts.saturating_sub(1));
-    PAUSE_FIRST.saturating_mul(doubled).min(max)
+    Backoff::new(PAUSE_FIRST, max).after(attempts.into())
 }
 
 #[cfg(test)]

@@ -2,14 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use http::header::HOST;
 use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::Request;
 use hyper::body::Bytes;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use hyper_util::client::legacy::Client;
+use hyper_util::rt::TokioExecutor;
 use serde::Deserialize;
-use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -139,22 +136,12 @@ async fn ask(host: String) -> Option<ArchiverStatus> {
 }
 
 async fn request(host: &str) -> Result<ArchiverStatus, Box<dyn std::error::Error + Send + Sync>> {
-    let stream = TcpStream::connect((host, ARCHIVE_PORT)).await?;
-    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
-    let request = Request::get("/status")
-        .header(HOST, host)
-        .body(Empty::<Bytes>::new())?;
-    let response = async {
-        let response = sender.send_request(request).await?;
-        let body = Limited::new(response.into_body(), BYTES_MAX).collect().await?;
-        Ok::<_, Box<dyn std::error::Error + Send + Sync>>(serde_json::from_slice(&body.to_bytes())?)
-    };
-    tokio::pin!(response);
-    tokio::select! {
-        response = &mut response => response,
-        // The response may be complete when the connection ends.
-        _ = connection => response.await,
-    }
+    let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
+    let response = client
+        .get(format!("http://{host}:{ARCHIVE_PORT}/status").parse()?)
+        .await?;
+    let body = Limited::new(response.into_body(), BYTES_MAX).collect().await?;
+    Ok(serde_json::from_slice(&body.to_bytes())?)
 }
 
 #[cfg(test)]

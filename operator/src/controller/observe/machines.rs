@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use tokio::task::JoinSet;
 
 use crate::api::{CallError, call};
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// The label by which volumes name their machine.
 const HOSTNAME: &str = "kubernetes.io/hostname";
@@ -119,7 +119,7 @@ async fn ask(client: &Client, question: &Question) -> Answers {
     let mut answers = Answers::default();
     for volume in &question.volumes {
         let answer = machine(client, volume).await;
-        let answer = answer.map_err(|error| one_line(&error.to_string()));
+        let answer = answer.map_err(|error| excerpt(&error.to_string()));
         let failed = answer.is_err();
         answers.by_volume.insert(volume.clone(), answer);
         if failed {

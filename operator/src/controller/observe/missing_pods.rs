@@ -8,7 +8,7 @@ use kube::api::ListParams;
 use kube::{Api, Client};
 
 use crate::api::call;
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// Events are listed only after pods have been missing for this time.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -77,7 +77,7 @@ pub(in crate::controller) async fn latest_warning(client: &Client, namespace: &s
     }
     found.and_then(|event| event.message).map_or_else(
         || format!("see `kubectl describe statefulset {name}`"),
-        |message| one_line(&message),
+        |message| excerpt(&message),
     )
 }
 

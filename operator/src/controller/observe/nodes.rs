@@ -8,6 +8,7 @@ use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::{
     ExecutorFailure, ExecutorStatus, NodeStatus, ReplicatorStatus, SnapshotFailure, WatchStatusRequest,
 };
+use raftlog_time::Backoff;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
 
@@ -117,11 +118,11 @@ fn replace(reports: &Reports, node: u32, report: NodeReport) -> bool {
 }
 
 async fn follow(node: u32, ip: String, dialer: Dialer, reports: Reports, wake: Arc<Notify>) {
-    let mut pause = RETRY_FIRST;
+    let mut backoff = Backoff::new(RETRY_FIRST, RETRY_LONGEST);
     let mut failing_since = Instant::now();
     loop {
         if read_stream(node, &ip, &dialer, &reports, &wake).await {
-            pause = RETRY_FIRST;
+            backoff.reset();
             failing_since = Instant::now();
         }
         let report = if failing_since.elapsed() >= UNREACHABLE_AFTER {
@@ -132,8 +133,7 @@ async fn follow(node: u32, ip: String, dialer: Dialer, reports: Reports, wake: A
         if replace(&reports, node, report) {
             wake.notify_one();
         }
-        tokio::time::sleep(pause).await;
-        pause = pause.saturating_mul(2).min(RETRY_LONGEST);
+        tokio::time::sleep(backoff.fail()).await;
     }
 }
 

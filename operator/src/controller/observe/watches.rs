@@ -13,12 +13,13 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
+use raftlog_time::Backoff;
 use tokio::time::Instant;
 use tower::BoxError;
 
 use super::listener::Listener;
 use crate::api::{self, CallError};
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// A watch that fails for this time is reported, and the operator changes nothing until it works again.
 pub const PATIENCE: Duration = Duration::from_secs(30);
@@ -224,7 +225,7 @@ impl Watch {
     pub async fn failed(&self, error: watcher::Error) {
         let (verb, error) = verb_and_cause(error);
         let code = error.code();
-        let why = one_line(&error.to_string());
+        let why = excerpt(&error.to_string());
         if code == Some(EXPIRED) {
             tracing::debug!("The watch of {} begins again: {why}", self.subject.kind);
         }
@@ -257,9 +258,9 @@ impl Watch {
                 .get_or_create(&label(&self.subject))
                 .inc();
         }
-        let pause = PAUSE_FIRST.saturating_mul(2_u32.saturating_pow(failure.attempts));
+        let pause = Backoff::new(PAUSE_FIRST, PAUSE_LONGEST).after(u64::from(failure.attempts) + 1);
         health.failure = Some(failure);
-        pause.min(PAUSE_LONGEST)
+        pause
     }
 
     fn succeeded(&self, listed: bool) {

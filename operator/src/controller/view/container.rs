@@ -4,7 +4,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ContainerStatus;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// Why a pod does not run, as Kubernetes reports it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -35,7 +35,7 @@ pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> O
         message => message.unwrap_or_default(),
     };
     Some(Problem {
-        message: one_line(&format!("container {}: {message}", status.name)),
+        message: excerpt(&format!("container {}: {message}", status.name)),
         reason,
         of_container: !passing,
     })

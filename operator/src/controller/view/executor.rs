@@ -3,7 +3,7 @@
 use raftlog_proto::v1::{ExecutorStatus, NodeStatus};
 
 use super::pod::PodView;
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// The state of an executor that fails.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -72,7 +72,7 @@ pub fn failure(pod: &PodView) -> Option<Failure> {
         },
         kind: executor.map_or_else(String::new, |executor| executor.kind.clone()),
         index,
-        message: failure.map_or_else(String::new, |failure| one_line(&failure.message)),
+        message: failure.map_or_else(String::new, |failure| excerpt(&failure.message)),
         attempts,
     })
 }

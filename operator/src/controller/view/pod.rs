@@ -13,7 +13,7 @@ use crate::controller::observe::nodes::NodeReport;
 use crate::resources::bootstrap;
 use crate::resources::meta::{COMPONENT, INSTANCE, RESTARTED_AT, REVISION, ROLE};
 use crate::resources::state_machine::NAME as STATE_MACHINE;
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// A pod.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -185,7 +185,7 @@ fn problem(pod: &Pod, age_seconds: i64) -> Option<Problem> {
     container.or_else(|| {
         unscheduled.map(|condition| Problem {
             reason: condition.reason.clone().unwrap_or_else(|| "Unschedulable".into()),
-            message: one_line(condition.message.as_deref().unwrap_or_default()),
+            message: excerpt(condition.message.as_deref().unwrap_or_default()),
             of_container: false,
         })
     })

@@ -21,7 +21,7 @@ use super::pod::PodView;
 use super::raft::Raft;
 use crate::controller::observe::dialer::Dialer;
 use crate::resources::names::REPLICATOR_PORT;
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// Pause between two comparisons of a cluster.
 const INTERVAL: Duration = Duration::from_mins(1);
@@ -246,7 +246,7 @@ async fn compare(shared: Comparisons, dialer: Dialer, question: Question) -> Opt
             }
             Err(error) => {
                 tracing::debug!("cannot compare the results of node {node}: {error}");
-                obstacle = Some(one_line(&error));
+                obstacle = Some(excerpt(&error));
             }
         }
     }

@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus, Pod}
 
 use super::container::{Problem, container_problem, seconds_since};
 use crate::resources::state_machine::NAME;
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// A container that has run for this time has started successfully.
 const SETTLED_SECONDS: i64 = 10;
@@ -74,7 +74,7 @@ fn problem(status: &ContainerStatus, age_seconds: i64) -> Option<Problem> {
     match last_end(status).filter(|_| crashes) {
         Some(end) => Some(Problem {
             reason: BACK_OFF.into(),
-            message: one_line(&format!("container {NAME}: {}", describe(status, end))),
+            message: excerpt(&format!("container {NAME}: {}", describe(status, end))),
             of_container: true,
         }),
         None => waits,

@@ -13,12 +13,13 @@ use std::{
 };
 
 use raftlog_net::names::{Names, name_in};
+use raftlog_text::{causes, one_line, root_cause};
 use tonic::transport::{Endpoint as Settings, Error};
 
 use crate::{
     connection::Connection,
     endpoint::Endpoint,
-    error::{innermost, one_line},
+    error::MESSAGE_CHARS_MAX,
     options::Options,
     security::{Identity, Security},
 };
@@ -60,9 +61,9 @@ impl From<String> for NoConnection {
 
 impl From<Error> for NoConnection {
     fn from(error: Error) -> Self {
-        let message = innermost(Some(&error)).unwrap_or_else(|| error.to_string());
+        let message = root_cause(&error);
         Self {
-            message: one_line(&message),
+            message: one_line(&message, MESSAGE_CHARS_MAX),
             is_untrusted: has_invalid_data(&error),
         }
     }
@@ -70,15 +71,9 @@ impl From<Error> for NoConnection {
 
 /// Whether a TLS handshake failed because of the content of a message. Failures of the network have other kinds.
 fn has_invalid_data(error: &Error) -> bool {
-    let mut source = std::error::Error::source(error);
-    while let Some(error) = source {
-        let io = error.downcast_ref::<io::Error>();
-        if io.is_some_and(|error| error.kind() == io::ErrorKind::InvalidData) {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    causes(error)
+        .filter_map(|cause| cause.downcast_ref::<io::Error>())
+        .any(|error| error.kind() == io::ErrorKind::InvalidData)
 }
 
 /// The state of a client for times in which names cannot be resolved.

@@ -3,11 +3,12 @@
 use std::error::Error as _;
 
 use raftlog_proto::reason;
+use raftlog_text::{one_line, root_cause};
 use thiserror::Error;
 use tonic::{Code, Status};
 
 /// Maximum number of characters of a server's message that an error contains.
-const MESSAGE_CHARS_MAX: usize = 400;
+pub(crate) const MESSAGE_CHARS_MAX: usize = 400;
 
 /// The transport's error if a server does not speak HTTP/2, but for example HTTP/1 or TLS: it reads the first three bytes as the
 /// length of a frame, which exceeds the limit.
@@ -128,7 +129,7 @@ fn is_no_node(code: Code, reason: &str, cause: &str) -> bool {
 /// Classifies a failed submission.
 pub(crate) fn classify_status(status: &Status) -> Class {
     let reason = reason_of(status);
-    let cause = innermost(status.source()).unwrap_or_default();
+    let cause = status.source().map(root_cause).unwrap_or_default();
     if is_no_node(status.code(), &reason, &cause) {
         Class::NotANode
     } else {
@@ -167,7 +168,7 @@ pub(crate) fn reason_of(status: &Status) -> String {
 /// Describes a status in one line, with its innermost cause, which is the most specific.
 pub(crate) fn describe(status: &Status) -> String {
     let mut text = status.message().to_owned();
-    if let Some(cause) = innermost(status.source())
+    if let Some(cause) = status.source().map(root_cause)
         && !text.contains(&cause)
     {
         text = if text.is_empty() {
@@ -180,35 +181,12 @@ pub(crate) fn describe(status: &Status) -> String {
         status.code().description().clone_into(&mut text);
     }
     let reason = reason_of(status);
-    let line = one_line(&text);
+    let line = one_line(&text, MESSAGE_CHARS_MAX);
     if reason.is_empty() || line.contains(&reason) {
         line
     } else {
-        format!("{line} [{}]", one_line(&reason))
+        format!("{line} [{}]", one_line(&reason, MESSAGE_CHARS_MAX))
     }
-}
-
-/// The message of the last error in a chain of causes.
-pub(crate) fn innermost(mut source: Option<&(dyn std::error::Error + 'static)>) -> Option<String> {
-    let mut text = None;
-    while let Some(error) = source {
-        text = Some(error.to_string());
-        source = error.source();
-    }
-    text
-}
-
-/// Replaces control characters in a message from another process, and truncates it.
-pub(crate) fn one_line(text: &str) -> String {
-    let mut line: String = text
-        .chars()
-        .map(|letter| if letter.is_control() { ' ' } else { letter })
-        .take(MESSAGE_CHARS_MAX)
-        .collect();
-    if text.chars().nth(MESSAGE_CHARS_MAX).is_some() {
-        line.push('…');
-    }
-    line
 }
 
 #[cfg(test)]

@@ -26,9 +26,8 @@ impl Backoff {
     /// The delay after attempt number `attempt`, starting at 1: between half and all of the exponential value, depending on
     /// `random` in 0..1.
     pub fn delay(&self, attempt: u32, random: f64) -> Duration {
-        let doublings = attempt.saturating_sub(1).min(20);
-        let full = self.base.saturating_mul(1 << doublings).min(self.cap);
-        full.mul_f64(0.5 + 0.5 * random.clamp(0.0, 1.0))
+        let full = raftlog_time::Backoff::new(self.base, self.cap).after(attempt.into());
+        raftlog_time::jitter(full, random)
     }
 }
 

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::fmt;
 
 use raftlog_proto::{error, reason};
+use raftlog_text::one_line;
 use tonic::{Code, Status};
 
 /// Longer messages are truncated to this many characters.
@@ -25,7 +26,7 @@ impl Failed {
     pub fn new(message: impl fmt::Display) -> Self {
         Self {
             operation: None,
-            message: one_line(&message.to_string()),
+            message: one_line(&message.to_string(), MESSAGE_CHARS_MAX),
         }
     }
 
@@ -82,7 +83,7 @@ impl QueryError {
             Self::Busy(message) => (Code::ResourceExhausted, reason::BACKPRESSURE, message),
             Self::Failed(failed) => return failed.status(),
         };
-        error::status(code, reason, one_line(message))
+        error::status(code, reason, one_line(message, MESSAGE_CHARS_MAX))
     }
 }
 
@@ -104,14 +105,6 @@ pub(crate) fn stopping() -> Status {
         reason::STOPPING,
         "this state machine is stopping: try again later",
     )
-}
-
-/// Replaces control characters, such as line breaks, and truncates long text.
-pub(crate) fn one_line(text: &str) -> String {
-    let clean = text
-        .chars()
-        .map(|letter| if letter.is_control() { ' ' } else { letter });
-    clean.take(MESSAGE_CHARS_MAX).collect()
 }
 
 #[cfg(test)]

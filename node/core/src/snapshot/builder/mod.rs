@@ -31,7 +31,7 @@ use crate::log_budget::SnapshotInterval;
 
 use checkpoints::Checkpoints;
 use failures::Failures;
-pub(in crate::node) use progress::Progress;
+pub(crate) use progress::Progress;
 use requests::SnapshotRequests;
 use writer::SnapshotWriter;
 
@@ -49,7 +49,7 @@ const DISK_SLOW: &str = "the disk does not keep up with the replicator's state";
 const DISCONNECTED: &str = "the replicator disconnected";
 
 #[derive(Debug)]
-pub(in crate::node) struct SnapshotBuilder {
+pub(crate) struct SnapshotBuilder {
     interval: SnapshotInterval,
     origin: Origin,
     /// The state that the log replicates, up to and including the entry at `applied_through`.
@@ -77,7 +77,7 @@ enum State {
 
 /// The next action for the builder.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::node) enum Step {
+pub(crate) enum Step {
     /// Send this to the replicator.
     Send(ToReplicator),
     /// Read entries from the first index through the second, then call [`SnapshotBuilder::entries_read`]. The third is the limit in bytes.
@@ -88,7 +88,7 @@ pub(in crate::node) enum Step {
 
 impl SnapshotBuilder {
     /// `replicated_state` is the state after the entry at `applied_through`.
-    pub(in crate::node) fn new(
+    pub(crate) fn new(
         interval: SnapshotInterval,
         origin: Origin,
         replicated_state: ReplicatedState,
@@ -112,7 +112,7 @@ impl SnapshotBuilder {
     }
 
     /// Takes a request for a snapshot of everything that is executed now. `executed` is `None` while no replicator is fed.
-    pub(in crate::node) fn request(
+    pub(crate) fn request(
         &mut self,
         now: Time,
         id: RequestId,
@@ -126,7 +126,7 @@ impl SnapshotBuilder {
     }
 
     /// The responses to requests that are due.
-    pub(in crate::node) fn responses(
+    pub(crate) fn responses(
         &mut self,
         snapshots: &Snapshots,
     ) -> Vec<(RequestId, Result<TakenSnapshot, SnapshotRefusal>)> {
@@ -142,27 +142,22 @@ impl SnapshotBuilder {
     }
 
     /// The builder still needs the entries after this entry from the log.
-    pub(in crate::node) fn applied_through(&self) -> LogIndex {
+    pub(crate) fn applied_through(&self) -> LogIndex {
         self.applied_through
     }
 
-    pub(in crate::node) fn deadline(&self) -> Time {
+    pub(crate) fn deadline(&self) -> Time {
         let deadlines = self.requests.deadline().into_iter().chain(self.not_before);
         deadlines.min().unwrap_or(Time::NEVER)
     }
 
-    pub(in crate::node) fn tick(&mut self, now: Time) {
+    pub(crate) fn tick(&mut self, now: Time) {
         self.not_before = self.not_before.filter(|&at| now < at);
         self.requests.expire(now);
     }
 
     /// Continues a snapshot, or begins a snapshot that is due.
-    pub(in crate::node) fn poll(
-        &mut self,
-        progress: Progress<'_>,
-        snapshots: &mut Snapshots,
-        now: Time,
-    ) -> Vec<Step> {
+    pub(crate) fn poll(&mut self, progress: Progress<'_>, snapshots: &mut Snapshots, now: Time) -> Vec<Step> {
         // The disk may be full because of the unfinished snapshot. Also, while a chunk is held, no other message of the replicator is
         // read.
         if matches!(self.state, State::Writing(_)) && snapshots.is_full_disk() {
@@ -223,7 +218,7 @@ impl SnapshotBuilder {
     }
 
     /// Takes the entries of a [`Step::Read`] from `log`.
-    pub(in crate::node) fn entries_read(&mut self, entries: &[Entry], log: &Log) {
+    pub(crate) fn entries_read(&mut self, entries: &[Entry], log: &Log) {
         let first = self.reading_from.take();
         assert!(
             !entries.is_empty() || first != Some(self.applied_through + 1),
@@ -245,12 +240,12 @@ impl SnapshotBuilder {
     }
 
     /// Why the last attempts have failed; `None` after a success.
-    pub(in crate::node) fn failure(&self) -> Option<&SnapshotFailure> {
+    pub(crate) fn failure(&self) -> Option<&SnapshotFailure> {
         self.failures.current()
     }
 
     /// Takes a chunk of the replicator's state. An error ends the stream.
-    pub(in crate::node) fn chunk(
+    pub(crate) fn chunk(
         &mut self,
         chunk: SnapshotChunk,
         progress: Progress<'_>,
@@ -311,7 +306,7 @@ impl SnapshotBuilder {
     }
 
     /// Whether the replicator may send the next chunk.
-    pub(in crate::node) fn is_ready_for_chunk(&self) -> bool {
+    pub(crate) fn is_ready_for_chunk(&self) -> bool {
         !matches!(&self.state, State::Writing(writer) if writer.is_holding())
     }
 
@@ -411,11 +406,7 @@ impl SnapshotBuilder {
     }
 
     /// A snapshot is on disk. If this builder wrote it: its last operation, and how long it took.
-    pub(in crate::node) fn saved(
-        &mut self,
-        index: LogIndex,
-        now: Time,
-    ) -> Option<(OperationIndex, Duration)> {
+    pub(crate) fn saved(&mut self, index: LogIndex, now: Time) -> Option<(OperationIndex, Duration)> {
         let State::Writing(writer) = &self.state else {
             return None;
         };
@@ -426,7 +417,7 @@ impl SnapshotBuilder {
     }
 
     /// The stream to the replicator ended. A snapshot whose state is complete is still finished.
-    pub(in crate::node) fn stream_closed(&mut self, snapshots: &mut Snapshots) {
+    pub(crate) fn stream_closed(&mut self, snapshots: &mut Snapshots) {
         let is_incomplete = match &self.state {
             State::Idle => false,
             State::Ordered(_) => true,
@@ -440,12 +431,12 @@ impl SnapshotBuilder {
     }
 
     /// The store receives a snapshot from the leader, which displaces the snapshot that was being written.
-    pub(in crate::node) fn displaced(&mut self) {
+    pub(crate) fn displaced(&mut self) {
         self.state = State::Idle;
     }
 
     /// Continues with the replicated state of a checkpoint, or of a snapshot from the leader after which the log now begins.
-    pub(in crate::node) fn reset(&mut self, replicated_state: ReplicatedState, applied_through: LogIndex) {
+    pub(crate) fn reset(&mut self, replicated_state: ReplicatedState, applied_through: LogIndex) {
         self.replicated_state = replicated_state;
         self.applied_through = applied_through;
         self.reading_from = None;

@@ -7,15 +7,15 @@ use crate::api::Place;
 use crate::log_size::LogSize;
 
 #[derive(Debug, Clone, Copy)]
-pub(in crate::node) struct Progress<'a> {
-    pub(in crate::node) log: &'a Log,
-    pub(in crate::node) log_size: &'a LogSize,
+pub(crate) struct Progress<'a> {
+    pub(crate) log: &'a Log,
+    pub(crate) log_size: &'a LogSize,
     /// min(commit index, own persisted index).
-    pub(in crate::node) committed: LogIndex,
+    pub(crate) committed: LogIndex,
     /// The last operation that the replicator has durably executed; `None` while it is not fed.
-    pub(in crate::node) executed: Option<OperationIndex>,
+    pub(crate) executed: Option<OperationIndex>,
     /// Take only snapshots that were requested, not those that are due by the interval.
-    pub(in crate::node) only_requested: bool,
+    pub(crate) only_requested: bool,
 }
 
 impl Progress<'_> {

@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use super::Context;
 use crate::controller::report::condition::{ARCHIVE_BEHIND, ConditionState};
 use crate::resources::names;
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// The archiver may be late or silent for this time, besides the flush interval: its pod may be replaced.
 const PATIENCE: Duration = Duration::from_mins(2);
@@ -35,7 +35,7 @@ impl Context<'_> {
             return ConditionState::unknown(ARCHIVE_BEHIND, "Unknown", "the archiver has not responded yet");
         };
         if let Some(problem) = status.problem.as_ref().filter(|_| view.failing >= FAILING_MIN) {
-            return state(true, "ArchiverFailing", &one_line(problem));
+            return state(true, "ArchiverFailing", &excerpt(problem));
         }
         let flush_interval = archive.flush_interval.parse().unwrap_or_default();
         if view.late > flush_interval + PATIENCE {
@@ -49,13 +49,13 @@ impl Context<'_> {
             .as_ref()
             .filter(|_| view.failing > PATIENCE)
         {
-            let message = format!("operations are archived, but no snapshot: {}", one_line(problem));
+            let message = format!("operations are archived, but no snapshot: {}", excerpt(problem));
             return state(true, "NoSnapshot", &message);
         }
         if let Some(problem) = &status.retention_problem {
             let message = format!(
                 "operations are archived, but old objects are not deleted: {}",
-                one_line(problem)
+                excerpt(problem)
             );
             return state(true, "RetentionFailing", &message);
         }

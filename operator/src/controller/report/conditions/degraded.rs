@@ -4,7 +4,7 @@ use super::resize::is_resize_refusal;
 use super::{Context, word};
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::ConditionState;
-use crate::text::one_line;
+use crate::text::excerpt;
 use kube::ResourceExt as _;
 
 /// The age from which a pod that does not start is reported.
@@ -99,7 +99,7 @@ impl Context<'_> {
         let message = match (&pod.node, &pod.machine) {
             (Some(status), _) => format!(
                 "pod {name}: {}; run kubectl logs {name} --container node for details",
-                one_line(&status.reason)
+                excerpt(&status.reason)
             ),
             (None, Some(machine)) => format!(
                 "pod {name} does not respond: check machine {machine}; if it is permanently lost, {}",

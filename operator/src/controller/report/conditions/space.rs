@@ -6,7 +6,7 @@ use crate::controller::report::condition::ConditionState;
 use crate::controller::report::disks::{self, DISK_FILLING};
 use crate::controller::view::pod::PodView;
 use crate::controller::view::space::{self, Lack};
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// Reason: disks are full.
 pub const DISK_FULL: &str = "DiskFull";
@@ -76,7 +76,7 @@ impl Context<'_> {
             let message = format!(
                 "the node of {} gets no new snapshots, without which its log grows until it is full: {}",
                 pod.name,
-                one_line(&failure.message)
+                excerpt(&failure.message)
             );
             Some(degraded(SNAPSHOTS_FAIL, message))
         })

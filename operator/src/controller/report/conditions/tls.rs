@@ -9,7 +9,7 @@ use crate::controller::view::pod::PodView;
 use crate::crd::access::Permission;
 use crate::resources::access::anonymous;
 use crate::resources::meta::RENEW;
-use crate::text::one_line;
+use crate::text::excerpt;
 
 /// Certificates are renewed yearly, long before this.
 const WARNED_BEFORE: Seconds = 30 * DAY;
@@ -18,7 +18,7 @@ impl Context<'_> {
     /// The node names the file, and the certificate that it uses instead.
     pub(super) fn unusable_certificate(&self) -> Option<ConditionState> {
         let problem = |pod: &PodView| {
-            let problem = one_line(&pod.node.as_ref()?.security_problem);
+            let problem = excerpt(&pod.node.as_ref()?.security_problem);
             (!problem.is_empty()).then_some(problem)
         };
         let mut pods = self.observed.pods.values();

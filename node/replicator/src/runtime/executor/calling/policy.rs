@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_time::{Backoff, jitter};
 
 /// The longest wait that an endpoint can ask for.
 pub(in crate::runtime) const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
@@ -127,12 +128,11 @@ impl Policy {
         Next::RetryIn(self.wait(attempts, random).max(retry_after))
     }
 
-    /// Between half and all of the doubled wait, so that replicators do not try again at the same time.
     fn wait(&self, attempts: u64, random: f64) -> Duration {
-        let doublings = u32::try_from(attempts.saturating_sub(1)).unwrap_or(u32::MAX);
-        let wait = self.wait_first.saturating_mul(2_u32.saturating_pow(doublings));
-        wait.min(self.wait_longest)
-            .mul_f64(0.5 + random.clamp(0.0, 1.0) / 2.0)
+        jitter(
+            Backoff::new(self.wait_first, self.wait_longest).after(attempts),
+            random,
+        )
     }
 }
 

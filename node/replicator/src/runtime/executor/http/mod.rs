@@ -254,14 +254,12 @@ async fn body(mut response: Response, bytes_max: usize, until: Instant) -> Body 
 /// password.
 fn chain(error: &reqwest::Error) -> String {
     let mut causes: Vec<String> = Vec::new();
-    let mut next = error.source();
-    while let Some(source) = next {
+    for source in raftlog_text::causes(error).skip(1) {
         let text = source.to_string();
         // Some errors repeat their source.
         if !causes.iter().any(|before| before.contains(&text)) {
             causes.push(text);
         }
-        next = source.source();
     }
     if causes.is_empty() {
         return "it broke off".to_owned();

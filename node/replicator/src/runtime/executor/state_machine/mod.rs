@@ -16,6 +16,8 @@ use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, RestoreProgress};
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
+use raftlog_text::root_cause;
+use raftlog_time::Backoff;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -186,11 +188,9 @@ impl StateMachine {
                 described(&self.url, &failure)
             );
         }
-        let wait = WAIT_FIRST
-            .saturating_mul(2_u32.saturating_pow(self.failures))
-            .min(WAIT_LONGEST);
         self.failures = self.failures.saturating_add(1);
         let attempts = u64::from(self.failures);
+        let wait = Backoff::new(WAIT_FIRST, WAIT_LONGEST).after(attempts);
         self.status.send_modify(|status| {
             status.connected = false;
             status.restore = None;
@@ -278,13 +278,4 @@ fn refuse_query(query: Query) {
         executed,
         result: Err(Refused::Busy(why)),
     });
-}
-
-/// The innermost error, as the outer errors only say "transport error".
-fn root_cause(error: &(dyn std::error::Error + 'static)) -> String {
-    let mut innermost = error;
-    while let Some(source) = innermost.source() {
-        innermost = source;
-    }
-    innermost.to_string()
 }

@@ -1,0 +1,53 @@
+//! Turns errors, and text from other processes, into parts of one-line messages.
+
+use std::error::Error;
+use std::io;
+
+/// `text` without line breaks and other control characters, which could forge a log line or drive a terminal. Text of more than
+/// `chars_max` characters is cut to that length, and ends with `…`.
+pub fn one_line(text: &str, chars_max: usize) -> String {
+    let words = text.split(|letter: char| letter.is_whitespace() || letter.is_control());
+    let words = words.filter(|word| !word.is_empty());
+    let mut letters = words.flat_map(|word| " ".chars().chain(word.chars())).skip(1);
+    let mut line: String = letters.by_ref().take(chars_max).collect();
+    if letters.next().is_some() && line.pop().is_some() {
+        line.push('…');
+    }
+    line
+}
+
+/// An error and its causes, from the outermost to the innermost.
+pub fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| {
+        // The `source` of an I/O error skips the error that it wraps.
+        match error.downcast_ref::<io::Error>().and_then(io::Error::get_ref) {
+            Some(wrapped) => Some(wrapped),
+            None => error.source(),
+        }
+    })
+}
+
+/// The message of the innermost cause. Outer errors often say no more than "transport error".
+pub fn root_cause(error: &(dyn Error + 'static)) -> String {
+    causes(error).last().unwrap_or(error).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_line_has_no_control_characters_and_shows_where_it_was_cut() {
+        assert_eq!(one_line(" a\r\n\tb\u{1b}[2J\u{2028}c\n", 9), "a b [2J c");
+        assert_eq!(one_line("äöüäöü", 4), "äöü…");
+        assert_eq!(one_line("a", 0), "");
+    }
+
+    #[test]
+    fn causes_include_the_error_inside_an_io_error() {
+        let inner = "x".parse::<u8>().unwrap_err();
+        let outer = io::Error::other(io::Error::other(inner.clone()));
+        assert!(causes(&outer).any(|cause| cause.downcast_ref() == Some(&inner)));
+        assert_eq!(root_cause(&outer), inner.to_string());
+    }
+}
