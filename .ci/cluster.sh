@@ -66,12 +66,12 @@ start_cluster() {
   return 1
 }
 
-# Prints a new folder with these programs, without their symbols.
+# Prints a new directory with these programs, without their symbols.
 stripped() { # PROGRAM...
-  local folder name
-  folder=$(mktemp -d)
-  for name in "$@"; do strip -o "$folder/$name" "target/debug/$name" || return; done
-  echo "$folder"
+  local directory name
+  directory=$(mktemp -d)
+  for name in "$@"; do strip -o "$directory/$name" "target/debug/$name" || return; done
+  echo "$directory"
 }
 
 build_image() { # PROGRAMS TARGET NAME

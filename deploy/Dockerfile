@@ -11,7 +11,7 @@
 #
 # Add --build-arg RAFTLOG_COMMIT="$(git rev-parse HEAD)", or --version and the status report the commit as unknown.
 #
-# Stage `build` has the programs in `/`. If they are compiled already, give their folder instead:
+# Stage `build` has the programs in `/`. If they are compiled already, give their directory instead:
 #
 #   buildah bud -f deploy/Dockerfile --build-context build=target/dist --target raft-node -t raft-node .
 
@@ -45,7 +45,7 @@ LABEL org.opencontainers.image.title="raft-node" \
 # raftctl contains the node, and runs it when it is called by that name.
 COPY --from=build /raftctl /
 COPY deploy/links /
-# The folder belongs to the program's user; a named volume that is mounted there inherits its owner.
+# The directory belongs to the program's user; a named volume that is mounted there inherits its owner.
 COPY --chown=65532:65532 deploy/volume /var/lib
 ENV RAFT_DATA_DIR=/var/lib/raftlog
 USER 65532:65532
@@ -81,7 +81,7 @@ EXPOSE 8080
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/raft-operator"]
 
-# The key-value store of sdk/examples. Environment variables set its address and data folder.
+# The key-value store of sdk/examples. Environment variables set its address and data directory.
 FROM ${BASE_IMAGE} AS key-value
 ARG VERSION
 LABEL org.opencontainers.image.title="key-value" \
@@ -116,7 +116,7 @@ RUN apt-get update \
 COPY --from=ledger-messages /messages /ledger
 COPY sdk/examples/ledger/ledger.py sdk/examples/ledger/service.py \
      sdk/examples/ledger/store.py sdk/examples/ledger/commands.py /ledger/
-# Python cannot write compiled files at runtime, as the user may not write to this folder.
+# Python cannot write compiled files at runtime, as the user may not write to this directory.
 RUN python3 -m compileall -q /ledger
 COPY --chown=65532:65532 deploy/volume/raftlog /var/lib/state-machine
 ENV STATE_MACHINE_DATA_DIR=/var/lib/state-machine

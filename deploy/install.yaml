@@ -1330,15 +1330,15 @@ spec:
                         are 366 days
                       rule: duration(self) <= duration('8784h')
                   url:
-                    description: The bucket and a folder in it, such as `s3://backups/raftlog`.
+                    description: The bucket and a directory in it, such as `s3://backups/raftlog`.
                       Several clusters can share it.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
-                    - message: archive.url must be s3://BUCKET/FOLDER with letters,
+                    - message: archive.url must be s3://BUCKET/PREFIX with letters,
                         digits and - . _ =
                       rule: self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')
-                    - message: 'archive.url must have no folder . or ..: remove it'
+                    - message: 'archive.url must have no directory . or ..: remove it'
                       rule: '!self.matches(''/[.][.]?(/|$)'')'
                 required:
                 - url
@@ -1389,15 +1389,15 @@ spec:
                           rule: self.matches('^([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]{1,9})?(Z|[-+]([01][0-9]|2[0-3]):[0-5][0-9]))?$')
                       url:
                         default: ""
-                        description: The bucket and the folder of the archive, such
+                        description: The bucket and the directory of the archive, such
                           as `s3://backups/raftlog`; empty for no archive.
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
-                        - message: bootstrap.archive.url must be s3://BUCKET/FOLDER
+                        - message: bootstrap.archive.url must be s3://BUCKET/PREFIX
                             with letters, digits and - . _ =
                           rule: self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')
-                        - message: 'bootstrap.archive.url must have no folder . or
+                        - message: 'bootstrap.archive.url must have no directory . or
                             ..: remove it'
                           rule: '!self.matches(''/[.][.]?(/|$)'')'
                     type: object
@@ -1924,8 +1924,8 @@ spec:
                         properties:
                           caConfigMapName:
                             description: |-
-                              A ConfigMap in the RaftCluster's namespace with the certificate authorities to trust for an https:// URL, in its key `ca.crt`. By
-                              default, public authorities are trusted. Changes take effect without a restart.
+                              A ConfigMap in the RaftCluster's namespace with the CAs to trust for an https:// URL, in its key `ca.crt`. By
+                              default, public CAs are trusted. Changes take effect without a restart.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -3199,7 +3199,7 @@ spec:
                 properties:
                   clientCA:
                     default: {}
-                    description: The authority that signs the certificates of clients.
+                    description: The CA that signs the certificates of clients.
                     properties:
                       configMapName:
                         description: A ConfigMap with its certificate under the key
@@ -3470,7 +3470,7 @@ spec:
                       - name
                       type: object
                     emptyDir:
-                      description: A folder that is deleted with its pod.
+                      description: A directory that is deleted with its pod.
                       properties:
                         sizeLimit:
                           description: Its maximum size, such as 1Gi.
@@ -3479,7 +3479,7 @@ spec:
                           x-kubernetes-int-or-string: true
                       type: object
                     mountPath:
-                      description: The folder at which containers see it, such as
+                      description: The directory at which containers see it, such as
                         /etc/certificates.
                       maxLength: 1024
                       minLength: 2
@@ -3548,7 +3548,7 @@ spec:
                 x-kubernetes-validations:
                 - message: 'volumes must have different mountPaths, and none may hide
                     /etc/raftlog, /run/raftlog, /tmp, /var/lib/raftlog, /var/lib/state-machine,
-                    /proc and /sys: choose another folder'
+                    /proc and /sys: choose another directory'
                   rule: self.all(volume, !volume.mountPath.matches('^/(etc(/raftlog(/.*)?)?|proc(/.*)?|run(/raftlog(/.*)?)?|sys(/.*)?|tmp(/.*)?|var(/(lib(/(raftlog|state-machine)(/.*)?)?|run(/raftlog(/.*)?)?))?)$')
                     && self.exists_one(other, other.mountPath == volume.mountPath))
             type: object

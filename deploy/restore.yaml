@@ -21,7 +21,7 @@ spec:
         allowPrivilegeEscalation: false
         capabilities: {drop: [ALL]}
         readOnlyRootFilesystem: true
-      volumeMounts: &folders
+      volumeMounts: &directories
         - {name: data, mountPath: /volume}
         - {name: backup, mountPath: /backup}
     # A corrupt backup ends the pod before the volume is changed.
@@ -29,7 +29,7 @@ spec:
       image: raft-node:0.2.0-dev
       command: [/raftctl, snapshot, inspect, /backup/backup.snapshot]
       securityContext: *restricted
-      volumeMounts: *folders
+      volumeMounts: *directories
     # A restore needs an empty directory.
     - name: move-aside
       image: busybox:1.37
@@ -39,18 +39,18 @@ spec:
         - |
           old=/volume/old-$(date +%s)
           mkdir "$old"
-          for folder in node replicator state-machine; do
-            if [ -e "/volume/$folder" ]; then mv "/volume/$folder" "$old"; fi
+          for directory in node replicator state-machine; do
+            if [ -e "/volume/$directory" ]; then mv "/volume/$directory" "$old"; fi
           done
           echo "The previous data of this volume are in its directory ${old#/volume/}."
       securityContext: *restricted
-      volumeMounts: *folders
+      volumeMounts: *directories
   containers:
     - name: restore
       image: raft-node:0.2.0-dev
       command: [/raftctl, snapshot, restore, /backup/backup.snapshot, --data-dir=/volume/node, --id=1, --yes]
       securityContext: *restricted
-      volumeMounts: *folders
+      volumeMounts: *directories
   volumes:
     - name: data
       persistentVolumeClaim: {claimName: data-demo-0}

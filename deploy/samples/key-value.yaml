@@ -11,7 +11,7 @@ spec:
   replicator:
     executor:
       stateMachine:
-        # The container gets the variables STATE_MACHINE_LISTEN, the unix socket to listen on, and STATE_MACHINE_DATA_DIR, a folder of the
+        # The container gets the variables STATE_MACHINE_LISTEN, the unix socket to listen on, and STATE_MACHINE_DATA_DIR, a directory of the
         # pod's volume.
         image: key-value:0.2.0-dev
         resources:

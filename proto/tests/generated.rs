@@ -30,7 +30,7 @@ const WRITE: &str = "RAFT_GENERATE";
 fn generated_code_is_up_to_date() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let descriptors = protox::compile(FILES, [root]).expect("the .proto files are valid");
-    let fresh = tempfile::tempdir().expect("a temporary folder");
+    let fresh = tempfile::tempdir().expect("a temporary directory");
     fs::write(fresh.path().join("descriptors.bin"), descriptors.encode_to_vec()).unwrap();
     tonic_prost_build::configure()
         .bytes(".")

@@ -79,7 +79,7 @@ would create the objects of `helm test` like all others.
 {{- end -}}
 
 {{/*
-Whether the test's pod connects with TLS and a token. The authority that it needs is in a ConfigMap of the RaftCluster's namespace, so both have to
+Whether the test's pod connects with TLS and a token. The CA that it needs is in a ConfigMap of the RaftCluster's namespace, so both have to
 be in the same.
 */}}
 {{- define "raft-operator.testHasToken" -}}

@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use crate::{
-    object::{Head, Kind, Place, Times},
+    object::{ArchivePosition, Head, Kind, Times},
     segment::{self, Operation},
 };
 
@@ -21,7 +21,7 @@ const OPERATION_OVERHEAD: usize = 64;
 pub struct Chain {
     cluster: u64,
     flush_interval: Duration,
-    end: Place,
+    end: ArchivePosition,
     /// When the end was seen, by the wall clock.
     end_seen: i64,
     waiting: Vec<Operation>,
@@ -41,7 +41,7 @@ pub struct Object {
 
 impl Chain {
     /// Continues the archive that ends there, as seen at the time `wall`, in milliseconds.
-    pub fn new(cluster: u64, end: Place, flush_interval: Duration, wall: i64) -> Self {
+    pub fn new(cluster: u64, end: ArchivePosition, flush_interval: Duration, wall: i64) -> Self {
         Self {
             cluster,
             flush_interval,
@@ -59,7 +59,7 @@ impl Chain {
     }
 
     /// The last archived operation.
-    pub fn end(&self) -> Place {
+    pub fn end(&self) -> ArchivePosition {
         self.end
     }
 
@@ -74,7 +74,7 @@ impl Chain {
     }
 
     /// The last operation that was taken from the log or found in the archive.
-    pub fn last(&self) -> Place {
+    pub fn last(&self) -> ArchivePosition {
         self.waiting.last().map_or(self.end, |last| last.place)
     }
 
@@ -127,7 +127,7 @@ impl Chain {
 
     /// The gap up to the operation `last`, after the log has lost operations that are not in the archive. `None` if that is not after the
     /// end of the archive.
-    pub fn gap(&self, last: Place, wall: i64) -> Option<Object> {
+    pub fn gap(&self, last: ArchivePosition, wall: i64) -> Option<Object> {
         let places = (self.end, last);
         let head = Head::new(Kind::Gap, self.cluster, places, Times::at(wall), &[]);
         (last.index > self.end.index).then(|| self.object(head.encode(&[])))
@@ -164,7 +164,7 @@ impl Chain {
         Ok(())
     }
 
-    fn compare(&self, found: Place, expected: Place) -> Result<(), String> {
+    fn compare(&self, found: ArchivePosition, expected: ArchivePosition) -> Result<(), String> {
         if found == expected {
             return Ok(());
         }
@@ -186,7 +186,7 @@ mod tests {
     const CLUSTER: u64 = 5;
     const INTERVAL: Duration = Duration::from_mins(1);
 
-    fn chain(end: Place, waiting: &[Operation]) -> Chain {
+    fn chain(end: ArchivePosition, waiting: &[Operation]) -> Chain {
         let mut chain = Chain::new(CLUSTER, end, INTERVAL, 0);
         for operation in waiting {
             chain.take(operation.clone(), Duration::from_secs(1)).unwrap();
@@ -200,7 +200,7 @@ mod tests {
 
     #[test]
     fn chain_continues_after_any_object_that_took_its_next_name() {
-        let start = Place::default();
+        let start = ArchivePosition::default();
         let log = operations(start, 10, 0);
         let written = |count: usize| head(&chain(start, &log[..count]).segment().unwrap());
         let gap = head(&chain(start, &[]).gap(log[6].place, 0).unwrap());
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn another_history_is_refused() {
-        let start = Place::default();
+        let start = ArchivePosition::default();
         let log = operations(start, 4, 0);
         let mut other = log.clone();
         other[1].data = Bytes::from_static(b"different");
@@ -253,9 +253,9 @@ mod tests {
 
     #[test]
     fn segment_is_due_after_the_interval_or_once_it_is_full() {
-        let mut chain = chain(Place::default(), &[]);
+        let mut chain = chain(ArchivePosition::default(), &[]);
         assert_eq!((chain.due(), chain.segment()), (None, None));
-        let mut last = Place::default();
+        let mut last = ArchivePosition::default();
         while !chain.is_full() {
             let data = Bytes::from(vec![7; 1 << 20]);
             last = segment::next(last, 1, &data);
@@ -279,7 +279,10 @@ mod tests {
 
     #[test]
     fn end_is_looked_up_again_after_a_while_or_a_jump_of_the_clock() {
-        let mut chain = chain(Place::default(), &operations(Place::default(), 1, 0));
+        let mut chain = chain(
+            ArchivePosition::default(),
+            &operations(ArchivePosition::default(), 1, 0),
+        );
         let known = Duration::from_secs(1);
         let is_outdated = |chain: &Chain, wall| chain.is_outdated(wall, known);
         assert!(!is_outdated(&chain, 1_000) && is_outdated(&chain, 1_001) && is_outdated(&chain, -1_001));
@@ -292,7 +295,7 @@ mod tests {
 
     #[test]
     fn gap_ends_after_the_archive() {
-        let log = operations(Place::default(), 4, 0);
+        let log = operations(ArchivePosition::default(), 4, 0);
         let chain = chain(log[2].place, &[]);
         assert_eq!(chain.gap(log[2].place, 0), None);
         let gap = head(&chain.gap(log[3].place, 0).unwrap());

@@ -155,12 +155,12 @@ pub async fn view(store: &Store, cluster: u64) -> Result<ClusterView, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::object::Place;
+    use crate::object::ArchivePosition;
 
     #[test]
     fn gaps_and_missing_objects_separate_chains() {
         let head = |kind, first: u64, last| {
-            let place = |index| Place {
+            let place = |index| ArchivePosition {
                 index,
                 running_hash: 0,
             };

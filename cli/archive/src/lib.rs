@@ -10,11 +10,11 @@
 //! | `CLUSTER/snapshots/LAST-CRC/manifest` | describes the snapshot; written last |
 //!
 //! `CLUSTER` is the cluster ID in 16 hexadecimal digits, and `CRC` the CRC-32 of the snapshot in 8. `FIRST`, `LAST` and `OFFSET` have 20
-//! decimal digits. A recovered cluster has an ID, and so a folder, of its own. The manifests of its snapshots name its parent and their last
+//! decimal digits. A recovered cluster has an ID, and so a directory, of its own. The manifests of its snapshots name its parent and their last
 //! common operation.
 //!
 //! All objects but the data of snapshots have the same head ([`object`]): a version, the cluster, the first and the last operation, the
-//! running hash before and after them, lengths and checksums. So an object that was damaged, truncated or exchanged is noticed, and an object
+//! running hash before and after them, lengths and checksums. So an object that was corrupt, truncated or exchanged is noticed, and an object
 //! that is missing, because its neighbours do not match. [`segment`] describes the encoding of operations, [`snapshot`] that of manifests.
 //!
 //! # The log is a list
@@ -34,7 +34,7 @@
 //! | the store fails | the write is repeated after a delay. Reading pauses once a segment is full |
 //! | the cluster fails | the operations that were read are written, and another session begins after a delay |
 //! | the clock jumps | the times in objects jump too. Retention ignores a jump ahead |
-//! | the cluster is recovered as another cluster | after each read, the archiver asks the replicator for its cluster, and changes folders |
+//! | the cluster is recovered as another cluster | after each read, the archiver asks the replicator for its cluster, and changes directories |
 //! | the cluster has lost archived operations and kept its ID | its log is shorter or the running hashes differ, and the archiver ends with an error |
 //! | a replicator that may hold the next operation does not answer | the gap waits for it, for five minutes at most |
 //! | the archive is emptied | the archiver notices it within a minute, and begins again |
@@ -52,8 +52,8 @@ mod ahead;
 pub mod archiver;
 pub mod chain;
 mod client_source;
+mod directory;
 mod error;
-mod folder;
 pub mod inventory;
 mod location;
 pub mod names;
@@ -75,5 +75,5 @@ pub mod verify;
 pub use archiver::{Archiver, Event, Settings};
 pub use client_source::{ClusterSource, Finder, Replicators};
 pub use error::Error;
-pub use location::{BucketLocation, Location, open_bucket, open_folder};
+pub use location::{BucketLocation, Location, open_bucket, open_directory};
 pub use store::Store;

@@ -5,14 +5,14 @@ use std::{
     sync::Arc,
 };
 
-use crate::{error::Error, folder::Folder, s3::Bucket, store::Store};
+use crate::{directory::Directory, error::Error, s3::Bucket, store::Store};
 
 /// The location of an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
-    /// A local folder.
-    Folder(PathBuf),
-    /// A bucket of an S3 store, or a folder in it.
+    /// A local directory.
+    Directory(PathBuf),
+    /// A bucket of an S3 store, or a directory in it.
     Bucket(BucketLocation),
 }
 
@@ -21,7 +21,7 @@ pub enum Location {
 pub struct BucketLocation {
     /// Name of the bucket.
     pub bucket: String,
-    /// The folder in it; empty for the whole bucket.
+    /// The directory in it; empty for the whole bucket.
     pub prefix: String,
 }
 
@@ -31,21 +31,21 @@ impl Location {
         if let Some(path) = url.strip_prefix("file://")
             && path.starts_with('/')
         {
-            return Ok(Self::Folder(path.into()));
+            return Ok(Self::Directory(path.into()));
         }
         if let Some(rest) = url.strip_prefix("s3://") {
             return parse_bucket(rest);
         }
         Err(
-            "must be s3://BUCKET/FOLDER, or file:/// and the absolute path of a folder, such as file:///var/backups/raftlog"
+            "must be s3://BUCKET/PREFIX, or file:/// and the absolute path of a directory, such as file:///var/backups/raftlog"
                 .to_owned(),
         )
     }
 }
 
-/// Opens the archive in a local folder. With `create`, a missing folder is created.
-pub fn open_folder(path: &Path, create: bool) -> Result<Store, Error> {
-    Ok(Store::new(Arc::new(Folder::open(path, create)?)))
+/// Opens the archive in a local directory. With `create`, a missing directory is created.
+pub fn open_directory(path: &Path, create: bool) -> Result<Store, Error> {
+    Ok(Store::new(Arc::new(Directory::open(path, create)?)))
 }
 
 /// Opens the archive in a bucket. `endpoint` is the URL of the S3 store, if it is neither that of AWS nor named by environment variables.
@@ -53,7 +53,7 @@ pub fn open_bucket(location: &BucketLocation, endpoint: Option<&str>) -> Result<
     Ok(Store::new(Arc::new(Bucket::open(location, endpoint)?)))
 }
 
-/// Accepts what S3 accepts as the name of a bucket, and folders whose names need no encoding.
+/// Accepts what S3 accepts as the name of a bucket, and directories whose names need no encoding.
 fn parse_bucket(rest: &str) -> Result<Location, String> {
     if rest.contains('@') {
         return Err(
@@ -70,10 +70,10 @@ fn parse_bucket(rest: &str) -> Result<Location, String> {
     }
     let prefix = prefix.trim_end_matches('/');
     let in_prefix = |byte: u8| byte.is_ascii_alphanumeric() || b"-._=/".contains(&byte);
-    let is_folder = |part: &str| !part.is_empty() && part != "." && part != "..";
-    if !prefix.bytes().all(in_prefix) || !(prefix.is_empty() || prefix.split('/').all(is_folder)) {
+    let is_directory = |part: &str| !part.is_empty() && part != "." && part != "..";
+    if !prefix.bytes().all(in_prefix) || !(prefix.is_empty() || prefix.split('/').all(is_directory)) {
         return Err(format!(
-            "the folder {prefix:?} may only have letters, digits and - . _ = between single slashes"
+            "the directory {prefix:?} may only have letters, digits and - . _ = between single slashes"
         ));
     }
     Ok(Location::Bucket(BucketLocation {
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn url_names_a_bucket_or_a_folder() {
+    fn url_names_a_bucket_or_a_directory() {
         for (url, expected) in [
             ("file:///a/b", Some(("", "/a/b"))),
             ("file://a/b", None),
@@ -103,7 +103,7 @@ mod tests {
         ] {
             let found = Location::parse(url).ok();
             let found = found.as_ref().map(|found| match found {
-                Location::Folder(path) => ("", path.to_str().unwrap()),
+                Location::Directory(path) => ("", path.to_str().unwrap()),
                 Location::Bucket(found) => (&found.bucket[..], &found.prefix[..]),
             });
             assert_eq!(found, expected, "{url}");

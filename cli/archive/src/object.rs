@@ -54,7 +54,7 @@ impl Kind {
 
 /// The position after an operation. Two logs with the same running hash at an index are equal up to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Place {
+pub struct ArchivePosition {
     /// Index of the operation; 0 before the first.
     pub index: u64,
     /// Running hash over all operations up to it.
@@ -88,9 +88,9 @@ pub struct Head {
     /// The cluster that the operations belong to.
     pub cluster: u64,
     /// The position before the first operation.
-    pub before: Place,
+    pub before: ArchivePosition,
     /// The position after the last operation.
-    pub after: Place,
+    pub after: ArchivePosition,
     /// When its operations were received.
     pub times: Times,
     pub(crate) body_bytes: u64,
@@ -99,7 +99,13 @@ pub struct Head {
 
 impl Head {
     /// The head of an object with this body.
-    pub fn new(kind: Kind, cluster: u64, (before, after): (Place, Place), times: Times, body: &[u8]) -> Self {
+    pub fn new(
+        kind: Kind,
+        cluster: u64,
+        (before, after): (ArchivePosition, ArchivePosition),
+        times: Times,
+        body: &[u8],
+    ) -> Self {
         Self {
             kind,
             cluster,
@@ -174,7 +180,7 @@ impl Head {
             latest: from.get_i64_le(),
         };
         let (body_bytes, body_crc) = (from.get_u64_le(), from.get_u32_le());
-        let before = Place {
+        let before = ArchivePosition {
             index: first.checked_sub(1).ok_or("it begins with operation 0")?,
             running_hash: before,
         };
@@ -185,7 +191,7 @@ impl Head {
             kind,
             cluster,
             before,
-            after: Place {
+            after: ArchivePosition {
                 index: last,
                 running_hash: after,
             },
@@ -218,7 +224,7 @@ mod tests {
     use super::*;
 
     fn head(body: &[u8]) -> Head {
-        let place = |index, running_hash| Place { index, running_hash };
+        let place = |index, running_hash| ArchivePosition { index, running_hash };
         let times = Times {
             earliest: -5,
             latest: 7,
@@ -241,9 +247,9 @@ mod tests {
     fn any_changed_or_missing_byte_is_noticed() {
         let object = head(b"body").encode(b"body");
         for at in 0..object.len() {
-            let mut damaged = object.clone();
-            damaged[at] ^= 1;
-            assert!(Head::split(&damaged.into()).is_err(), "byte {at}");
+            let mut corrupt = object.clone();
+            corrupt[at] ^= 1;
+            assert!(Head::split(&corrupt.into()).is_err(), "byte {at}");
             assert!(Head::split(&object[..at].to_vec().into()).is_err(), "cut at {at}");
         }
         let longer = [&object[..], b"x"].concat();

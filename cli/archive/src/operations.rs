@@ -8,7 +8,7 @@ use crate::{
     ahead,
     error::Error,
     names,
-    object::{Head, Kind, Place},
+    object::{ArchivePosition, Head, Kind},
     segment::Operation,
     store::{Contents, Listed, Store},
 };
@@ -35,7 +35,7 @@ pub async fn read<E: From<Error>>(
     store: &Store,
     (cluster, contents): (u64, &Contents),
     wanted: RangeInclusive<u64>,
-    mut last: Option<Place>,
+    mut last: Option<ArchivePosition>,
     take: &mut impl FnMut(&Head, Vec<Operation>) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut next = *wanted.start();
@@ -56,7 +56,7 @@ pub async fn read<E: From<Error>>(
         if last.is_some_and(|last| place_at(&head, &operations, last.index) != Some(last)) {
             let why = "it does not continue the operations before it: an object was exchanged";
             return Err(store
-                .damaged(&names::log(cluster, head.first()), why)
+                .corrupt(&names::log(cluster, head.first()), why)
                 .advising(REMEDY)
                 .into());
         }
@@ -78,7 +78,7 @@ fn in_gap(store: &Store, gap: &Head) -> Error {
 }
 
 /// The position after an operation, if this object of the log knows it.
-pub(crate) fn place_at(head: &Head, operations: &[Operation], index: u64) -> Option<Place> {
+pub(crate) fn place_at(head: &Head, operations: &[Operation], index: u64) -> Option<ArchivePosition> {
     let places = operations.iter().map(|operation| operation.place);
     [head.before, head.after]
         .into_iter()

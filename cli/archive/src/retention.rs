@@ -63,7 +63,7 @@ async fn base(
     Ok(None)
 }
 
-/// `None` for a damaged object, which must not stop retention for ever.
+/// `None` for a corrupt object, which must not stop retention for ever.
 fn intact<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
     match read {
         Err(error) if error.is_temporary() => Err(error),

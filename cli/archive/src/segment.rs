@@ -9,7 +9,7 @@ use prost::encoding::{decode_varint, encode_varint};
 use raftlog_proto::OPERATION_BYTES_MAX;
 use raftlog_raft::replicated_state::running_hash;
 
-use crate::object::{HEAD_BYTES, Head, Kind, Place, Times};
+use crate::object::{ArchivePosition, HEAD_BYTES, Head, Kind, Times};
 
 /// Room for the three numbers of a usual operation.
 const NUMBERS_BYTES: usize = 8;
@@ -18,7 +18,7 @@ const NUMBERS_BYTES: usize = 8;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
     /// Its index, and the running hash up to it.
-    pub place: Place,
+    pub place: ArchivePosition,
     /// The term in which it was appended.
     pub term: u64,
     /// Milliseconds since 1970.
@@ -28,7 +28,7 @@ pub struct Operation {
 }
 
 /// Writes the segment of consecutive operations that follow `before`. `None` if there are none.
-pub fn encode(cluster: u64, before: Place, operations: &[Operation]) -> Option<Vec<u8>> {
+pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -> Option<Vec<u8>> {
     let (first, last) = (operations.first()?, operations.last()?);
     let mut times = Times {
         earliest: first.received,
@@ -99,9 +99,9 @@ pub fn decode_any(head: &Head, body: Bytes) -> Result<Vec<Operation>, String> {
 }
 
 /// The position after the next operation.
-pub fn next(before: Place, term: u64, data: &[u8]) -> Place {
+pub fn next(before: ArchivePosition, term: u64, data: &[u8]) -> ArchivePosition {
     let index = before.index.saturating_add(1);
-    Place {
+    ArchivePosition {
         index,
         running_hash: running_hash(before.running_hash, index, term, data),
     }
@@ -120,7 +120,7 @@ pub(crate) mod tests {
     use super::*;
 
     /// Consecutive operations after `before`, each received at `received` plus its index.
-    pub(crate) fn operations(before: Place, count: u64, received: i64) -> Vec<Operation> {
+    pub(crate) fn operations(before: ArchivePosition, count: u64, received: i64) -> Vec<Operation> {
         let mut place = before;
         (0..count)
             .map(|_| {
@@ -139,7 +139,7 @@ pub(crate) mod tests {
 
     #[test]
     fn operations_are_read_as_they_were_written() {
-        let before = Place {
+        let before = ArchivePosition {
             index: 7,
             running_hash: 5,
         };
@@ -157,11 +157,11 @@ pub(crate) mod tests {
 
     #[test]
     fn operations_that_do_not_match_the_head_are_refused() {
-        let before = Place::default();
+        let before = ArchivePosition::default();
         let written = operations(before, 3, 0);
         let segment = Bytes::from(encode(4, before, &written).unwrap());
         let (head, body) = Head::split(&segment).unwrap();
-        let other_before = Place {
+        let other_before = ArchivePosition {
             running_hash: 1,
             ..before
         };

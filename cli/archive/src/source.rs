@@ -5,7 +5,7 @@ use std::future::Future;
 use bytes::Bytes;
 use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
 
-use crate::{error::Error, object::Place};
+use crate::{error::Error, object::ArchivePosition};
 
 /// A cluster to archive.
 pub trait Source: Sync {
@@ -15,7 +15,7 @@ pub trait Source: Sync {
     type Data: Data;
 
     /// Begins a session: finds the cluster. Returns its ID, and the last operation that a replicator knows to be committed, which may lag.
-    fn cluster(&self) -> impl Future<Output = Result<(u64, Place), Error>> + Send;
+    fn cluster(&self) -> impl Future<Output = Result<(u64, ArchivePosition), Error>> + Send;
 
     /// Asks each replicator which operations it has dropped, after [`Next::NoLongerHeld`] instead of the operation `next`.
     fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = Dropped> + Send;
@@ -50,7 +50,7 @@ pub enum Next {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Dropped {
     /// The last of them. Replicators of earlier versions do not name it.
-    pub last: Option<Place>,
+    pub last: Option<ArchivePosition>,
     /// Why a replicator may still hold the next operation.
     pub doubt: Option<String>,
 }
@@ -65,7 +65,7 @@ pub trait Data: Send {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Taken {
     /// The last operation in it.
-    pub place: Place,
+    pub place: ArchivePosition,
     /// Its description.
     pub manifest: SnapshotManifest,
     /// The kind of the executor whose state it contains.

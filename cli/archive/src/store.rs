@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::{
     error::Error,
     names::{self, Named, SnapshotName},
-    object::{HEAD_BYTES, Head, Kind, OBJECT_BYTES_MAX, Place},
+    object::{ArchivePosition, HEAD_BYTES, Head, Kind, OBJECT_BYTES_MAX},
     objects::{Created, Objects},
     segment::{self, Operation},
 };
@@ -34,7 +34,7 @@ impl Listed {
     }
 }
 
-/// The names in the folder of a cluster.
+/// The names in the directory of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contents {
     /// Segments and gaps, in the order of their operations.
@@ -46,7 +46,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Sorts the names in the folder of a cluster.
+    /// Sorts the names in the directory of a cluster.
     pub fn of(cluster: u64, names: &[(String, u64)]) -> Self {
         let mut contents = Self::default();
         for (name, bytes) in names {
@@ -123,7 +123,7 @@ impl Store {
             .as_ref()
             .is_some_and(|object| object.len() as u64 > OBJECT_BYTES_MAX)
         {
-            return Err(self.damaged(name, "it is longer than any object of an archive"));
+            return Err(self.corrupt(name, "it is longer than any object of an archive"));
         }
         Ok(object)
     }
@@ -132,8 +132,8 @@ impl Store {
     pub async fn read_log(&self, cluster: u64, first: u64) -> Result<(Head, Bytes), Error> {
         let name = names::log(cluster, first);
         let object = self.read(&name).await?;
-        let object = object.ok_or_else(|| self.damaged(&name, "it is missing"))?;
-        let (head, body) = Head::split(&object).map_err(|why| self.damaged(&name, &why))?;
+        let object = object.ok_or_else(|| self.corrupt(&name, "it is missing"))?;
+        let (head, body) = Head::split(&object).map_err(|why| self.corrupt(&name, &why))?;
         self.check_head(&name, &head, cluster, first)?;
         Ok((head, body))
     }
@@ -142,7 +142,7 @@ impl Store {
     pub async fn read_segment(&self, cluster: u64, first: u64) -> Result<(Head, Vec<Operation>), Error> {
         let (head, body) = self.read_log(cluster, first).await?;
         let operations = segment::decode_any(&head, body)
-            .map_err(|why| self.damaged(&names::log(cluster, first), &why))?;
+            .map_err(|why| self.corrupt(&names::log(cluster, first), &why))?;
         Ok((head, operations))
     }
 
@@ -150,8 +150,8 @@ impl Store {
     pub async fn read_head(&self, cluster: u64, first: u64) -> Result<Head, Error> {
         let name = names::log(cluster, first);
         let head = self.objects.read(&name, HEAD_BYTES as u64).await?;
-        let head = head.ok_or_else(|| self.damaged(&name, "it is missing"))?;
-        let head = Head::decode(&head).map_err(|why| self.damaged(&name, &why))?;
+        let head = head.ok_or_else(|| self.corrupt(&name, "it is missing"))?;
+        let head = Head::decode(&head).map_err(|why| self.corrupt(&name, &why))?;
         self.check_head(&name, &head, cluster, first)?;
         Ok(head)
     }
@@ -163,17 +163,17 @@ impl Store {
                 head.first(),
                 head.cluster
             );
-            return Err(self.damaged(name, &why));
+            return Err(self.corrupt(name, &why));
         }
         Ok(())
     }
 
-    /// The clusters that have a folder.
+    /// The clusters that have a directory.
     pub async fn clusters(&self) -> Result<Vec<u64>, Error> {
-        let folders = self.objects.folders().await?;
-        let mut clusters: Vec<_> = folders
+        let directories = self.objects.directories().await?;
+        let mut clusters: Vec<_> = directories
             .iter()
-            .filter_map(|folder| names::parse_cluster(folder))
+            .filter_map(|directory| names::parse_cluster(directory))
             .collect();
         clusters.sort_unstable();
         Ok(clusters)
@@ -184,12 +184,12 @@ impl Store {
         self.objects.delete(name).await
     }
 
-    /// Lists the names and lengths of all objects in the folder of a cluster.
+    /// Lists the names and lengths of all objects in the directory of a cluster.
     pub async fn names(&self, cluster: u64) -> Result<Vec<(String, u64)>, Error> {
         self.objects.list(&names::cluster(cluster)).await
     }
 
-    /// Lists the folder of a cluster.
+    /// Lists the directory of a cluster.
     pub async fn contents(&self, cluster: u64) -> Result<Contents, Error> {
         Ok(Contents::of(cluster, &self.names(cluster).await?))
     }
@@ -204,7 +204,7 @@ impl Store {
     }
 
     /// The end of a cluster's archive.
-    pub async fn end(&self, cluster: u64, contents: &Contents) -> Result<Place, Error> {
+    pub async fn end(&self, cluster: u64, contents: &Contents) -> Result<ArchivePosition, Error> {
         match contents.log.last() {
             Some(last) => {
                 let head = self.read_head(cluster, last.first).await;
@@ -214,7 +214,7 @@ impl Store {
                     )
                 })
             }
-            None => Ok(Place::default()),
+            None => Ok(ArchivePosition::default()),
         }
     }
 
@@ -228,7 +228,7 @@ impl Store {
     }
 
     /// The error of an object of the log that does not begin at the end of its predecessor.
-    pub(crate) fn discontinuous(&self, last: Place, head: &Head) -> Error {
+    pub(crate) fn discontinuous(&self, last: ArchivePosition, head: &Head) -> Error {
         let before = head.before;
         if before.index > last.index {
             return self.missing(head.cluster, last.index + 1);
@@ -238,11 +238,11 @@ impl Store {
              was exchanged",
             before.index, before.running_hash, last.index, last.running_hash
         );
-        self.damaged(&names::log(head.cluster, head.first()), &why)
+        self.corrupt(&names::log(head.cluster, head.first()), &why)
     }
 
     /// The error of an object that is not what it should be.
-    pub fn damaged(&self, name: &str, why: &str) -> Error {
-        Error::lasting(format!("{name} in {} is damaged: {why}", self.url()))
+    pub fn corrupt(&self, name: &str, why: &str) -> Error {
+        Error::lasting(format!("{name} in {} is corrupt: {why}", self.url()))
     }
 }

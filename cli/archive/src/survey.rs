@@ -1,4 +1,4 @@
-//! Reads the heads of all objects of a cluster, and finds the objects that are missing or damaged as far as heads and lengths tell it.
+//! Reads the heads of all objects of a cluster, and finds the objects that are missing or corrupt as far as heads and lengths tell it.
 //!
 //! Names alone do not show a missing segment: only its head says where a segment ends.
 
@@ -10,7 +10,7 @@ use crate::{
     ahead,
     error::Error,
     names::{self, SnapshotName},
-    object::{Head, Place},
+    object::{ArchivePosition, Head},
     snapshot::{self, Manifest, PART_BYTES},
     store::{Contents, Listed, Store},
 };
@@ -21,7 +21,7 @@ const LISTINGS_MAX: usize = 4;
 /// The objects of a cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
-    /// The names, without those of damaged snapshots.
+    /// The names, without those of corrupt snapshots.
     pub(crate) contents: Contents,
     /// The intact heads of the log, in order.
     pub(crate) heads: Vec<Head>,
@@ -31,7 +31,7 @@ pub(crate) struct Survey {
     pub(crate) flaws: Vec<Flaw>,
 }
 
-/// An object that is missing or damaged.
+/// An object that is missing or corrupt.
 #[derive(Debug)]
 pub(crate) struct Flaw {
     /// The operations that it may have had, or the last operation of a snapshot. They have no end if the log ends with the flaw.
@@ -100,7 +100,7 @@ impl Survey {
         });
         let mut heads = ahead::read(ahead::HEADS, reads);
         let mut ends = log.iter().skip(1).map(|next| next.first.saturating_sub(1));
-        let mut last: Option<Place> = None;
+        let mut last: Option<ArchivePosition> = None;
         let mut flaw = |operations, error| {
             self.flaws.push(Flaw {
                 operations,
@@ -205,7 +205,7 @@ impl Survey {
     }
 }
 
-/// Separates a failure of the store from the error of a damaged object.
+/// Separates a failure of the store from the error of a corrupt object.
 fn unless_temporary<T>(read: Result<T, Error>) -> Result<Result<T, Error>, Error> {
     match read {
         Err(error) if error.is_temporary() => Err(error),
@@ -217,7 +217,7 @@ async fn read_head(store: &Store, cluster: u64, listed: Listed) -> Result<Head, 
     let head = store.read_head(cluster, listed.first).await?;
     if head.object_bytes() != listed.bytes {
         let why = format!("it has {} bytes instead of {}", listed.bytes, head.object_bytes());
-        return Err(store.damaged(&names::log(cluster, listed.first), &why));
+        return Err(store.corrupt(&names::log(cluster, listed.first), &why));
     }
     Ok(head)
 }
@@ -233,9 +233,9 @@ fn check_parts(
         let part = names::data(cluster, name, offset);
         let expected = (manifest.bytes - offset).min(PART_BYTES as u64);
         match lengths.get(part.as_str()) {
-            None => return Err(store.damaged(&part, "it is missing")),
+            None => return Err(store.corrupt(&part, "it is missing")),
             Some(bytes) if *bytes != expected => {
-                return Err(store.damaged(&part, &format!("it has {bytes} bytes instead of {expected}")));
+                return Err(store.corrupt(&part, &format!("it has {bytes} bytes instead of {expected}")));
             }
             Some(_) => {}
         }

@@ -7,7 +7,7 @@ use crate::{
     error::Error,
     inventory::chains_of,
     names::{self, SnapshotName},
-    object::{Head, Place},
+    object::{ArchivePosition, Head},
     operations::{place_at, segments},
     segment::Operation,
     snapshot,
@@ -81,7 +81,7 @@ async fn check_snapshot(
     cluster: u64,
     name: SnapshotName,
     seen: &mut dyn FnMut(u64),
-) -> Result<Place, Error> {
+) -> Result<ArchivePosition, Error> {
     let (head, manifest) = snapshot::read_manifest(store, cluster, name).await?;
     snapshot::check(store, (cluster, name), &manifest, seen).await?;
     Ok(head.after)
@@ -92,9 +92,9 @@ struct Walk<'a> {
     store: &'a Store,
     cluster: u64,
     /// Those after the last object.
-    snapshots: Vec<(SnapshotName, Place)>,
-    /// The end of the last object, unless it is damaged.
-    last: Option<Place>,
+    snapshots: Vec<(SnapshotName, ArchivePosition)>,
+    /// The end of the last object, unless it is corrupt.
+    last: Option<ArchivePosition>,
     verified: Verified,
 }
 
@@ -174,7 +174,7 @@ impl<'a> Walk<'a> {
                         "its running hash is {:016x}, and that of operation {} is {:016x}",
                         place.running_hash, place.index, known.running_hash
                     );
-                    let problem = self.store.damaged(&manifest, &why).to_string();
+                    let problem = self.store.corrupt(&manifest, &why).to_string();
                     self.verified.problems.push(problem);
                 }
                 None => {}

@@ -82,7 +82,7 @@ mod tests {
     use tokio::sync::oneshot;
 
     use super::*;
-    use crate::{Bare, Connection as _};
+    use crate::{Connection as _, UnaryClient};
 
     #[tokio::test]
     async fn echo_answers_the_longest_operation_and_stops() {
@@ -90,7 +90,7 @@ mod tests {
         let address = listener.local_addr().unwrap();
         let (stop, stopped) = oneshot::channel::<()>();
         let server = tokio::spawn(serve(listener, async { drop(stopped.await) }));
-        let bare = Bare::connect(address).await.unwrap();
+        let bare = UnaryClient::connect(address).await.unwrap();
         bare.write(Bytes::from(vec![0; raftlog_proto::OPERATION_BYTES_MAX]))
             .await
             .unwrap();

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use serde::Serialize;
 use tokio::{net::TcpListener, sync::oneshot};
 
-use crate::{Bare, Connection as _, echo, latency::Latencies, sync};
+use crate::{Connection as _, UnaryClient, echo, latency::Latencies, sync};
 
 /// Maximum number of echoes, and the maximum time for them.
 const ECHOES: u64 = 2000;
@@ -40,13 +40,13 @@ pub enum Error {
     /// The gRPC echo on loopback.
     #[error("cannot measure the gRPC echo as part of the floor: {0}; try again")]
     Echo(String),
-    /// The fdatasync. The caller adds advice, which depends on how the folder was chosen.
+    /// The fdatasync. The caller adds advice, which depends on how the directory was chosen.
     #[error("cannot measure fdatasync: {0}")]
     Sync(io::Error),
 }
 
-/// Measures all parts one after the other, for a cluster of this size. Takes a few seconds. Creates files in `folder`, and removes them.
-pub async fn measure(size: usize, members: usize, folder: &Path) -> Result<Floor, Error> {
+/// Measures all parts one after the other, for a cluster of this size. Takes a few seconds. Creates files in `directory`, and removes them.
+pub async fn measure(size: usize, members: usize, directory: &Path) -> Result<Floor, Error> {
     let server = Server::start().await.map_err(echo_error)?;
     let client_echo = server.measure(size).await?;
     let node_echo = if members > 1 {
@@ -54,8 +54,8 @@ pub async fn measure(size: usize, members: usize, folder: &Path) -> Result<Floor
     } else {
         0.0
     };
-    let folder = folder.to_owned();
-    let sync = tokio::task::spawn_blocking(move || sync::measure(members, &folder)).await;
+    let directory = directory.to_owned();
+    let sync = tokio::task::spawn_blocking(move || sync::measure(members, &directory)).await;
     let majority_sync = sync
         .unwrap_or_else(|panicked| Err(io::Error::other(panicked)))
         .map_err(Error::Sync)?;
@@ -113,7 +113,7 @@ impl Server {
 
     /// The median latency of consecutive echoes, in microseconds.
     async fn measure(&self, size: usize) -> Result<f64, Error> {
-        let caller = Bare::connect(self.address).await.map_err(echo_error)?;
+        let caller = UnaryClient::connect(self.address).await.map_err(echo_error)?;
         let operation = Bytes::from(vec![b'x'; size]);
         for _ in 0..ECHOES_WARM_UP {
             caller.write(operation.clone()).await.map_err(echo_error)?;
@@ -134,14 +134,14 @@ mod tests {
 
     #[tokio::test]
     async fn floor_is_measured_and_leaves_no_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let floor = measure(256, 5, folder.path()).await.unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let floor = measure(256, 5, directory.path()).await.unwrap();
         assert!(
             floor.client_echo > 0.0 && floor.node_echo > 0.0 && floor.majority_sync > 0.0,
             "{floor:?}"
         );
         assert_eq!(
-            std::fs::read_dir(folder.path()).unwrap().count(),
+            std::fs::read_dir(directory.path()).unwrap().count(),
             0,
             "all files are removed"
         );

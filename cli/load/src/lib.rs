@@ -34,7 +34,6 @@
 //! # }
 //! ```
 
-mod bare;
 pub mod closed;
 mod connection;
 pub mod echo;
@@ -45,8 +44,9 @@ mod recorder;
 mod span;
 pub mod streamed;
 mod sync;
+mod unary;
 
-pub use bare::Bare;
 pub use connection::Connection;
 pub use recorder::Outcome;
 pub use span::Span;
+pub use unary::UnaryClient;

@@ -19,36 +19,36 @@ const ROUNDS_FOR: Duration = Duration::from_secs(3);
 const ROUNDS_WARM_UP: u32 = 10;
 const WRITE_BYTES: usize = 512;
 
-/// Folders that were created, innermost first. Dropping this removes those that are empty.
-struct CreatedFolders(Vec<PathBuf>);
+/// Directories that were created, innermost first. Dropping this removes those that are empty.
+struct CreatedDirectories(Vec<PathBuf>);
 
-impl CreatedFolders {
-    /// Creates `folder` and its missing parents.
-    fn create(folder: &Path) -> io::Result<Self> {
-        let missing = folder
+impl CreatedDirectories {
+    /// Creates `directory` and its missing parents.
+    fn create(directory: &Path) -> io::Result<Self> {
+        let missing = directory
             .ancestors()
             .take_while(|path| !path.as_os_str().is_empty() && !path.exists());
         let created = Self(missing.map(Path::to_owned).collect());
-        std::fs::create_dir_all(folder)?;
+        std::fs::create_dir_all(directory)?;
         Ok(created)
     }
 }
 
-impl Drop for CreatedFolders {
+impl Drop for CreatedDirectories {
     fn drop(&mut self) {
-        for folder in &self.0 {
+        for directory in &self.0 {
             // This fails if another program has put files there meanwhile.
-            let _ = std::fs::remove_dir(folder);
+            let _ = std::fs::remove_dir(directory);
         }
     }
 }
 
 /// The median time until a majority of `disks` concurrent syncs has completed, in microseconds.
-pub(crate) fn measure(disks: usize, folder: &Path) -> io::Result<f64> {
-    let _created = CreatedFolders::create(folder)?;
+pub(crate) fn measure(disks: usize, directory: &Path) -> io::Result<f64> {
+    let _created = CreatedDirectories::create(directory)?;
     let scratch = tempfile::Builder::new()
         .prefix("raftlog-floor-")
-        .tempdir_in(folder)?;
+        .tempdir_in(directory)?;
     let files: Vec<File> = (0..disks)
         .map(|disk| preallocated(scratch.path().join(format!("disk-{disk}"))))
         .collect::<io::Result<_>>()?;
@@ -165,15 +165,15 @@ mod tests {
     }
 
     #[test]
-    fn only_created_and_empty_folders_are_removed() {
-        let folder = tempfile::tempdir().unwrap();
-        let inner = folder.path().join("a/b");
-        drop(CreatedFolders::create(&inner).unwrap());
-        assert!(!folder.path().join("a").exists());
-        std::fs::create_dir(folder.path().join("a")).unwrap();
-        drop(CreatedFolders::create(&inner).unwrap());
-        assert!(folder.path().join("a").exists() && !inner.exists());
-        let created = CreatedFolders::create(&inner).unwrap();
+    fn only_created_and_empty_directories_are_removed() {
+        let directory = tempfile::tempdir().unwrap();
+        let inner = directory.path().join("a/b");
+        drop(CreatedDirectories::create(&inner).unwrap());
+        assert!(!directory.path().join("a").exists());
+        std::fs::create_dir(directory.path().join("a")).unwrap();
+        drop(CreatedDirectories::create(&inner).unwrap());
+        assert!(directory.path().join("a").exists() && !inner.exists());
+        let created = CreatedDirectories::create(&inner).unwrap();
         std::fs::write(inner.join("file"), "").unwrap();
         drop(created);
         assert!(inner.join("file").exists(), "files of other programs remain");

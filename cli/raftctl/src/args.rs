@@ -13,7 +13,7 @@ use raftlog_trace::OtlpEndpoint;
 
 use crate::{
     archive::ArchiveArgs,
-    cert::{self, Folder},
+    cert::{self, Directory},
     credentials::CredentialFlags,
     failure::Failure,
     member::MemberSelector,
@@ -230,7 +230,7 @@ pub(crate) enum Command {
     Context(ContextCommand),
     /// Create certificates for a cluster that is run by hand
     ///
-    /// The authority `peer-ca` signs the certificates of members and servers, and `client-ca` those of clients. On Kubernetes, the operator
+    /// The CA `peer-ca` signs the certificates of members and servers, and `client-ca` those of clients. On Kubernetes, the operator
     /// creates the certificates of members and servers.
     #[command(subcommand)]
     Cert(CertCommand),
@@ -271,8 +271,8 @@ pub(crate) struct DemoArgs {
     /// Interval between operations of the test client
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) interval: Duration,
-    /// Folder for the data of all processes [default: a temporary folder, removed at the end]
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory for the data of all processes [default: a temporary directory, removed at the end]
+    #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data_dir: Option<PathBuf>,
     /// Client port of the first node; other nodes use the next ports. Replicators listen 1000 above, HTTP servers of nodes
     /// 3000 above and of replicators 4000 above. The page that shows the cluster has port 2999 above, or any free port
@@ -371,8 +371,8 @@ pub(crate) struct ExplainArgs {
     /// Index of an operation to find
     #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) index: Option<u64>,
-    /// Data folder of a replicator on this machine, to look for the operation among those that it gave up
-    #[arg(long, value_name = "FOLDER", requires = "index")]
+    /// Data directory of a replicator on this machine, to look for the operation among those that it gave up
+    #[arg(long, value_name = "DIRECTORY", requires = "index")]
     pub(crate) dead_letters: Option<PathBuf>,
     /// Time limit for the answer of each node and replicator
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration)]
@@ -488,7 +488,7 @@ pub(crate) enum MemberCommand {
     ///
     /// A learner receives the log but does not vote. Use `promote` to make it a voter.
     Add {
-        /// Client address of the new node, which must run with an empty data folder
+        /// Client address of the new node, which must run with an empty data directory
         #[arg(value_name = "HOST:PORT", value_parser = node_address)]
         node: Endpoint,
         #[command(flatten)]
@@ -553,9 +553,9 @@ pub(crate) enum ContextCommand {
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CertCommand {
-    /// Create the certificate authorities
+    /// Create the CAs
     Ca {
-        /// Names of the authorities, and of their files NAME.crt and NAME.key
+        /// Names of the CAs, and of their files NAME.crt and NAME.key
         #[arg(value_name = "NAME", default_values = [cert::PEERS, cert::CLIENTS], value_parser = file_name)]
         names: Vec<String>,
         #[command(flatten)]
@@ -572,7 +572,7 @@ pub(crate) enum CertCommand {
         hosts: Vec<String>,
         #[command(flatten)]
         purpose: CertPurpose,
-        /// Name of the authority [default: client-ca for a client, otherwise peer-ca]
+        /// Name of the CA [default: client-ca for a client, otherwise peer-ca]
         #[arg(long, value_name = "NAME", value_parser = file_name)]
         ca: Option<String>,
         #[command(flatten)]
@@ -608,18 +608,18 @@ impl CertPurpose {
 /// The place of certificates.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CertFiles {
-    /// Folder of all files
-    #[arg(long, value_name = "FOLDER", default_value = ".")]
-    folder: PathBuf,
+    /// Directory of all files
+    #[arg(long = "folder", value_name = "DIRECTORY", default_value = ".")]
+    directory: PathBuf,
     /// Replace existing files
     #[arg(long)]
     force: bool,
 }
 
 impl CertFiles {
-    pub(crate) fn folder(&self) -> Folder<'_> {
-        Folder {
-            path: &self.folder,
+    pub(crate) fn directory(&self) -> Directory<'_> {
+        Directory {
+            path: &self.directory,
             replaces: self.force,
         }
     }
@@ -642,13 +642,13 @@ pub(crate) enum SnapshotCommand {
     },
     /// Check a snapshot file and describe its content
     Inspect {
-        /// Saved snapshot, or a snapshot file in the data folder of a node
+        /// Saved snapshot, or a snapshot file in the data directory of a node
         #[arg(value_name = "FILE")]
         file: PathBuf,
     },
-    /// Create the data folder of a new cluster from a snapshot
+    /// Create the data directory of a new cluster from a snapshot
     ///
-    /// The last resort after the loss of all nodes: the folder belongs to the only voter of a new cluster, and all operations
+    /// The last resort after the loss of all nodes: the directory belongs to the only voter of a new cluster, and all operations
     /// after the snapshot are lost. The command describes the loss and asks for confirmation.
     Restore(RestoreArgs),
 }
@@ -658,10 +658,10 @@ pub(crate) struct RestoreArgs {
     /// Saved snapshot
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// Data folder to create; an existing folder must be empty
-    #[arg(long, value_name = "FOLDER")]
+    /// Data directory to create; an existing directory must be empty
+    #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data_dir: PathBuf,
-    /// Number of the node that will start with this folder
+    /// Number of the node that will start with this directory
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) id: u32,
     /// Address of the node for its peers [default: as in the snapshot]
@@ -709,8 +709,8 @@ pub(crate) struct BenchArgs {
     /// Pipeline operations: each client sends a stream with up to 1024 operations in flight
     #[arg(long)]
     pub(crate) stream: bool,
-    /// Folder on the disk to measure for the floor [default: the system's folder for temporary files]
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory on the disk to measure for the floor [default: the system's directory for temporary files]
+    #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data_dir: Option<PathBuf>,
 }
 

@@ -93,7 +93,7 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
             output,
         });
     }
-    let place = Place::find();
+    let place = ContextFile::find();
     let saved = match &place {
         Some(place) => place.read()?,
         None => Saved::default(),
@@ -154,9 +154,9 @@ fn unknown(name: &str, contexts: &BTreeMap<String, Context>) -> Failure {
 }
 
 /// The file with the saved clusters.
-struct Place(PathBuf);
+struct ContextFile(PathBuf);
 
-impl Place {
+impl ContextFile {
     /// `None` for users without a home.
     fn find() -> Option<Self> {
         let variable = |name| {
@@ -165,9 +165,9 @@ impl Place {
                 .map(PathBuf::from)
         };
         let file = variable(FILE_VARIABLE).or_else(|| {
-            let folder =
+            let directory =
                 variable("XDG_CONFIG_HOME").or_else(|| variable("HOME").map(|home| home.join(".config")));
-            folder.map(|folder| folder.join("raftctl/config.json"))
+            directory.map(|directory| directory.join("raftctl/config.json"))
         });
         file.map(Self)
     }
@@ -201,10 +201,10 @@ impl Place {
 
     /// Replaces the file at once, so that no reader sees a part of it.
     fn write(&self, saved: &Saved) -> Result<(), Failure> {
-        let folder = self.0.parent().unwrap_or(Path::new("."));
+        let directory = self.0.parent().unwrap_or(Path::new("."));
         let written = (|| {
-            fs::create_dir_all(folder)?;
-            let mut file = tempfile::NamedTempFile::new_in(folder)?;
+            fs::create_dir_all(directory)?;
+            let mut file = tempfile::NamedTempFile::new_in(directory)?;
             serde_json::to_writer_pretty(&mut file, saved)?;
             file.write_all(b"\n")?;
             file.persist(&self.0)?;
@@ -230,9 +230,9 @@ struct View<'a> {
 
 /// Runs a `context` command.
 pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Failure> {
-    let place = Place::find().ok_or_else(|| {
+    let place = ContextFile::find().ok_or_else(|| {
         Failure::failed(format!(
-            "there is no home folder to save clusters in: set {FILE_VARIABLE} to a file"
+            "there is no home directory to save clusters in: set {FILE_VARIABLE} to a file"
         ))
     })?;
     let mut saved = place.read()?;
@@ -252,7 +252,7 @@ pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Fa
             flags.credentials.clone().credentials()?;
             let tls = flags.credentials.clone().absolute().map_err(|error| {
                 Failure::failed(format!(
-                    "cannot find the present folder: {error}; give absolute paths"
+                    "cannot find the present directory: {error}; give absolute paths"
                 ))
             })?;
             let context = saved.contexts.entry(name.clone()).or_default();

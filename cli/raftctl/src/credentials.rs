@@ -21,7 +21,7 @@ const LOCAL: &str = "localhost";
 #[derive(Clone, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct CredentialFlags {
-    /// Connect with TLS, and trust servers of the certificate authorities in this PEM file [default: TLS only with https:// endpoints,
+    /// Connect with TLS, and trust servers of the CAs in this PEM file [default: TLS only with https:// endpoints,
     /// for which those of the system are trusted]
     #[arg(
         long,
@@ -103,7 +103,7 @@ impl CredentialFlags {
         }
     }
 
-    /// The same files for commands in any folder.
+    /// The same files for commands in any directory.
     pub(crate) fn absolute(self) -> io::Result<Self> {
         let absolute = |file: Option<PathBuf>| file.map(std::path::absolute).transpose();
         Ok(Self {
@@ -180,7 +180,7 @@ fn of_node(variable: impl Fn(&str) -> Option<OsString>) -> Option<Credentials> {
     })
 }
 
-/// The authorities of certificates for clients, where cert-manager and the operator put them: `ca.crt` beside the certificate.
+/// The CAs of certificates for clients, where cert-manager and the operator put them: `ca.crt` beside the certificate.
 fn serving_authorities(certificates: &OsStr) -> Vec<PathBuf> {
     let certificates = certificates.to_string_lossy();
     let beside = |certificate: &str| Path::new(certificate).with_file_name("ca.crt");
@@ -238,8 +238,8 @@ mod tests {
 
     #[test]
     fn commands_in_the_container_of_a_node_connect_as_the_node_does() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = |name: &str| folder.path().join(name);
+        let directory = tempfile::tempdir().unwrap();
+        let path = |name: &str| directory.path().join(name);
         let authority = Authority::create("peers", SystemTime::now()).unwrap();
         let names = [LOCAL.to_owned()];
         let pair = authority.issue("node", &names, Purpose::Member, SystemTime::now());
@@ -262,11 +262,7 @@ mod tests {
             .with_server_name(LOCAL);
         assert_eq!(found(&variables).as_ref(), Some(&expected));
         variables.insert("RAFT_SERVING_CERT", path("tls.crt"));
-        assert_eq!(
-            found(&variables).as_ref(),
-            Some(&expected),
-            "without an authority"
-        );
+        assert_eq!(found(&variables).as_ref(), Some(&expected), "without a CA");
         fs::write(path("ca.crt"), &certificate).unwrap();
         let expected = expected.with_authorities(path("ca.crt"));
         assert_eq!(found(&variables).as_ref(), Some(&expected));

@@ -20,8 +20,8 @@ use crate::audit::Audit;
 use crate::call::{Call, bearer_token};
 use crate::identity::Identity;
 use crate::method::{Needs, needs};
-use crate::openers::Openers;
 use crate::rules::{AccessFile, Denied, Permission, Rules, TokenSettings};
+use crate::session_owners::SessionOwners;
 use crate::token::KeySource;
 
 /// How often files are looked at. A change is in force within 10 s.
@@ -70,7 +70,7 @@ struct Shared {
     access: watch::Sender<Arc<Access>>,
     changes: Mutex<Changes>,
     keys: KeySource,
-    openers: Openers,
+    session_owners: SessionOwners,
     audit: Audit,
     has_rules: Gauge,
 }
@@ -100,7 +100,7 @@ impl Guard {
                 changes: Mutex::new(changes),
                 keys: KeySource::new(files.token_keys.clone()),
                 files,
-                openers: Openers::default(),
+                session_owners: SessionOwners::default(),
                 audit: Audit::default(),
                 has_rules: Gauge::default(),
             }),
@@ -162,8 +162,8 @@ impl Guard {
     }
 
     /// The clients that have opened sessions here.
-    pub fn openers(&self) -> &Openers {
-        &self.shared.openers
+    pub fn session_owners(&self) -> &SessionOwners {
+        &self.shared.session_owners
     }
 
     /// Writes the audit line for a client that was refused the session of another client.
@@ -202,7 +202,7 @@ impl Guard {
         Ok(())
     }
 
-    /// Reads certificates, keys and authorities, for the modes in the access file.
+    /// Reads certificates, keys and CAs, for the modes in the access file.
     fn load_certificates(&self) -> Result<(), String> {
         let [peers, clients] = self.shared.access.borrow().modes;
         self.shared.security.load(peers, clients)

@@ -11,8 +11,8 @@ mod guard;
 mod identity;
 mod layer;
 mod method;
-mod openers;
 mod rules;
+mod session_owners;
 mod token;
 
 pub use forwarded::add_identity;
@@ -20,5 +20,5 @@ pub use guard::{AccessFiles, Guard};
 pub use identity::Identity;
 pub use layer::{GuardLayer, Guarded};
 pub use method::{Needs, needs};
-pub use openers::Openers;
 pub use rules::{Permission, Rules};
+pub use session_owners::SessionOwners;

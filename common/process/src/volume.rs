@@ -1,4 +1,4 @@
-//! The size of the volume with a folder, and the space that is left on it.
+//! The size of the volume with a directory, and the space that is left on it.
 
 use std::fs::File;
 use std::path::Path;
@@ -29,20 +29,20 @@ pub struct Volume {
 #[derive(Debug, Default)]
 struct Shared {
     /// Absent in tests that need no volume.
-    folder: Option<File>,
+    directory: Option<File>,
     space: watch::Sender<VolumeSpace>,
 }
 
 impl Volume {
-    /// Measures the volume with an existing folder, and then regularly on a thread of its own, which a broken volume may
+    /// Measures the volume with an existing directory, and then regularly on a thread of its own, which a broken volume may
     /// block. The thread ends some time after the last clone was dropped.
     ///
     /// # Errors
     ///
-    /// If the folder cannot be opened, or the thread cannot be started.
-    pub fn of(folder: &Path) -> io::Result<Self> {
+    /// If the directory cannot be opened, or the thread cannot be started.
+    pub fn of(directory: &Path) -> io::Result<Self> {
         let shared = Arc::new(Shared {
-            folder: Some(File::open(folder)?),
+            directory: Some(File::open(directory)?),
             space: watch::Sender::default(),
         });
         let volume = Self { shared };
@@ -60,7 +60,7 @@ impl Volume {
 
     /// Measures it now. This may block.
     pub fn measure(&self) {
-        let Some(Ok(volume)) = self.shared.folder.as_ref().map(rustix::fs::fstatvfs) else {
+        let Some(Ok(volume)) = self.shared.directory.as_ref().map(rustix::fs::fstatvfs) else {
             return;
         };
         let now = VolumeSpace {

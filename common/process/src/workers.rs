@@ -8,11 +8,11 @@ use tokio::runtime::{Builder, Runtime};
 /// The largest usual buffer of a server.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// A runtime with a worker for every second processor of the machine, because node and replicator share it, and with at most `workers_max`.
+/// A runtime with a worker for every second CPU of the machine, because node and replicator share it, and with at most `workers_max`.
 ///
 /// A single worker runs tasks in the order in which they were woken: it reads all requests that have arrived before the task that
 /// batches them runs, and produces all answers before the connection writes them. Runtimes with several workers run the task that was
-/// woken last first, so that batches are small; more processors make up for that.
+/// woken last first, so that batches are small; more CPUs make up for that.
 ///
 /// # Errors
 /// If the system cannot start threads.

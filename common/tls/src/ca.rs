@@ -1,4 +1,4 @@
-//! Creates certificate authorities, and certificates for the members of a cluster and for clients.
+//! Creates CAs, and certificates for the members of a cluster and for clients.
 //!
 //! ```
 //! use std::time::SystemTime;
@@ -46,14 +46,14 @@ pub enum Purpose {
     Client,
 }
 
-/// A certificate authority with its key.
+/// A CA with its key.
 pub struct Authority {
     pair: Pair,
     issuer: Issuer<'static, KeyPair>,
 }
 
 impl Authority {
-    /// Creates an authority with that name, which may sign certificates but no other authorities.
+    /// Creates a CA with that name, which may sign certificates but no other CAs.
     pub fn create(name: &str, now: SystemTime) -> Result<Self, String> {
         let mut params = params(name, &[], now)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -69,17 +69,17 @@ impl Authority {
         })
     }
 
-    /// The authority whose certificate and key are stored.
+    /// The CA whose certificate and key are stored.
     pub fn open(pair: Pair) -> Result<Self, String> {
         // The errors of the parser can quote the key.
         let key = KeyPair::from_pem(&pair.key)
-            .map_err(|_| "the key of the authority is invalid: give an unencrypted PEM file with BEGIN PRIVATE KEY and its line breaks")?;
+            .map_err(|_| "the key of the CA is invalid: give an unencrypted PEM file with BEGIN PRIVATE KEY and its line breaks")?;
         let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key)
-            .map_err(|_| "the certificate of the authority is invalid: give a PEM file with BEGIN CERTIFICATE and its line breaks")?;
+            .map_err(|_| "the certificate of the CA is invalid: give a PEM file with BEGIN CERTIFICATE and its line breaks")?;
         Ok(Self { pair, issuer })
     }
 
-    /// The certificate and the key of the authority.
+    /// The certificate and the key of the CA.
     pub fn pair(&self) -> &Pair {
         &self.pair
     }

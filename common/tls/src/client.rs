@@ -32,7 +32,7 @@ pub struct Client {
 }
 
 impl Client {
-    /// Trusts the servers of these authorities, and shows them this certificate.
+    /// Trusts the servers of these CAs, and shows them this certificate.
     pub fn new(
         authorities: &[CertificateDer<'static>],
         own: Option<Arc<CertifiedKey>>,
@@ -40,15 +40,13 @@ impl Client {
         let mut roots = RootCertStore::empty();
         for certificate in authorities {
             let added = roots.add(certificate.clone());
-            added.map_err(|error| {
-                format!("a certificate of the server's authority cannot be used: {error}")
-            })?;
+            added.map_err(|error| format!("a certificate of the server's CA cannot be used: {error}"))?;
         }
         let hints = roots.subjects();
         let provider = provider();
         let verifier =
             WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
-        let verifier = verifier.map_err(|error| format!("the server's authority cannot be used: {error}"))?;
+        let verifier = verifier.map_err(|error| format!("the server's CA cannot be used: {error}"))?;
         let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13]);
         let builder = builder
             .map_err(|error| format!("TLS 1.3 is not available: {error}"))?
@@ -97,7 +95,7 @@ fn explained(expected: &str, error: io::Error) -> io::Error {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let message = match inner {
         Some(Error::InvalidCertificate(why)) => match why {
-            Why::UnknownIssuer => "the server's certificate is signed by an authority that is not trusted here: give its CA (--cacert or --tls-ca)".to_owned(),
+            Why::UnknownIssuer => "the server's certificate is signed by a CA that is not trusted here: give its CA (--cacert or --tls-ca)".to_owned(),
             Why::NotValidForName | Why::NotValidForNameContext { .. } => {
                 format!("the server's certificate is not for {expected}: connect by a name in it, or give --server-name")
             }
@@ -116,7 +114,7 @@ fn explained(expected: &str, error: io::Error) -> io::Error {
     io::Error::new(error.kind(), message)
 }
 
-/// Verifies servers as usual, and tells them which authorities are trusted: see the server's choice of a certificate.
+/// Verifies servers as usual, and tells them which CAs are trusted: see the server's choice of a certificate.
 #[derive(Debug)]
 struct WithHints {
     verifier: Arc<WebPkiServerVerifier>,

@@ -23,7 +23,7 @@ pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The certificates in a file, such as those of trusted authorities; at least one. The error names the file and says what to do.
+/// The certificates in a file, such as those of trusted CAs; at least one. The error names the file and says what to do.
 pub fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let text = read(path)?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();

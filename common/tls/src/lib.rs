@@ -1,6 +1,6 @@
 //! TLS 1.3 for connections between nodes, replicators and clients.
 //!
-//! Two certificate authorities are kept apart. The peer CA signs only the certificates of the members of one cluster; the client CA signs
+//! Two CAs are kept apart. The peer CA signs only the certificates of the members of one cluster; the client CA signs
 //! those of its clients. A server accepts the handshake of every client that holds the key of its certificate, and decides afterwards
 //! whether to trust the certificate ([`Presented`]): so a call is refused with a message that says why, and a connection can be judged again
 //! when trust changes.

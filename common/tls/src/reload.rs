@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-/// The state of a file: its inode, size, and time of modification. Kubernetes replaces a whole folder by changing a symbolic link, which
+/// The state of a file: its inode, size, and time of modification. Kubernetes replaces a whole directory by changing a symbolic link, which
 /// changes the inode.
 type Stamp = Option<(u64, u64, i64, i64)>;
 
@@ -49,8 +49,8 @@ mod tests {
 
     #[test]
     fn replaced_files_are_noticed_through_links() {
-        let folder = tempfile::tempdir().unwrap();
-        let [first, second, link] = ["a", "b", "link"].map(|name| folder.path().join(name));
+        let directory = tempfile::tempdir().unwrap();
+        let [first, second, link] = ["a", "b", "link"].map(|name| directory.path().join(name));
         fs::write(&first, "1").unwrap();
         let mut changes = Changes::new([link.clone()]);
         assert!(!changes.check());

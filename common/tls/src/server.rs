@@ -26,7 +26,7 @@ type Issued = (Vec<Vec<u8>>, Arc<CertifiedKey>);
 pub(crate) struct Certificates {
     /// The certificate for members of the cluster, and then those for clients.
     all: Vec<Issued>,
-    /// For clients that name no authority, or none of these.
+    /// For clients that name no CA, or none of these.
     default: Arc<CertifiedKey>,
 }
 
@@ -50,7 +50,7 @@ impl Certificates {
     }
 }
 
-/// Programs of this project name the authorities that they trust in their greeting. So a member gets the certificate for members, on a port that
+/// Programs of this project name the CAs that they trust in their greeting. So a member gets the certificate for members, on a port that
 /// serves clients as well.
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, greeting: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {

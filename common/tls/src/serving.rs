@@ -77,13 +77,13 @@ mod tests {
     use super::*;
 
     /// Writes a new certificate with its key.
-    fn write(folder: &Path, name: &str) -> [PathBuf; 2] {
+    fn write(directory: &Path, name: &str) -> [PathBuf; 2] {
         let now = SystemTime::now();
         let authority = Authority::create(name, now).unwrap();
         let pair = authority
             .issue(name, &["localhost".to_owned()], Purpose::Server, now)
             .unwrap();
-        let files = ["crt", "key"].map(|kind| folder.join(format!("{name}.{kind}")));
+        let files = ["crt", "key"].map(|kind| directory.join(format!("{name}.{kind}")));
         fs::write(&files[0], pair.certificate).unwrap();
         fs::write(&files[1], pair.key).unwrap();
         files
@@ -91,35 +91,35 @@ mod tests {
 
     #[test]
     fn a_wrong_pair_is_replaced_by_its_previous_version_or_the_next_pair() {
-        let folder = tempfile::tempdir().unwrap();
-        let [own, operators] = ["own", "operators"].map(|name| write(folder.path(), name));
+        let directory = tempfile::tempdir().unwrap();
+        let [own, operators] = ["own", "operators"].map(|name| write(directory.path(), name));
         let pairs = [(&own[0], &own[1]), (&operators[0], &operators[1])];
         let first = |serving: &Serving| serving.pairs().next().unwrap().cert[0].clone();
         let good = Serving::read(&pairs, false, &Serving::default()).unwrap();
         assert_eq!((good.pairs().count(), good.problem.as_ref()), (2, None));
 
         let key = fs::read(&own[1]).unwrap();
-        for damage in ["key of another", "no text", "missing"] {
-            match damage {
+        for corruption in ["key of another", "no text", "missing"] {
+            match corruption {
                 "key of another" => fs::copy(&operators[1], &own[1]).map(drop).unwrap(),
                 "no text" => fs::write(&own[1], "x").unwrap(),
                 _ => fs::remove_file(&own[1]).unwrap(),
             }
             let started = Serving::read(&pairs, false, &Serving::default()).unwrap();
-            assert_eq!(started.pairs().count(), 1, "{damage}");
-            assert_ne!(first(&started), first(&good), "{damage}");
+            assert_eq!(started.pairs().count(), 1, "{corruption}");
+            assert_ne!(first(&started), first(&good), "{corruption}");
             let problem = started.problem.unwrap();
             assert!(
                 problem.contains("own.key") && problem.contains("clients get that in"),
                 "{problem}"
             );
             let running = Serving::read(&pairs, false, &good).unwrap();
-            assert_eq!(first(&running), first(&good), "{damage}");
+            assert_eq!(first(&running), first(&good), "{corruption}");
             let problem = running.problem.unwrap();
             assert!(problem.contains("previous version"), "{problem}");
             assert!(
                 Serving::read(&pairs[..1], false, &good).is_err(),
-                "{damage}: a single pair"
+                "{corruption}: a single pair"
             );
         }
         fs::write(&own[1], key).unwrap();

@@ -23,14 +23,14 @@ pub struct Files {
     pub peer_cert: Option<PathBuf>,
     /// Its key.
     pub peer_key: Option<PathBuf>,
-    /// The authority of members.
+    /// The CA of members.
     pub peer_ca: Option<PathBuf>,
-    /// The certificates for clients, if they get others. A client gets the first of an authority that it names, or else the first that can be
+    /// The certificates for clients, if they get others. A client gets the first of a CA that it names, or else the first that can be
     /// used.
     pub serving_cert: Vec<PathBuf>,
     /// Their keys.
     pub serving_key: Vec<PathBuf>,
-    /// The authority of clients.
+    /// The CA of clients.
     pub client_ca: Option<PathBuf>,
     /// Whether the program connects to members, and needs a certificate for that.
     pub for_dialing: bool,
@@ -80,7 +80,7 @@ impl Files {
     }
 }
 
-/// The certificates, keys and authorities in the files.
+/// The certificates, keys and CAs in the files.
 #[derive(Debug, Default)]
 pub(crate) struct Material {
     trust: Trust,

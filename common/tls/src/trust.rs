@@ -23,7 +23,7 @@ pub enum Presented {
     Rejected(String),
 }
 
-/// The authorities that a server trusts.
+/// The CAs that a server trusts.
 #[derive(Debug, Clone, Default)]
 pub struct Trust {
     peers: Option<Authority>,
@@ -37,7 +37,7 @@ struct Authority {
 }
 
 impl Trust {
-    /// Trusts the certificates of these authorities. A client CA must not be a peer CA, nor be signed by a peer CA, because then every client
+    /// Trusts the certificates of these CAs. A client CA must not be a peer CA, nor be signed by a peer CA, because then every client
     /// would be a member.
     pub fn new(
         peers: Option<&[CertificateDer<'static>]>,
@@ -48,7 +48,7 @@ impl Trust {
                 if vouches_for(peer, client)? {
                     return Err(
                         "the client CA (--client-ca) is the peer CA (--tls-ca) or signed by it, so every client would be a member of the \
-                         cluster: create an authority of its own for clients"
+                         cluster: create a CA of its own for clients"
                             .to_owned(),
                     );
                 }
@@ -95,7 +95,7 @@ impl Trust {
             (Ok(()), Err(why)) => Presented::Rejected(format!("the client's certificate is refused: {why}")),
             (Err(as_client), _) => {
                 let errors = [as_member.err(), Some(as_client)].into_iter().flatten();
-                // An authority that knows the certificate tells more than an authority that does not.
+                // A CA that knows the certificate tells more than a CA that does not.
                 let why = errors.max_by_key(|error| !is_unknown(error));
                 Presented::Rejected(refusal(&label, why.as_ref()))
             }
@@ -119,7 +119,7 @@ impl Authority {
 }
 
 impl Trust {
-    /// The names of the authorities, which servers send so that clients choose the right certificate.
+    /// The names of the CAs, which servers send so that clients choose the right certificate.
     pub(crate) fn hints(&self) -> Vec<DistinguishedName> {
         let authorities = self.peers.iter().chain(&self.clients);
         authorities
@@ -136,12 +136,15 @@ fn is_unknown(error: &Error) -> bool {
 fn refusal(label: &str, why: Option<&Error>) -> String {
     let why = match why {
         Some(Error::InvalidCertificate(why)) => match why {
-            CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired: use a new certificate".to_owned(),
+            CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
+                "has expired: use a new certificate".to_owned()
+            }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
                 "is not valid yet: check the clocks of both machines".to_owned()
             }
             CertificateError::UnknownIssuer => {
-                "is signed by no authority that this server trusts (--client-ca): use a certificate of the client CA".to_owned()
+                "is signed by no CA that this server trusts (--client-ca): use a certificate of the client CA"
+                    .to_owned()
             }
             CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => {
                 "is not for clients: its extended key usage has to include clientAuth".to_owned()
@@ -200,7 +203,7 @@ mod tests {
         for (chain, why) in [
             (
                 chain(&other, Purpose::Client, now),
-                "no authority that this server trusts",
+                "no CA that this server trusts",
             ),
             (chain(&clients, Purpose::Server, now), "not for clients"),
             (

@@ -2,7 +2,7 @@
 //! keeps the operations that this member holds.
 //!
 //! Only the identity file changes, and in one step: it records the old cluster, the owner of the log and its last entry. The next
-//! start appends the first entry of the new cluster. Whenever the process ends, the folder is therefore either the old member's or
+//! start appends the first entry of the new cluster. Whenever the process ends, the directory is therefore either the old member's or
 //! the new member's.
 
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
@@ -15,7 +15,7 @@ use super::api::SnapshotPolicy;
 use super::log_budget::LogBudget;
 use super::recovery;
 
-/// A member whose process does not run, as its data folder describes it.
+/// A member whose process does not run, as its data directory describes it.
 #[derive(Debug)]
 pub struct OfflineMember {
     identity: Identity,
@@ -30,7 +30,7 @@ pub struct OfflineMember {
     pub committed: OperationIndex,
     /// Number of client sessions in its replicated state.
     pub sessions: usize,
-    /// The end of its log is damaged: entries that it acknowledged may be missing.
+    /// The end of its log is corrupt: entries that it acknowledged may be missing.
     pub suspect: bool,
 }
 
@@ -44,16 +44,18 @@ pub struct MemberIdentity {
 }
 
 impl OfflineMember {
-    /// Reads a data folder. Like a start of the node, this completes an interrupted write.
+    /// Reads a data directory. Like a start of the node, this completes an interrupted write.
     pub fn open(disk: &mut dyn Disk) -> Result<Self, OpenError> {
-        let folder = disk.folder();
-        let refused = |why: &str| OpenError::Identity(format!("data folder {folder} {why}"));
+        let directory = disk.directory();
+        let refused = |why: &str| OpenError::Identity(format!("data directory {directory} {why}"));
         let identity = Identity::load(disk)?
-            .ok_or_else(|| refused("has no identity file: give the data folder of a node"))?;
-        identity.check(Program::Node, identity.node, &folder)?;
+            .ok_or_else(|| refused("has no identity file: give the data directory of a node"))?;
+        identity.check(Program::Node, identity.node, &directory)?;
         let cluster = identity.cluster.filter(|_| identity.formed);
         let cluster = cluster.ok_or_else(|| {
-            refused("belongs to no cluster, so it holds no operations: start the node with an empty folder")
+            refused(
+                "belongs to no cluster, so it holds no operations: start the node with an empty directory",
+            )
         })?;
         let log_budget = LogBudget::of_disk(SnapshotPolicy::default(), disk)?;
         let (_, recovered) = recovery::read(disk, &identity, recovery::Settings::default(), &log_budget)?;

@@ -33,10 +33,10 @@ use rand_chacha::ChaCha8Rng;
 
 pub use api::{
     BootstrapRefusal, Bounds, Change, Committed, Disks, ElectedBy, FromReplicator, Input, InstallSnapshot,
-    InstallSnapshotResponse, Kept, Leader, Leading, MemberProgress, MembershipChange, MembershipRefusal,
-    NodeConfig, Output, Parent, PeerReport, Place, Position, Progress, Proposal, Proposed, Query,
+    InstallSnapshotResponse, Leader, Leading, MemberProgress, MembershipChange, MembershipRefusal,
+    NodeConfig, OperationPosition, Output, Parent, PeerReport, Position, Progress, Proposal, Proposed, Query,
     QueryRefusal, QueryRefused, QueryResult, ReadCounts, Refusal, ReplicatorEvent, ReplicatorView, RequestId,
-    Role, SessionUse, SnapshotAnswer, SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart,
+    RetainedLog, Role, SessionUse, SnapshotAnswer, SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart,
     SnapshotPolicy, SnapshotRefusal, StartAction, StateSnapshot, Status, StreamEnd, StreamId, TakenSnapshot,
     ToReplicator, TransferRefusal, Transferred, Unreachable, WhyRefused,
 };

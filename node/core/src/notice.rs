@@ -9,7 +9,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Notice {
-    /// A data folder was used for the first time.
+    /// A data directory was used for the first time.
     NewMember {
         /// The reporting node.
         node: NodeNumber,

@@ -1,4 +1,4 @@
-//! Opens a node's data folder and starts the node in the state that the folder holds.
+//! Opens a node's data directory and starts the node in the state that the directory holds.
 
 use raftlog_raft::Raft;
 use raftlog_raft::ids::{ClusterId, MemberId};
@@ -21,7 +21,7 @@ use super::snapshot::builder::SnapshotBuilder;
 use super::{Node, State};
 
 impl Node {
-    /// Opens a data folder. An empty folder gets a new member ID.
+    /// Opens a data directory. An empty directory gets a new member ID.
     pub fn open(
         config: NodeConfig,
         disk: &mut dyn Disk,
@@ -30,7 +30,7 @@ impl Node {
     ) -> Result<Self, OpenError> {
         let found = Identity::load(disk)?;
         if let Some(identity) = &found {
-            identity.check(Program::Node, config.node, &disk.folder())?;
+            identity.check(Program::Node, config.node, &disk.directory())?;
         }
         let is_new = found.is_none();
         let identity = found.unwrap_or_else(|| new_identity(&config, &mut random));
@@ -48,8 +48,8 @@ impl Node {
             let member = identity.member;
             outputs.push(Output::Notice(Notice::NewMember { node, member }));
         }
-        for damage in &recovered.damages {
-            let what = format!("goes on without a snapshot: {damage}");
+        for corruption in &recovered.corruptions {
+            let what = format!("goes on without a snapshot: {corruption}");
             outputs.push(Output::Notice(Notice::Plain { node, what }));
         }
         let state = match identity.cluster.filter(|_| identity.formed) {
@@ -99,7 +99,7 @@ pub(super) fn start_member(
         appends,
         base_replicated_state,
         log_size,
-        damages: _,
+        corruptions: _,
     } = recovered;
     let base = log.base().position.index;
     let raft_config = raft_config(config, log_budget, identity.member);

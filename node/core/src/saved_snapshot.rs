@@ -1,9 +1,9 @@
-//! A snapshot in a separate file, and how a data folder is restored from it. The restored node is the only voter of a new cluster that
+//! A snapshot in a separate file, and how a data directory is restored from it. The restored node is the only voter of a new cluster that
 //! keeps the operations up to the snapshot.
 //!
-//! The folder is in the same state as after [`super::OfflineMember::force_new_cluster`]: its identity file records the old cluster and its
+//! The directory is in the same state as after [`super::OfflineMember::force_new_cluster`]: its identity file records the old cluster and its
 //! last entry, and the next start appends the first entry of the new cluster. The log is empty and begins after the snapshot. The identity
-//! file is written last: until then the folder belongs to no node, and a node that finds a log in it refuses it.
+//! file is written last: until then the directory belongs to no node, and a node that finds a log in it refuses it.
 
 use std::path::Path;
 
@@ -17,7 +17,7 @@ use raftlog_storage::identity::{Identity, Program, RecoveredFrom};
 use raftlog_storage::snapshots::{SnapshotFile, Snapshots};
 use raftlog_storage::{Append, Disk, OpenError, Wal, WalOptions};
 
-use super::api::Place;
+use super::api::OperationPosition;
 use super::force_new_cluster::{self, MemberIdentity};
 use super::snapshot::contents::{self, Contents};
 use super::snapshot::replicated_state::{self, ReplicatedStateError};
@@ -32,7 +32,7 @@ pub struct SavedSnapshot {
     /// The member that took it.
     pub member: MemberId,
     /// The last operation in it.
-    pub place: Place,
+    pub place: OperationPosition,
     /// The last entry that it covers.
     pub last: LogPosition,
     /// The members of the cluster at that entry.
@@ -60,7 +60,7 @@ impl SavedSnapshot {
         let decoder = read_replicated_state(&file, contents)?;
         let replicated_state = replicated_state::decoded(&manifest, decoder, Supports::default()).map_err(
             |error| match error {
-                ReplicatedStateError::Damaged(why) | ReplicatedStateError::Unsupported(why) => unusable(why),
+                ReplicatedStateError::Corrupt(why) | ReplicatedStateError::Unsupported(why) => unusable(why),
             },
         )?;
         let Contents {
@@ -89,7 +89,7 @@ impl SavedSnapshot {
         })
     }
 
-    /// Restores the data folder of `node`, which must be empty. The node becomes the only voter of a new cluster.
+    /// Restores the data directory of `node`, which must be empty. The node becomes the only voter of a new cluster.
     pub fn restore(
         &self,
         disk: &mut dyn Disk,

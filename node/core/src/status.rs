@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use raftlog_time::Time;
 
-use super::api::{Disks, Kept, ReadCounts, ReplicatorView, Role, SessionUse, Status};
+use super::api::{Disks, ReadCounts, ReplicatorView, RetainedLog, Role, SessionUse, Status};
 use super::{Node, State};
 
 impl Node {
@@ -53,7 +53,7 @@ impl Node {
                 full: wal.is_full_disk(),
                 ..Disks::default()
             },
-            kept: Kept::default(),
+            kept: RetainedLog::default(),
             snapshot_failure: None,
             waiting_for: None,
             was_removed: false,

@@ -55,7 +55,7 @@ impl Store {
         if self.wal.is_pending() {
             return Err(OpenError::Identity(format!(
                 "the disk of {} is full: make room and start again",
-                disk.folder()
+                disk.directory()
             )));
         }
         Ok(())

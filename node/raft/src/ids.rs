@@ -77,7 +77,7 @@ macro_rules! identity {
 }
 
 identity! {
-    /// Random identity of one member, created when its data folder is first used and never reused.
+    /// Random identity of one member, created when its data directory is first used and never reused.
     MemberId
 }
 identity! {

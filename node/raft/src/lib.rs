@@ -26,7 +26,7 @@
 //! - No I/O, no clock, no threads, no unordered iteration. Time and the random generator are passed in, so a run can be
 //!   repeated exactly.
 //! - A member votes or acknowledges entries only after the write that this promises is on disk.
-//! - Messages may come from a damaged or newer member: invalid messages are rejected and never cause a panic. Assertions
+//! - Messages may come from a corrupt or newer member: invalid messages are rejected and never cause a panic. Assertions
 //!   guard only invariants of this crate.
 //! - The [replicated state](replicated_state) (sessions, configuration, running hash) is a function of the log alone.
 //!   A rule that changes it, or the meaning of a message, waits for a [feature level](feature).

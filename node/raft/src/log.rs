@@ -488,7 +488,7 @@ impl Log {
     }
 }
 
-/// Simulated damage and eviction, for tests.
+/// Simulated corruption and eviction, for tests.
 #[cfg(test)]
 impl Log {
     /// Flips a bit in the running hash of the replicated state.

@@ -92,7 +92,7 @@ bugs! {
     BadFinalBatchTrusted "bad-final-batch-trusted"
         "recovery accepts a batch that does not match its CRC",
     SuspectTailVotes "suspect-tail-votes"
-        "a member whose last batch was damaged votes as if no entry were missing",
+        "a member whose last batch was corrupt votes as if no entry were missing",
     LogDeletedIdentityKept "log-deleted-identity-kept"
         "a member whose log was deleted starts with an empty log",
     LostDiskSameVoter "lost-disk-same-voter"

@@ -6,7 +6,7 @@ use raftlog_proto::v1::replicate_log_response::Message;
 use raftlog_proto::v1::{self, ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 
-use crate::{Malformed, Place, StateSnapshot};
+use crate::{Malformed, OperationPosition, StateSnapshot};
 
 /// Maximum size of a chunk of a snapshot, in bytes.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -59,11 +59,11 @@ pub struct Position {
     /// The first index in the log; 0 if it is empty.
     pub first_index: OperationIndex,
     /// The last operation in the log.
-    pub last: Place,
+    pub last: OperationPosition,
     /// The last operation known to be committed.
-    pub commit: Place,
+    pub commit: OperationPosition,
     /// The last executed operation.
-    pub executed: Place,
+    pub executed: OperationPosition,
     /// The log begins after the operations that the executor needs, so the replicator needs a snapshot.
     pub needs_state: bool,
     /// The replicator executes only while its node leads, so the node has to send
@@ -314,7 +314,7 @@ impl QueryRefused {
 }
 
 /// An absent place is the place before the first operation.
-fn place(place: Option<v1::Place>) -> Place {
+fn place(place: Option<v1::Place>) -> OperationPosition {
     place.unwrap_or_default().into()
 }
 
@@ -337,7 +337,7 @@ fn shorten(text: &mut String, bytes_max: usize) {
 mod tests {
     use super::*;
 
-    const PLACE: Place = Place {
+    const PLACE: OperationPosition = OperationPosition {
         index: 7,
         term: 3,
         running_hash: 99,
@@ -383,7 +383,7 @@ mod tests {
                 first_index: 2,
                 last: PLACE,
                 commit: PLACE,
-                executed: Place::default(),
+                executed: OperationPosition::default(),
                 needs_state: true,
                 on_leader: true,
                 client_port: 6001,

@@ -15,7 +15,7 @@ pub use from_replicator::{
     FromReplicator, OperationResult, Position, Progress, QueryRefused, SnapshotChunk, WhyRefused,
 };
 pub use hello::{Hello, PROTOCOL_VERSION};
-pub use operation::{Operation, Place, StateSnapshot};
+pub use operation::{Operation, OperationPosition, StateSnapshot};
 pub use to_replicator::{Leading, StartAction, ToReplicator};
 
 use thiserror::Error;

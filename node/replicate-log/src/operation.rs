@@ -20,7 +20,7 @@ pub struct Operation {
 
 /// A place in the log of operations. If two logs have the same place, they are equal up to there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub struct Place {
+pub struct OperationPosition {
     /// Operation index; 0 for the place before the first operation.
     pub index: OperationIndex,
     /// Term of that operation.
@@ -33,15 +33,15 @@ pub struct Place {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StateSnapshot {
     /// The last operation in the state.
-    pub place: Place,
+    pub place: OperationPosition,
     /// Size of the state in bytes.
     pub size: u64,
 }
 
 impl Operation {
     /// Its place in the log.
-    pub fn place(&self) -> Place {
-        Place {
+    pub fn place(&self) -> OperationPosition {
+        OperationPosition {
             index: self.index,
             term: self.term,
             running_hash: self.running_hash,
@@ -55,7 +55,7 @@ impl Operation {
     }
 
     /// The running hash that the operation must have if it follows `previous`.
-    pub fn expected_hash(&self, previous: Place) -> u64 {
+    pub fn expected_hash(&self, previous: OperationPosition) -> u64 {
         running_hash(previous.running_hash, self.index, self.term, &self.data)
     }
 }
@@ -82,8 +82,8 @@ impl From<v1::ReplicatedOperation> for Operation {
     }
 }
 
-impl From<Place> for v1::Place {
-    fn from(place: Place) -> Self {
+impl From<OperationPosition> for v1::Place {
+    fn from(place: OperationPosition) -> Self {
         Self {
             index: place.index,
             term: place.term,
@@ -92,7 +92,7 @@ impl From<Place> for v1::Place {
     }
 }
 
-impl From<v1::Place> for Place {
+impl From<v1::Place> for OperationPosition {
     fn from(place: v1::Place) -> Self {
         Self {
             index: place.index,

@@ -205,9 +205,9 @@ impl StartAction {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Place;
+    use crate::OperationPosition;
 
-    const PLACE: Place = Place {
+    const PLACE: OperationPosition = OperationPosition {
         index: 7,
         term: 3,
         running_hash: 99,

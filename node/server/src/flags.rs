@@ -64,8 +64,8 @@ pub(crate) struct Flags {
     #[arg(long, env = "RAFT_REPLICATOR_NAME", value_name = "NAME")]
     pub(crate) replicator_name: Option<String>,
 
-    /// Folder for everything that must survive a restart [default: ./data/nodeN for --id N]
-    #[arg(long, env = "RAFT_DATA_DIR", value_name = "FOLDER")]
+    /// Directory for everything that must survive a restart [default: ./data/nodeN for --id N]
+    #[arg(long, env = "RAFT_DATA_DIR", value_name = "DIRECTORY")]
     pub(crate) data_dir: Option<PathBuf>,
 
     /// Election timeout: a node that hears from no leader for a random time in this range starts an election
@@ -128,11 +128,11 @@ pub(crate) struct Flags {
     #[arg(long, env = "RAFT_TLS_KEY", hide_env_values = true, value_name = "FILE")]
     pub(crate) tls_key: Option<PathBuf>,
 
-    /// Peer CA: the authority that signs only the certificates of this cluster's nodes and of its operator (PEM)
+    /// Peer CA: the CA that signs only the certificates of this cluster's nodes and of its operator (PEM)
     #[arg(long, env = "RAFT_TLS_CA", value_name = "FILE")]
     pub(crate) tls_ca: Option<PathBuf>,
 
-    /// Certificate for clients; repeated or comma-separated. Clients get the first that can be used, or that of an authority which they name
+    /// Certificate for clients; repeated or comma-separated. Clients get the first that can be used, or that of a CA which they name
     /// [default: that of --tls-cert]
     #[arg(long, env = "RAFT_SERVING_CERT", value_name = "FILE", value_delimiter = ',')]
     pub(crate) serving_cert: Vec<PathBuf>,
@@ -147,7 +147,7 @@ pub(crate) struct Flags {
     )]
     pub(crate) serving_key: Vec<PathBuf>,
 
-    /// Authority of the certificates by which clients show their identity
+    /// CA of the certificates by which clients show their identity
     #[arg(long, env = "RAFT_CLIENT_CA", value_name = "FILE")]
     pub(crate) client_ca: Option<PathBuf>,
 
@@ -170,22 +170,22 @@ pub(crate) struct Flags {
 /// The subcommands.
 #[derive(Debug, Clone, Subcommand)]
 pub(crate) enum Command {
-    /// Last resort after the permanent loss of a majority: form a new cluster of this node alone, with the data in its folder
+    /// Last resort after the permanent loss of a majority: form a new cluster of this node alone, with the data in its directory
     Recover(RecoverFlags),
 }
 
 /// The flags of `recover`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct RecoverFlags {
-    /// Data folder of the node, which must be stopped
-    #[arg(long, env = "RAFT_DATA_DIR", value_name = "FOLDER")]
+    /// Data directory of the node, which must be stopped
+    #[arg(long, env = "RAFT_DATA_DIR", value_name = "DIRECTORY")]
     pub(crate) data_dir: PathBuf,
 
     /// Make the node the only voter of a new cluster
     #[arg(long)]
     pub(crate) as_single_voter: bool,
 
-    /// Change nothing, and only report the content of the folder and the possible losses
+    /// Change nothing, and only report the content of the directory and the possible losses
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
 

@@ -142,7 +142,7 @@ impl Handle {
         }
     }
 
-    /// The space of the volume with the data folder.
+    /// The space of the volume with the data directory.
     pub(crate) fn space(&self) -> VolumeSpace {
         self.volume.space()
     }

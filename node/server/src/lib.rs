@@ -44,7 +44,7 @@ use crate::recover::RecoverError;
 /// Prefix of messages on stderr.
 const PROGRAM: &str = "raft-node";
 /// Maximum number of threads for the network and the core; the disk has its own thread. Up to this limit they are half of the
-/// processors: a node mostly passes on small messages, which one thread does faster than two that wake each other, and the
+/// CPUs: a node mostly passes on small messages, which one thread does faster than two that wake each other, and the
 /// replicator and the kernel need the rest.
 const WORKERS_MAX: usize = 4;
 

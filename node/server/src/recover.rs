@@ -1,4 +1,4 @@
-//! `raft-node recover`: reports the contents of a data folder and the possible losses, asks for confirmation, and makes the node the
+//! `raft-node recover`: reports the contents of a data directory and the possible losses, asks for confirmation, and makes the node the
 //! only voter of a new cluster.
 
 use std::fmt::Write as _;
@@ -37,16 +37,16 @@ pub(crate) fn recover(flags: &RecoverFlags) -> Result<(), RecoverError> {
             "recover makes this node the only voter of a new cluster: confirm that with --as-single-voter";
         return Err(RecoverError::Usage(why.to_owned()));
     }
-    let folder = &flags.data_dir;
-    if !folder.is_dir() {
+    let directory = &flags.data_dir;
+    if !directory.is_dir() {
         let why = format!(
-            "the data folder {} does not exist: give the --data-dir of the node",
-            folder.display()
+            "the data directory {} does not exist: give the --data-dir of the node",
+            directory.display()
         );
         return Err(RecoverError::Failed(why));
     }
-    let mut disk = FileDisk::open(folder)?;
-    let member = OfflineMember::open(&mut disk).map_err(|error| with_hint(folder, &error))?;
+    let mut disk = FileDisk::open(directory)?;
+    let member = OfflineMember::open(&mut disk).map_err(|error| with_hint(directory, &error))?;
     if let Some(file) = &flags.report {
         write_report(file, &member)?;
     }
@@ -58,21 +58,21 @@ pub(crate) fn recover(flags: &RecoverFlags) -> Result<(), RecoverError> {
         writeln!(
             stdout,
             "{} was recovered already.\n{}",
-            folder.display(),
+            directory.display(),
             next_steps(&member, member.identity())
         )?;
         return Ok(());
     }
-    writeln!(stdout, "{}", report(folder, &member))?;
+    writeln!(stdout, "{}", report(directory, &member))?;
     if flags.dry_run {
         writeln!(
             stdout,
-            "Nothing was changed. Give --yes instead of --dry-run to recover this folder."
+            "Nothing was changed. Give --yes instead of --dry-run to recover this directory."
         )?;
         return Ok(());
     }
     if !flags.yes {
-        ask_for_confirmation(folder)?;
+        ask_for_confirmation(directory)?;
     }
     let alone = member.force_new_cluster(&mut disk, &mut rand::rng())?;
     writeln!(stdout, "Done.\n{}", next_steps(&member, alone))?;
@@ -96,11 +96,11 @@ fn write_report(file: &Path, member: &OfflineMember) -> Result<(), RecoverError>
     })
 }
 
-/// The error, with the place of a removed member's data if the folder holds such data.
-fn with_hint(folder: &Path, error: &OpenError) -> RecoverError {
-    let holds_removed = quarantine::holds_removed(folder).unwrap_or_default();
+/// The error, with the place of a removed member's data if the directory holds such data.
+fn with_hint(directory: &Path, error: &OpenError) -> RecoverError {
+    let holds_removed = quarantine::holds_removed(directory).unwrap_or_default();
     let hint = if holds_removed {
-        "; a folder removed-... within it holds the data of a removed member and can be recovered as a data folder"
+        "; a directory removed-... within it holds the data of a removed member and can be recovered as a data directory"
     } else {
         ""
     };
@@ -108,8 +108,9 @@ fn with_hint(folder: &Path, error: &OpenError) -> RecoverError {
 }
 
 /// Succeeds only if the user confirms on the terminal.
-fn ask_for_confirmation(folder: &Path) -> Result<(), RecoverError> {
-    let cancelled = |why: &str| RecoverError::Usage(format!("{} was left as it is: {why}", folder.display()));
+fn ask_for_confirmation(directory: &Path) -> Result<(), RecoverError> {
+    let cancelled =
+        |why: &str| RecoverError::Usage(format!("{} was left as it is: {why}", directory.display()));
     match confirm()? {
         Answer::Yes => Ok(()),
         Answer::No => Err(cancelled("the answer was not 'yes'")),
@@ -119,8 +120,8 @@ fn ask_for_confirmation(folder: &Path) -> Result<(), RecoverError> {
     }
 }
 
-/// Describes the contents of the folder, the possible losses, and the effects of the recovery.
-fn report(folder: &Path, member: &OfflineMember) -> String {
+/// Describes the contents of the directory, the possible losses, and the effects of the recovery.
+fn report(directory: &Path, member: &OfflineMember) -> String {
     let OfflineMember {
         members,
         last,
@@ -142,10 +143,10 @@ fn report(folder: &Path, member: &OfflineMember) -> String {
         "{}: node {node}, member {id} of cluster {cluster}.\n\
          Held: operations 1 to {operations}; the last entry is {} of term {}. Known to be committed: operations 1 to \
          {committed}.\n\
-         May be lost: every operation that was acknowledged without having reached this disk. This folder does not show how \
-         many there are. Of all remaining folders, recover the folder whose last entry has the highest term and, if terms are \
+         May be lost: every operation that was acknowledged without having reached this disk. This directory does not show how \
+         many there are. Of all remaining directories, recover the directory whose last entry has the highest term and, if terms are \
          equal, the highest index.\n",
-        folder.display(),
+        directory.display(),
         last.index,
         last.term,
     );
@@ -157,7 +158,7 @@ fn report(folder: &Path, member: &OfflineMember) -> String {
         );
     }
     if *suspect {
-        text += "May be lost, too: the last operations that this node acknowledged, as the end of its log was damaged.\n";
+        text += "May be lost, too: the last operations that this node acknowledged, as the end of its log was corrupt.\n";
     }
     if operations > committed {
         let first = committed + 1;
@@ -186,7 +187,7 @@ fn report(folder: &Path, member: &OfflineMember) -> String {
 /// Tells the user how to rebuild the cluster after the recovery.
 fn next_steps(member: &OfflineMember, alone: MemberIdentity) -> String {
     format!(
-        "Node {} is the only voter of cluster {}, as member {}. Start it as before; start the other nodes with empty data folders, and \
+        "Node {} is the only voter of cluster {}, as member {}. Start it as before; start the other nodes with empty data directories, and \
          add them by 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'.",
         member.node(),
         alone.cluster,

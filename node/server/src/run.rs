@@ -54,7 +54,7 @@ use crate::telemetry::probe::NodeProbe;
 use crate::telemetry::waiting;
 use raftlog_core::{Bounds, Node, NodeConfig, Role};
 
-/// The file in the data folder with the latest keys for tokens of clients.
+/// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";
 /// How long a stopping node still forwards requests: clients and load balancers need time to notice.
 const FORWARDING_AFTER_SIGNAL: Duration = Duration::from_secs(2);
@@ -84,7 +84,7 @@ pub(crate) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         // Recovery only reads, and makes only repairs that the next start would repeat.
         _ = signals.next() => return Ok(()),
     };
-    // A previous process that is still stopping releases its ports before it releases the data folder.
+    // A previous process that is still stopping releases its ports before it releases the data directory.
     let listeners = bind(&config, &security).await?;
     let mut running = start((&config, guard, security), (node, disk), listeners, logging)?;
     if let Some(notice) = raftlog_version::DEBUG_NOTICE {
@@ -135,7 +135,7 @@ async fn bind(config: &Config, security: &Security) -> Result<Listeners, String>
     })
 }
 
-/// Opens the data folder and the node on a thread for blocking work: recovery reads the whole log.
+/// Opens the data directory and the node on a thread for blocking work: recovery reads the whole log.
 async fn open(config: Arc<Config>) -> Result<(Node, FileDisk), String> {
     let opening = tokio::task::spawn_blocking(move || {
         let node_config = NodeConfig {
@@ -153,20 +153,20 @@ async fn open(config: Arc<Config>) -> Result<(Node, FileDisk), String> {
             supports: config.supports,
             planted: Planted::default(),
         };
-        open_folder(&config.data_dir, &node_config)
+        open_directory(&config.data_dir, &node_config)
     });
     opening
         .await
-        .map_err(|error| format!("opening the data folder failed: {error}"))?
+        .map_err(|error| format!("opening the data directory failed: {error}"))?
 }
 
-/// Opens the node in its data folder. A node that was removed from its cluster starts as a new member: its old data is moved aside
+/// Opens the node in its data directory. A node that was removed from its cluster starts as a new member: its old data is moved aside
 /// first.
-fn open_folder(folder: &Path, config: &NodeConfig) -> Result<(Node, FileDisk), String> {
+fn open_directory(directory: &Path, config: &NodeConfig) -> Result<(Node, FileDisk), String> {
     let cannot_move = |error| {
         format!(
             "cannot move the data of the removed member aside in {}: {error}; move it away by hand and start the node again",
-            folder.display()
+            directory.display()
         )
     };
     let lock = || {
@@ -174,12 +174,12 @@ fn open_folder(folder: &Path, config: &NodeConfig) -> Result<(Node, FileDisk), S
             let seconds = IN_USE_MAX.as_secs();
             tracing::info!("Node {} waits {seconds} s at most: {error}", config.node);
         };
-        FileDisk::open_within(folder, IN_USE_MAX, waits).map_err(|error| error.to_string())
+        FileDisk::open_within(directory, IN_USE_MAX, waits).map_err(|error| error.to_string())
     };
     let open_in = |mut disk: FileDisk| {
         let random = ChaCha8Rng::from_rng(&mut rand::rng());
-        let was_removed = quarantine::holds_removed(folder)
-            .map_err(|error| format!("cannot list {}: {error}", folder.display()))?;
+        let was_removed = quarantine::holds_removed(directory)
+            .map_err(|error| format!("cannot list {}: {error}", directory.display()))?;
         let config = NodeConfig {
             was_removed,
             ..config.clone()
@@ -188,7 +188,7 @@ fn open_folder(folder: &Path, config: &NodeConfig) -> Result<(Node, FileDisk), S
         node.map(|node| (node, disk)).map_err(|error| error.to_string())
     };
     let disk = lock()?;
-    quarantine::resume(folder).map_err(cannot_move)?;
+    quarantine::resume(directory).map_err(cannot_move)?;
     let (node, disk) = open_in(disk)?;
     if node.removed_by().is_none() {
         return Ok((node, disk));
@@ -197,7 +197,7 @@ fn open_folder(folder: &Path, config: &NodeConfig) -> Result<(Node, FileDisk), S
     drop((node, disk));
     // The files are closed while they are moved.
     let disk = lock()?;
-    let place = quarantine::move_aside(folder, &member).map_err(cannot_move)?;
+    let place = quarantine::move_aside(directory, &member).map_err(cannot_move)?;
     tracing::info!(
         "Node {} was removed from its cluster as member {member}: its data are in {} now",
         config.node,

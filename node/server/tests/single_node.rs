@@ -44,7 +44,7 @@ impl Drop for Node {
 /// Limit of open files for a node in tests: far lower than the default.
 const DESCRIPTORS: usize = 128;
 
-fn command(folder: &Path, client_port: u16, http_port: u16) -> Command {
+fn command(directory: &Path, client_port: u16, http_port: u16) -> Command {
     let mut command = Command::new("sh");
     command
         .arg("-c")
@@ -71,7 +71,7 @@ fn command(folder: &Path, client_port: u16, http_port: u16) -> Command {
             &format!("http://127.0.0.1:{}", port::reserve()),
         ])
         .arg("--data-dir")
-        .arg(folder)
+        .arg(directory)
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
@@ -79,9 +79,9 @@ fn command(folder: &Path, client_port: u16, http_port: u16) -> Command {
 }
 
 impl Node {
-    fn start(folder: &Path) -> Self {
+    fn start(directory: &Path) -> Self {
         let (client_port, http_port) = (port::reserve(), port::reserve());
-        let mut process = command(folder, client_port, http_port).spawn().unwrap();
+        let mut process = command(directory, client_port, http_port).spawn().unwrap();
         let stdout = BufReader::new(process.stdout.take().unwrap());
         let (sender, lines) = channel();
         std::thread::spawn(move || {
@@ -202,8 +202,8 @@ fn operation(data: &'static [u8]) -> SubmitClientRequestRequest {
 
 #[tokio::test]
 async fn single_node_leads_commits_and_recovers_after_a_restart() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Node::start(directory.path());
     let channel = node.connect().await;
     let first = leads(&channel).await;
     assert_ne!(first.cluster_id, 0);
@@ -281,7 +281,7 @@ async fn single_node_leads_commits_and_recovers_after_a_restart() {
     node.expect_line("Node 1 could not hand leadership over: no other voter of that number");
     assert_eq!(node.process.wait().unwrap().code(), Some(0));
 
-    let mut node = Node::start(folder.path());
+    let mut node = Node::start(directory.path());
     let channel = node.connect().await;
     let again = leads(&channel).await;
     assert_eq!(
@@ -297,8 +297,8 @@ async fn single_node_leads_commits_and_recovers_after_a_restart() {
 
 #[tokio::test]
 async fn committed_operation_that_is_not_executed_in_time_is_reported_with_its_index() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Node::start(directory.path());
     let channel = node.connect().await;
     leads(&channel).await;
     let mut client = OperationsClient::new(channel);
@@ -320,8 +320,8 @@ async fn committed_operation_that_is_not_executed_in_time_is_reported_with_its_i
 /// A service with a fixed `client_id` may restart its numbering. The first operations are only on disk by then.
 #[tokio::test]
 async fn sequence_that_was_used_for_another_operation_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Node::start(directory.path());
     let channel = node.connect().await;
     leads(&channel).await;
     let mut client = OperationsClient::new(channel);
@@ -355,8 +355,8 @@ async fn sequence_that_was_used_for_another_operation_is_refused() {
 
 #[tokio::test]
 async fn stream_is_answered_in_runs_up_to_the_first_invalid_operation_or_message() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Node::start(directory.path());
     let channel = node.connect().await;
     leads(&channel).await;
     let mut client = OperationsClient::new(channel);
@@ -408,8 +408,8 @@ async fn stream_is_answered_in_runs_up_to_the_first_invalid_operation_or_message
 
 #[tokio::test]
 async fn invalid_operations_and_garbage_are_refused_and_the_node_keeps_serving() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Node::start(directory.path());
     let channel = node.connect().await;
     leads(&channel).await;
     let mut client = OperationsClient::new(channel);
@@ -455,8 +455,8 @@ fn fails(mut command: Command) -> (Option<i32>, String) {
 
 #[tokio::test]
 async fn failed_start_prints_the_reason_in_one_line() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Node::start(directory.path());
     node.connect().await;
 
     let other = tempfile::tempdir().unwrap();
@@ -467,11 +467,11 @@ async fn failed_start_prints_the_reason_in_one_line() {
         "{stderr}"
     );
 
-    let (code, stderr) = fails(command(folder.path(), port::reserve(), port::reserve()));
+    let (code, stderr) = fails(command(directory.path(), port::reserve(), port::reserve()));
     assert_eq!(code, Some(1));
     assert!(
         stderr.contains(&node.process.id().to_string()),
-        "the error names the process that uses the folder: {stderr}"
+        "the error names the process that uses the directory: {stderr}"
     );
 
     let file = other.path().join("file");
@@ -523,8 +523,8 @@ async fn refusal(node: &mut Node, call: impl AsyncFn(Channel) -> Result<(), toni
 
 #[tokio::test]
 async fn flood_of_clients_affects_neither_nodes_nor_other_ports_nor_open_connections() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Node::start(directory.path());
     let channel = node.connect().await;
     leads(&channel).await;
     let mut client = OperationsClient::new(channel);
@@ -574,8 +574,8 @@ async fn flood_of_clients_affects_neither_nodes_nor_other_ports_nor_open_connect
 
 #[tokio::test]
 async fn query_without_a_replicator_is_refused_at_once_and_counted() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut node = Node::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut node = Node::start(directory.path());
     let channel = node.connect().await;
     leads(&channel).await;
     let mut client = OperationsClient::new(channel);

@@ -1,6 +1,6 @@
-//! Measures the speed of the log on the disk of a folder, compared with the disk itself.
+//! Measures the speed of the log on the disk of a directory, compared with the disk itself.
 //!
-//! `cargo run --release -p raftlog-storage --example measure -- FOLDER [MEBIBYTES]` creates a new folder in FOLDER, and
+//! `cargo run --release -p raftlog-storage --example measure -- DIRECTORY [MEBIBYTES]` creates a new directory in DIRECTORY, and
 //! removes it at the end. It prints the p50, p99 and maximum latency of an `fdatasync` of a single sector in an
 //! existing part of a file, and of an append of 256 bytes until it is persisted. Then it prints how long it takes to
 //! open a log of the given size (default 1024 MiB).
@@ -19,20 +19,20 @@ const ROUNDS: u64 = 2000;
 
 fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
-    let folder = PathBuf::from(arguments.next().ok_or("usage: measure FOLDER [MEBIBYTES]")?);
+    let directory = PathBuf::from(arguments.next().ok_or("usage: measure DIRECTORY [MEBIBYTES]")?);
     let mebibytes: u64 = arguments.next().map_or(Ok(1024), |text| text.parse())?;
-    let folder = folder.join(format!("measure-{}", std::process::id()));
-    fs::create_dir(&folder)?;
-    let measured = measure(&folder, mebibytes);
-    fs::remove_dir_all(&folder)?;
+    let directory = directory.join(format!("measure-{}", std::process::id()));
+    fs::create_dir(&directory)?;
+    let measured = measure(&directory, mebibytes);
+    fs::remove_dir_all(&directory)?;
     measured
 }
 
-fn measure(folder: &Path, mebibytes: u64) -> Result<(), Box<dyn Error>> {
-    print("fdatasync of 512 B", bare(&folder.join("bare"))?);
-    print("append of 256 B", appends(&folder.join("appends"))?);
-    print("fdatasync of 512 B", bare(&folder.join("bare"))?);
-    opening(&folder.join("opening"), mebibytes << 20)
+fn measure(directory: &Path, mebibytes: u64) -> Result<(), Box<dyn Error>> {
+    print("fdatasync of 512 B", bare(&directory.join("bare"))?);
+    print("append of 256 B", appends(&directory.join("appends"))?);
+    print("fdatasync of 512 B", bare(&directory.join("bare"))?);
+    opening(&directory.join("opening"), mebibytes << 20)
 }
 
 fn print(label: &str, mut times: Vec<Duration>) {
@@ -74,8 +74,8 @@ fn entry(log_index: u64, bytes: usize) -> Entry {
     }
 }
 
-fn appends(folder: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
-    let mut disk = FileDisk::open(folder)?;
+fn appends(directory: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
+    let mut disk = FileDisk::open(directory)?;
     let (mut wal, _) = Wal::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
     drive(&mut wal, &mut disk)?;
     let mut times = Vec::new();
@@ -96,8 +96,8 @@ fn appends(folder: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
     Ok(times)
 }
 
-fn opening(folder: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
-    let mut disk = FileDisk::open(folder)?;
+fn opening(directory: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
+    let mut disk = FileDisk::open(directory)?;
     let (mut wal, _) = Wal::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
     let start = Instant::now();
     while wal.disk_bytes() < bytes {

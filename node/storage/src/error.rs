@@ -4,33 +4,33 @@ use thiserror::Error;
 
 use crate::disk::DiskError;
 
-/// The reason why a data folder cannot be used.
+/// The reason why a data directory cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum OpenError {
     /// Another process uses it.
-    #[error("data folder {folder} is in use by {holder}: stop it, or choose another --data-dir")]
+    #[error("data directory {directory} is in use by {holder}: stop it, or choose another --data-dir")]
     InUse {
-        /// The folder.
-        folder: String,
+        /// The directory.
+        directory: String,
         /// `process 123`, or `another process`.
         holder: String,
     },
     /// It cannot be created, read or written.
     #[error(
-        "cannot use data folder {folder}: {problem}: make it a folder that this user can write, or choose another --data-dir"
+        "cannot use data directory {directory}: {problem}: make it a directory that this user can write, or choose another --data-dir"
     )]
-    Folder {
-        /// The folder.
-        folder: String,
+    Directory {
+        /// The directory.
+        directory: String,
         /// The error of the system.
         problem: String,
     },
     /// It belongs to another member.
     #[error(
-        "{file} belongs to member {found:016x}, not to {expected:016x}: put the right data folder in place"
+        "{file} belongs to member {found:016x}, not to {expected:016x}: put the right data directory in place"
     )]
     Foreign {
-        /// The file, including its folder.
+        /// The file, including its directory.
         file: String,
         /// The owner in the file.
         found: u64,
@@ -42,20 +42,20 @@ pub enum OpenError {
         "{file} has format version {found}, this program reads version {expected}: run the program that wrote it"
     )]
     Version {
-        /// The file, including its folder.
+        /// The file, including its directory.
         file: String,
         /// The version in the file.
         found: u32,
         /// The version that this program supports.
         expected: u32,
     },
-    /// Data that were synced are damaged. They are never repaired automatically, because the lost records may have been
+    /// Data that were synced are corrupt. They are never repaired automatically, because the lost records may have been
     /// acknowledged.
     #[error(
-        "{file} is corrupt at offset {offset}: {problem}: check the disk; to replace this member, move its data folder away and start it empty"
+        "{file} is corrupt at offset {offset}: {problem}: check the disk; to replace this member, move its data directory away and start it empty"
     )]
     Corrupt {
-        /// The file, including its folder.
+        /// The file, including its directory.
         file: String,
         /// The offset in bytes.
         offset: u64,
@@ -65,7 +65,7 @@ pub enum OpenError {
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The folder belongs to another node, program or cluster.
+    /// The directory belongs to another node, program or cluster.
     #[error("{0}")]
     Identity(String),
 }

@@ -6,8 +6,8 @@
 //! use raftlog_storage::{Append, Disk, FileDisk, Visit, Wal, WalEvent, WalOptions};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! # let folder = tempfile::tempdir()?;
-//! let mut disk = FileDisk::open(folder.path())?;
+//! # let directory = tempfile::tempdir()?;
+//! let mut disk = FileDisk::open(directory.path())?;
 //! let (mut wal, _) = Wal::<Entry>::open(&mut disk, WalOptions::new(7), &mut |_| Ok(()))?;
 //!
 //! let entry = Entry { log_index: 1, term: 1, operation_index: 0, running_hash: 0, payload: Payload::Noop };
@@ -83,12 +83,12 @@
 //!
 //! Each field has its purpose:
 //!
-//! - The *stamps* distinguish a sector that was never written from a sector that was written and is damaged. Payload is
+//! - The *stamps* distinguish a sector that was never written from a sector that was written and is corrupt. Payload is
 //!   never stored in the first 8 bytes of a sector, so no client can forge a stamp.
 //! - The *CRC of the header* lets recovery recognize a batch without its payload.
 //! - The *sequences and the owner* are compared directly. The old content of a reused segment can never pass as new
 //!   data, because its segment sequence differs.
-//! - So *CRC-32* only needs to detect accidental damage. A damaged batch passes with a probability of 2^-32, and even
+//! - So *CRC-32* only needs to detect accidental corruption. A corrupt batch passes with a probability of 2^-32, and even
 //!   then the running hash of operations (64 bits) detects it.
 //! - As the link of the chain, the CRC covers one more case: two batches at the same place and with the same sequence
 //!   but different predecessors, as on a disk that was reset to an earlier state. 32 bits are enough, because stamps
@@ -118,7 +118,7 @@
 //! and that precede the last batch on disk, are dropped. First, `log-start` is replaced. Then up to two of the files
 //! are kept for reuse, and the others are removed. `log-start` contains the data that would be lost with them: the link
 //! that the chain continues, the last state, and a batch that was on disk, so that a log that ends before this batch is
-//! known to be damaged. The first remaining segments may still contain records up to the index; these are skipped when
+//! known to be corrupt. The first remaining segments may still contain records up to the index; these are skipped when
 //! the log is opened.
 //!
 //! A dropped file becomes a new segment with a new header, a sync and a new name. All its stamps are older than those
@@ -138,13 +138,13 @@
 //! | after the last valid batch | meaning | result |
 //! | --- | --- | --- |
 //! | nothing is written at the place of the next batch | a clean end, or a batch that was never synced | its remains are dropped |
-//! | the header of the next batch, with an unwritten sector and no damaged sector | the batch was never synced | dropped |
-//! | anything else at the place of the next batch: a CRC or a stamp does not match | the batch is incomplete or damaged, and these cases cannot be distinguished | dropped; [`Recovery::suspect_tail`] |
+//! | the header of the next batch, with an unwritten sector and no corrupt sector | the batch was never synced | dropped |
+//! | anything else at the place of the next batch: a CRC or a stamp does not match | the batch is incomplete or corrupt, and these cases cannot be distinguished | dropped; [`Recovery::suspect_tail`] |
 //! | anywhere the header of a batch after the next batch, or any sector of the batch directly after the next batch | the next batch was synced, because only then another batch is written | refused as corrupt |
 //!
-//! A sector is unwritten if it contains only zeros, or is after the end of the file. In a folder with reused segments,
+//! A sector is unwritten if it contains only zeros, or is after the end of the file. In a directory with reused segments,
 //! a sector is also unwritten if its stamp is lower than the first batch of its segment, unless its other fields are
-//! the header of the next batch in this segment. The stamp of a damaged sector almost never looks like this.
+//! the header of the next batch in this segment. The stamp of a corrupt sector almost never looks like this.
 //!
 //! A log whose end was cut off would look like a log with a clean end. Therefore each batch contains the lengths of its
 //! segment and of the last segment on disk before it was written. These lengths extend beyond the batch itself, and
@@ -160,7 +160,7 @@
 //!   requires a batch about as long as the preallocated space, or a disk on which preallocation is slower than the
 //!   writes;
 //! - a sector of the last batch is overwritten with zeros or its previous content, or the stamp of a sector after its
-//!   first is damaged in such a way that it looks like the old content of a reused file;
+//!   first is corrupt in such a way that it looks like the old content of a reused file;
 //! - all files are reset together to an earlier state.
 //!
 //! Then the log is repaired:
@@ -182,7 +182,7 @@
 //! # Reading
 //!
 //! [`Wal::read`] finds records by a sparse index with an entry for every 64 KiB of the log. Each batch is checked again
-//! when it is read; a damaged batch is [`Fatal`]. Truncated records are never returned: a truncation always starts a
+//! when it is read; a corrupt batch is [`Fatal`]. Truncated records are never returned: a truncation always starts a
 //! new index entry, and an entry is only valid for indexes below that of the next entry. The first record of a segment
 //! also has its own entry, so that earlier segments can be dropped. Compacted records cannot be read: the answer
 //! contains no records, even if the read had already started.
@@ -204,7 +204,7 @@ pub use quarantine as aside;
 #[cfg(any(test, feature = "simulation"))]
 pub use disk::simulated;
 pub use disk::{
-    Disk, DiskError, DiskErrorKind, FileDisk, FileInfo, FileName, FolderLock, IN_USE_MAX, LOCK_FILE, Op,
+    DirectoryLock, Disk, DiskError, DiskErrorKind, FileDisk, FileInfo, FileName, IN_USE_MAX, LOCK_FILE, Op,
     Outcome,
 };
 pub use error::{Fatal, OpenError};

@@ -37,7 +37,7 @@ impl fmt::Debug for Certified {
 }
 
 impl Certified {
-    /// The error says what is damaged.
+    /// The error says what is corrupt.
     pub fn new(pair: Pair) -> Result<Self, String> {
         let certificate = der(&pair.certificate)?;
         let (_, parsed) = X509Certificate::from_der(&certificate).map_err(|error| error.to_string())?;
@@ -56,14 +56,14 @@ impl Certified {
         certified.map_err(|error| error.to_string())
     }
 
-    /// A new authority with that name.
+    /// A new CA with that name.
     pub fn authority(name: &str, now: Seconds) -> Result<Self, String> {
-        // Nodes tell authorities apart by their names, so each has its own.
+        // Nodes tell CAs apart by their names, so each has its own.
         let authority = Authority::create(&format!("{name} {now}"), time(now))?;
         Self::new(authority.pair().clone())
     }
 
-    /// A new certificate that this authority signs.
+    /// A new certificate that this CA signs.
     pub fn issue(
         &self,
         purpose: Purpose,
@@ -96,7 +96,7 @@ impl Certified {
         self.expires.saturating_sub(validity)
     }
 
-    /// Whether the authority with that certificate signed it, and it is valid now.
+    /// Whether the CA with that certificate signed it, and it is valid now.
     pub fn is_signed_by(&self, authority: &str, now: Seconds) -> bool {
         let verify = || {
             let mut roots = RootCertStore::empty();
@@ -207,7 +207,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn damaged_certificates_and_keys_of_others_are_recognized() {
+    fn corrupt_certificates_and_keys_of_others_are_recognized() {
         let (one, other) = (authority(NOW), authority(NOW));
         let parse = |certificate: &str, key: &str| {
             Certified::new(Pair {
@@ -216,12 +216,12 @@ pub(crate) mod tests {
             })
         };
         assert_eq!(parse(one.certificate(), one.key()), Ok(one.clone()));
-        let damaged = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        let corrupt = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
         for (certificate, key) in [
             (one.certificate(), other.key()),
             (one.certificate(), ""),
             ("", one.key()),
-            (damaged, one.key()),
+            (corrupt, one.key()),
         ] {
             assert!(parse(certificate, key).is_err(), "{certificate}");
         }

@@ -1,23 +1,23 @@
 //! The certificates that a cluster has, and those that it should have next.
 //!
-//! A rotation has three parts: nodes first trust the next authority, then it signs the certificate, and once that is in use, the previous
-//! authority is no longer trusted. An authority whose key was lost is replaced in the same way: its certificate stays in use meanwhile.
+//! A rotation has three parts: nodes first trust the next CA, then it signs the certificate, and once that is in use, the previous
+//! CA is no longer trusted. A CA whose key was lost is replaced in the same way: its certificate stays in use meanwhile.
 
 use raftlog_tls::ca::Purpose;
 
 use super::certificate::{Certified, Seconds, YEAR};
 
-/// Trusted authorities at a time: those of lost keys remain until a rotation is complete.
+/// Trusted CAs at a time: those of lost keys remain until a rotation is complete.
 const TRUSTED_MAX: usize = 8;
 
-/// An authority, and the certificate that it signs for nodes.
+/// A CA, and the certificate that it signs for nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct CertificateSet {
-    /// The authority that signs.
+    /// The CA that signs.
     pub current: Option<Certified>,
-    /// The authority that will sign once it is trusted.
+    /// The CA that will sign once it is trusted.
     pub next: Option<Certified>,
-    /// Certificates of the authorities that are trusted.
+    /// Certificates of the CAs that are trusted.
     pub trusted: Vec<String>,
     /// The certificate of the nodes.
     pub certificate: Option<Certified>,
@@ -25,7 +25,7 @@ pub struct CertificateSet {
 
 /// Everything else that the next set depends on.
 pub struct Facts<'a> {
-    /// The name of authority and certificate.
+    /// The name of CA and certificate.
     pub name: &'a str,
     /// The use of the certificate.
     pub purpose: Purpose,
@@ -33,13 +33,13 @@ pub struct Facts<'a> {
     pub names: &'a [String],
     /// The time.
     pub now: Seconds,
-    /// Authority and certificate are renewed on demand if they are older than this.
+    /// CA and certificate are renewed on demand if they are older than this.
     pub renew_before: Option<Seconds>,
     /// The certificate may not be older than this.
     pub issued_since: Option<Seconds>,
-    /// The age at which an authority is replaced.
+    /// The age at which a CA is replaced.
     pub authority_for: Seconds,
-    /// Whether an authority is trusted widely enough to sign.
+    /// Whether a CA is trusted widely enough to sign.
     pub may_sign: &'a dyn Fn(&Certified) -> bool,
     /// Whether a certificate is used widely enough to distrust the signers of earlier certificates.
     pub is_used: &'a dyn Fn(&Certified) -> bool,
@@ -77,7 +77,7 @@ impl CertificateSet {
         if self.next.is_none() && self.current.as_ref().is_none_or(is_due) {
             self.next = Some(facts.authority()?);
         }
-        // The next authority has to be published before it signs.
+        // The next CA has to be published before it signs.
         let is_published =
             |next: &Certified| self.trusted.iter().any(|trusted| trusted == next.certificate());
         let is_trusted = |next: &mut Certified| is_published(next) && (facts.may_sign)(next);
@@ -109,7 +109,7 @@ impl CertificateSet {
         Ok(())
     }
 
-    /// Whether an authority that is trusted, or will be, has signed the certificate.
+    /// Whether a CA that is trusted, or will be, has signed the certificate.
     fn is_verifiable(&self, now: Seconds) -> bool {
         let own = [&self.current, &self.next].into_iter().flatten();
         let mut authorities = own
@@ -136,7 +136,7 @@ impl CertificateSet {
                 trusted.push(own.certificate().to_owned());
             }
         }
-        // The oldest are dropped, but never an authority without which nodes or clients would refuse the certificate.
+        // The oldest are dropped, but never a CA without which nodes or clients would refuse the certificate.
         let signs = |trusted: &String| {
             let certificate = self.certificate.as_ref();
             certificate.is_some_and(|certificate| certificate.is_signed_by(trusted, facts.now))
@@ -190,7 +190,7 @@ mod tests {
             world
         }
 
-        /// Advances by a step; returns whether authorities, trust or certificate changed.
+        /// Advances by a step; returns whether CAs, trust or certificate changed.
         fn advance(&mut self) -> (bool, bool, bool) {
             let facts = Facts {
                 name: "demo",
@@ -247,7 +247,7 @@ mod tests {
             } else {
                 world.now = NOW + YEAR;
             }
-            // The certificate is renewed at once, still by the present authority.
+            // The certificate is renewed at once, still by the present CA.
             assert_eq!(world.advance(), (true, true, true));
             assert_eq!(
                 (world.set.current.clone(), world.set.trusted.len()),
@@ -273,7 +273,7 @@ mod tests {
         }
     }
 
-    /// Nodes cannot know an authority that was created in the same moment.
+    /// Nodes cannot know a CA that was created in the same moment.
     #[test]
     fn an_authority_is_published_before_it_signs() {
         let mut world = World::new();

@@ -12,7 +12,7 @@ const PATIENCE: Seconds = DAY / 24;
 pub struct Reported {
     /// The mode in force between nodes.
     pub peers: Mode,
-    /// Fingerprints of the authorities that it trusts as signers of peer certificates.
+    /// Fingerprints of the CAs that it trusts as signers of peer certificates.
     pub trusts: Vec<String>,
     /// The end of its peer certificate's validity.
     pub expires: Option<Seconds>,

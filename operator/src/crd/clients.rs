@@ -27,8 +27,8 @@ pub struct ConsoleSpec {
 const BUCKET: &str = "self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')";
 /// The same, or an empty text.
 const BUCKET_OR_NONE: &str = "self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')";
-/// No folder of a URL is `.` or `..`.
-const PLAIN_FOLDERS: &str = "!self.matches('/[.][.]?(/|$)')";
+/// No directory of a URL is `.` or `..`.
+const PLAIN_DIRECTORIES: &str = "!self.matches('/[.][.]?(/|$)')";
 /// The longest interval that `raftctl archive` accepts: 366 days.
 const INTERVAL: &str = "duration(self) <= duration('8784h')";
 /// The URL of an S3 store; empty for that of AWS.
@@ -38,12 +38,12 @@ const ENDPOINT: &str = "self.matches('^(https?://[^@?# ]+)?$')";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveSpec {
-    /// The bucket and a folder in it, such as `s3://backups/raftlog`. Several clusters can share it.
+    /// The bucket and a directory in it, such as `s3://backups/raftlog`. Several clusters can share it.
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new(BUCKET).message(
-        "archive.url must be s3://BUCKET/FOLDER with letters, digits and - . _ ="
+        "archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _ ="
     ))]
-    #[x_kube(validation = Rule::new(PLAIN_FOLDERS).message("archive.url must have no folder . or ..: remove it"))]
+    #[x_kube(validation = Rule::new(PLAIN_DIRECTORIES).message("archive.url must have no directory . or ..: remove it"))]
     pub url: String,
     /// The URL of the S3 store, if it is not that of AWS, such as <https://s3.example.org>.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -109,13 +109,13 @@ impl BootstrapSpec {
 ))]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapArchiveSpec {
-    /// The bucket and the folder of the archive, such as `s3://backups/raftlog`; empty for no archive.
+    /// The bucket and the directory of the archive, such as `s3://backups/raftlog`; empty for no archive.
     #[serde(default)]
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new(BUCKET_OR_NONE).message(
-        "bootstrap.archive.url must be s3://BUCKET/FOLDER with letters, digits and - . _ ="
+        "bootstrap.archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _ ="
     ))]
-    #[x_kube(validation = Rule::new(PLAIN_FOLDERS).message("bootstrap.archive.url must have no folder . or ..: remove it"))]
+    #[x_kube(validation = Rule::new(PLAIN_DIRECTORIES).message("bootstrap.archive.url must have no directory . or ..: remove it"))]
     pub url: String,
     /// The URL of the S3 store, if it is not that of AWS.
     #[serde(default, skip_serializing_if = "String::is_empty")]

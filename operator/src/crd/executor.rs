@@ -76,8 +76,8 @@ pub struct HttpExecutor {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 253))]
     pub token_secret_name: Option<String>,
-    /// A ConfigMap in the RaftCluster's namespace with the certificate authorities to trust for an https:// URL, in its key `ca.crt`. By
-    /// default, public authorities are trusted. Changes take effect without a restart.
+    /// A ConfigMap in the RaftCluster's namespace with the CAs to trust for an https:// URL, in its key `ca.crt`. By
+    /// default, public CAs are trusted. Changes take effect without a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 253))]
     pub ca_config_map_name: Option<String>,

@@ -52,7 +52,7 @@ pub(super) fn not_of_the_operator() -> String {
     format!("self.all(variable, !(variable.name in [{}]))", names.join(", "))
 }
 
-/// A rule for a list of volumes. A volume at the path of another, or at a folder above it, would hide that.
+/// A rule for a list of volumes. A volume at the path of another, or at a directory above it, would hide that.
 pub(super) const APART: &str = "self.all(volume, !volume.mountPath.matches(\
      '^/(etc(/raftlog(/.*)?)?|proc(/.*)?|run(/raftlog(/.*)?)?|sys(/.*)?|tmp(/.*)?|var(/(lib(/(raftlog|state-machine)(/.*)?)?\
      |run(/raftlog(/.*)?)?))?)$') && self.exists_one(other, other.mountPath == volume.mountPath))";
@@ -76,7 +76,7 @@ pub struct ExtraVolume {
          the operator uses: choose another name"
     ))]
     pub name: String,
-    /// The folder at which containers see it, such as /etc/certificates.
+    /// The directory at which containers see it, such as /etc/certificates.
     #[schemars(length(min = 2, max = 1_024))]
     #[x_kube(validation = Rule::new("self.matches('^(/[^/:]+)+$') && !self.matches('/[.][.]?(/|$)')").message(
         "the mountPath of a volume must be an absolute path without ':', '.', '..' and a final '/': write for example /etc/certificates"
@@ -86,7 +86,7 @@ pub struct ExtraVolume {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "ConfigMapVolume")]
     pub config_map: Option<ConfigMapVolume>,
-    /// A folder that is deleted with its pod.
+    /// A directory that is deleted with its pod.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "EmptyDirVolume")]
     pub empty_dir: Option<EmptyDirVolume>,
@@ -111,7 +111,7 @@ pub struct ConfigMapVolume {
     pub optional: Option<bool>,
 }
 
-/// A folder that is deleted with its pod.
+/// A directory that is deleted with its pod.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct EmptyDirVolume {

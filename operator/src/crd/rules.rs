@@ -111,8 +111,11 @@ fn invalid_specs_are_refused_with_advice() {
         ),
         ("storage: {size: 1Mi}", "at least 32Mi"),
         ("archive: {url: 'file:///a'}", "archive.url must be s3://"),
-        ("archive: {url: 's3://bbb/../x'}", "no folder . or .."),
-        ("bootstrap: {archive: {url: 's3://bbb/.'}}", "no folder . or .."),
+        ("archive: {url: 's3://bbb/../x'}", "no directory . or .."),
+        (
+            "bootstrap: {archive: {url: 's3://bbb/.'}}",
+            "no directory . or ..",
+        ),
         (
             "archive: {url: 's3://backups', snapshotEvery: 9000h}",
             "at most 8784h",
@@ -227,7 +230,7 @@ fn invalid_specs_are_refused_with_advice() {
         ),
         (
             "volumes: [{name: ca, mountPath: /var/lib/raftlog/node, emptyDir: {}}]",
-            "choose another folder",
+            "choose another directory",
         ),
         (
             "volumes: [{name: http-executor, mountPath: /ca, emptyDir: {}}]",
@@ -243,11 +246,11 @@ fn invalid_specs_are_refused_with_advice() {
         ),
         (
             "volumes: [{name: ca, mountPath: /var/lib, emptyDir: {}}]",
-            "choose another folder",
+            "choose another directory",
         ),
         (
             "volumes: [{name: ca, mountPath: /etc/raftlog/http-executor, emptyDir: {}}]",
-            "choose another folder",
+            "choose another directory",
         ),
         (
             "volumes: [{name: a, mountPath: /a, emptyDir: {}}, {name: b, mountPath: /a, emptyDir: {}}]",

@@ -134,7 +134,7 @@ pub struct RaftClusterSpec {
     )]
     #[x_kube(validation = Rule::new(extras::APART).message(
         "volumes must have different mountPaths, and none may hide /etc/raftlog, /run/raftlog, /tmp, /var/lib/raftlog, \
-         /var/lib/state-machine, /proc and /sys: choose another folder"
+         /var/lib/state-machine, /proc and /sys: choose another directory"
     ))]
     pub volumes: Vec<ExtraVolume>,
 

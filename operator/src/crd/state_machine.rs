@@ -8,8 +8,8 @@ use super::bounds;
 use super::resources::ComputeResources;
 
 /// A container beside node and replicator that serves the gRPC service `raftlog.v1.StateMachine` at the address in
-/// `STATE_MACHINE_LISTEN`, and keeps its state in the folder `STATE_MACHINE_DATA_DIR` of the pod's volume. It runs as the pod's user, and can
-/// write to that folder, to /tmp and to spec.volumes only. Pull policy and pull secrets are those of spec.image.
+/// `STATE_MACHINE_LISTEN`, and keeps its state in the directory `STATE_MACHINE_DATA_DIR` of the pod's volume. It runs as the pod's user, and can
+/// write to that directory, to /tmp and to spec.volumes only. Pull policy and pull secrets are those of spec.image.
 // There is no readiness probe: problems of execution must not remove a pod from its Service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]

@@ -22,7 +22,7 @@ pub struct TlsSpec {
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 253))]
     pub secret_name: String,
-    /// The authority that signs the certificates of clients.
+    /// The CA that signs the certificates of clients.
     #[serde(default, rename = "clientCA")]
     pub client_ca: ClientCaSpec,
     /// Additional DNS names and IP addresses in the operator's certificate for clients, such as the name of a load balancer.
@@ -42,7 +42,7 @@ pub struct TlsSpec {
 const NAMES: &str = "self.all(name, name.matches('^([*][.])?[A-Za-z0-9]([-A-Za-z0-9]*[A-Za-z0-9])?\
                      ([.][A-Za-z0-9]([-A-Za-z0-9]*[A-Za-z0-9])?)*$') || name.matches('^[0-9A-Fa-f]*:[0-9A-Fa-f:.]+$'))";
 
-/// The authority that signs the certificates of clients.
+/// The CA that signs the certificates of clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClientCaSpec {

@@ -16,7 +16,7 @@ pub const NAME: &str = "restore";
 pub(super) fn container(
     cluster: &RaftCluster,
     images: &Images,
-    folder: &str,
+    directory: &str,
     mounts: &[Value],
 ) -> Option<Value> {
     let archive = cluster.spec.bootstrap.as_ref()?.origin()?;
@@ -34,7 +34,7 @@ pub(super) fn container(
         flag("--at", &archive.target_index.to_string());
     }
     flag("--at", &archive.target_time);
-    flag("--data-dir", folder);
+    flag("--data-dir", directory);
     flag("--id", "1");
     flag("--peer-address", &format!("{host}:{PEER_PORT}"));
     flag("--client-address", &format!("{host}:{CLIENT_PORT}"));

@@ -13,9 +13,9 @@ use super::{Kind, Resource, access, extras};
 use crate::crd::RaftCluster;
 use crate::crd::status::Images;
 
-/// The volume with the token by which the client authenticates, and the authority that it trusts.
+/// The volume with the token by which the client authenticates, and the CA that it trusts.
 const VOLUME: &str = "raftlog-access";
-const FOLDER: &str = "/etc/raftlog/access";
+const DIRECTORY: &str = "/etc/raftlog/access";
 const TOKEN: &str = "token";
 
 /// A program of the image of nodes.
@@ -28,7 +28,7 @@ pub(super) struct Client {
     pub(super) account: String,
     /// Whether it authenticates by a token. Without, it connects in plaintext.
     pub(super) has_token: bool,
-    /// Whether it has the additional volumes of the spec, for example with the authority of an S3 store.
+    /// Whether it has the additional volumes of the spec, for example with the CA of an S3 store.
     pub(super) has_volumes: bool,
     /// Its arguments, variables, ports and so on. The client's container has this name, image, and the addresses of the cluster.
     pub(super) container: Value,
@@ -96,9 +96,9 @@ impl Client {
         let mut container = self.container;
         let mut mounts = Vec::new();
         if self.has_token {
-            variables.push(variable("RAFTCTL_CACERT", &format!("{FOLDER}/{CA}")));
-            variables.push(variable("RAFTCTL_TOKEN_FILE", &format!("{FOLDER}/{TOKEN}")));
-            mounts.push(json!({"name": VOLUME, "mountPath": FOLDER, "readOnly": true}));
+            variables.push(variable("RAFTCTL_CACERT", &format!("{DIRECTORY}/{CA}")));
+            variables.push(variable("RAFTCTL_TOKEN_FILE", &format!("{DIRECTORY}/{TOKEN}")));
+            mounts.push(json!({"name": VOLUME, "mountPath": DIRECTORY, "readOnly": true}));
         }
         if self.has_volumes {
             mounts.extend(extras::mounts(cluster));

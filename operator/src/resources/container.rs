@@ -2,7 +2,7 @@
 
 use serde_json::{Value, json};
 
-/// The folder for sockets that the containers share.
+/// The directory for sockets that the containers share.
 pub(super) const RUN: &str = "/run/raftlog";
 
 /// The security context of a container that the Pod Security standard `restricted` requires, with a read-only root file system.

@@ -12,7 +12,7 @@ use crate::crd::replicator::{ExecuteOn, HistorySpec, ReplicatorSpec};
 
 /// The volume with the files of the executor http, and its mount path.
 const HTTP_VOLUME: &str = "http-executor";
-const HTTP_FOLDER: &str = "/etc/raftlog/http-executor";
+const HTTP_DIRECTORY: &str = "/etc/raftlog/http-executor";
 /// Keys of Secrets and ConfigMaps, and names of their files.
 /// The longest outage of an archive without missing operations.
 const DAY: Duration = Duration::from_hours(24);
@@ -78,7 +78,7 @@ pub(super) fn arguments(spec: &ReplicatorSpec) -> Vec<String> {
     let Some(http) = spec.executor().http else {
         return Vec::new();
     };
-    let file = |name: &Option<String>, file: &str| name.as_ref().map(|_| format!("{HTTP_FOLDER}/{file}"));
+    let file = |name: &Option<String>, file: &str| name.as_ref().map(|_| format!("{HTTP_DIRECTORY}/{file}"));
     [
         (
             "http-idempotency-key",
@@ -113,7 +113,7 @@ pub(super) fn files(spec: &ReplicatorSpec) -> Option<(Value, Value)> {
     (!sources.is_empty()).then(|| {
         (
             json!({"name": HTTP_VOLUME, "projected": {"sources": sources}}),
-            json!({"name": HTTP_VOLUME, "mountPath": HTTP_FOLDER, "readOnly": true}),
+            json!({"name": HTTP_VOLUME, "mountPath": HTTP_DIRECTORY, "readOnly": true}),
         )
     })
 }

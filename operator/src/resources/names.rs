@@ -53,7 +53,7 @@ pub fn record(cluster: &str) -> String {
     format!("{cluster}-record")
 }
 
-/// The Secret with the authority of peer certificates, which no pod mounts.
+/// The Secret with the CA of peer certificates, which no pod mounts.
 pub fn peer_ca(cluster: &str) -> String {
     format!("{cluster}-peer-ca")
 }
@@ -63,12 +63,12 @@ pub fn peer_certificate(cluster: &str) -> String {
     format!("{cluster}-peer-tls")
 }
 
-/// The ConfigMap with the authorities that nodes trust as signers of peer certificates.
+/// The ConfigMap with the CAs that nodes trust as signers of peer certificates.
 pub fn peer_trust(cluster: &str) -> String {
     format!("{cluster}-peer-trust")
 }
 
-/// The Secret with the authority of certificates for clients, which no pod mounts.
+/// The Secret with the CA of certificates for clients, which no pod mounts.
 pub fn serving_ca(cluster: &str) -> String {
     format!("{cluster}-serving-ca")
 }
@@ -78,7 +78,7 @@ pub fn serving_certificate(cluster: &str) -> String {
     format!("{cluster}-serving-tls")
 }
 
-/// The ConfigMap with the authorities that clients trust.
+/// The ConfigMap with the CAs that clients trust.
 pub fn ca(cluster: &str) -> String {
     format!("{cluster}-ca")
 }

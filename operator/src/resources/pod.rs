@@ -19,21 +19,21 @@ use crate::crd::status::Images;
 
 /// User and group of the images.
 const USER: i64 = 65_532;
-/// The mount path of each container's folder of the volume.
+/// The mount path of each container's directory of the volume.
 const DATA: &str = "/var/lib/raftlog";
 /// The socket at which the replicator serves its node.
 const SOCKET: &str = "unix:///run/raftlog/replicator.sock";
 
 /// Properties of a template that a cluster keeps, as others would restart its pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kept {
+pub struct PinnedSettings {
     /// Whether it has the defaults of this version, or else those of the first release.
     pub latest_defaults: bool,
     /// Whether its pods read certificates.
     pub certificates: bool,
 }
 
-impl Kept {
+impl PinnedSettings {
     /// Those of a template in use.
     pub fn of(template: &Value) -> Self {
         Self {
@@ -72,7 +72,7 @@ pub fn first_template(cluster: &RaftCluster, images: &Images) -> Value {
 }
 
 fn default_template(cluster: &RaftCluster, images: &Images, latest_defaults: bool) -> Value {
-    let kept = Kept {
+    let kept = PinnedSettings {
         latest_defaults,
         certificates: tls::is_wanted(cluster),
     };
@@ -80,7 +80,7 @@ fn default_template(cluster: &RaftCluster, images: &Images, latest_defaults: boo
 }
 
 /// The template with these properties.
-pub fn template_with(cluster: &RaftCluster, images: &Images, kept: Kept) -> Value {
+pub fn template_with(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
     let mut labels = selector(cluster, Component::Node);
     for (key, value) in &cluster.spec.pod_labels {
         labels.entry(key.clone()).or_insert_with(|| value.clone());
@@ -103,7 +103,7 @@ pub fn revision(template: &Value) -> Option<&str> {
         .as_str()
 }
 
-fn pod(cluster: &RaftCluster, images: &Images, kept: Kept) -> Value {
+fn pod(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
     let spec = &cluster.spec;
     let or_none = |requests: Requests| {
         if kept.latest_defaults {
@@ -202,7 +202,7 @@ fn spread(cluster: &RaftCluster) -> Value {
     ])
 }
 
-fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Kept) -> Value {
+fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: PinnedSettings) -> Value {
     let spec = &cluster.spec;
     let mut environment = node_environment(cluster, kept.listen());
     let mut volume_mounts = mounts(cluster, "node");
@@ -226,7 +226,7 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Kept) 
     })
 }
 
-fn replicator(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Kept) -> Value {
+fn replicator(cluster: &RaftCluster, images: &Images, requests: Requests, kept: PinnedSettings) -> Value {
     let (spec, listen) = (&cluster.spec, kept.listen());
     let mut environment = vec![
         variable("LOG_FORMAT", spec.log.format.name()),
@@ -310,9 +310,9 @@ fn port(name: &str, number: u16) -> Value {
     json!({"name": name, "containerPort": number, "protocol": "TCP"})
 }
 
-fn mounts(cluster: &RaftCluster, folder: &str) -> Vec<Value> {
+fn mounts(cluster: &RaftCluster, directory: &str) -> Vec<Value> {
     let mut mounts = vec![
-        json!({"name": VOLUME, "mountPath": DATA, "subPath": folder}),
+        json!({"name": VOLUME, "mountPath": DATA, "subPath": directory}),
         json!({"name": "run", "mountPath": RUN}),
     ];
     mounts.extend(extras::mounts(cluster));

@@ -73,7 +73,7 @@ pub fn if_it_fits(template: Value) -> Option<Value> {
 }
 
 impl Record {
-    /// Parses the ConfigMap. A damaged record is an error: without it, the operator could form a second cluster.
+    /// Parses the ConfigMap. A corrupt record is an error: without it, the operator could form a second cluster.
     pub fn parse(config_map: &Value) -> Result<Self, String> {
         let text = config_map.get("data").and_then(|data| data.get(KEY));
         let text = text

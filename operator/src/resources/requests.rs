@@ -1,4 +1,4 @@
-//! Processor time and memory that containers request if `spec.resources` does not say. Pods without requests are the first that a machine
+//! CPU time and memory that containers request if `spec.resources` does not say. Pods without requests are the first that a machine
 //! without memory ends, and a namespace with a quota refuses them.
 
 /// Resources with their amounts.

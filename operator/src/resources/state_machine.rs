@@ -15,12 +15,12 @@ use crate::crd::state_machine::StateMachine;
 
 /// The container's name.
 pub const NAME: &str = "state-machine";
-/// The mount path of its folder of the volume.
+/// The mount path of its directory of the volume.
 const DATA: &str = "/var/lib/state-machine";
-/// A writable folder for temporary files, which many language runtimes need.
+/// A writable directory for temporary files, which many language runtimes need.
 const TEMPORARY: &str = "/tmp";
 const TEMPORARY_VOLUME: &str = "tmp";
-/// The folder's maximum size.
+/// The directory's maximum size.
 const TEMPORARY_SIZE: &str = "64Mi";
 
 /// The URL at which the replicator connects to it.

@@ -10,25 +10,25 @@ use super::meta::{Component, metadata};
 use super::{Kind, Resource, access, names};
 use crate::crd::RaftCluster;
 
-/// The folder of the peer certificate, which only the container `node` has.
-const PEER_FOLDER: &str = "/etc/raftlog/peer";
-/// The folder of all other files. `ca.crt` belongs to the certificate for clients: tools within the pod use it.
-const FOLDER: &str = "/etc/raftlog/tls";
+/// The directory of the peer certificate, which only the container `node` has.
+const PEER_DIRECTORY: &str = "/etc/raftlog/peer";
+/// The directory of all other files. `ca.crt` belongs to the certificate for clients: tools within the pod use it.
+const DIRECTORY: &str = "/etc/raftlog/tls";
 /// Its files.
 const PEER_CA: &str = "peers/ca.crt";
 const CLIENT_CA: &str = "clients/ca.crt";
 const ACCESS: &str = "access.yaml";
 const REPLICATOR_ACCESS: &str = "replicator.yaml";
-/// The folder with the certificate of the spec, within [`FOLDER`].
+/// The directory with the certificate of the spec, within [`DIRECTORY`].
 const OWN: &str = "own";
 /// Keys of Secrets with a certificate, as cert-manager names them.
 pub const CERTIFICATE: &str = "tls.crt";
 /// Its private key.
 pub const KEY: &str = "tls.key";
-/// Key of ConfigMaps with authorities.
+/// Key of ConfigMaps with CAs.
 pub const CA: &str = "ca.crt";
-/// The folder in which clients of the API server expect a token and its authority.
-const TOKEN_FOLDER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// The directory in which clients of the API server expect a token and its CA.
+const TOKEN_DIRECTORY: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// The lifetime of that token. The kubelet replaces it in time.
 const TOKEN_SECONDS: u32 = 3_600;
 /// The domain of Services in almost all Kubernetes clusters.
@@ -122,32 +122,32 @@ fn config_map(name: &str, key: &str, path: &str) -> Value {
 
 /// The mounts of the container `node`.
 pub(super) fn node_mounts(cluster: &RaftCluster) -> Vec<Value> {
-    let peer = mount(&Volumes::of(cluster).peer, PEER_FOLDER);
+    let peer = mount(&Volumes::of(cluster).peer, PEER_DIRECTORY);
     std::iter::once(peer).chain(mounts(cluster)).collect()
 }
 
 /// The mounts of the container `replicator`. The executor `exec` runs any program there, so it has no peer certificate.
 pub(super) fn mounts(cluster: &RaftCluster) -> Vec<Value> {
-    let files = mount(&Volumes::of(cluster).files, FOLDER);
+    let files = mount(&Volumes::of(cluster).files, DIRECTORY);
     std::iter::once(files).chain(token_mount(cluster)).collect()
 }
 
 /// With this token, programs read the keys by which they check the tokens of clients. A volume of the spec may have its place.
 fn token_mount(cluster: &RaftCluster) -> Option<Value> {
     let mut volumes = cluster.spec.volumes.iter();
-    let is_free = volumes.all(|volume| volume.mount_path != TOKEN_FOLDER);
-    is_free.then(|| mount(&Volumes::of(cluster).token, TOKEN_FOLDER))
+    let is_free = volumes.all(|volume| volume.mount_path != TOKEN_DIRECTORY);
+    is_free.then(|| mount(&Volumes::of(cluster).token, TOKEN_DIRECTORY))
 }
 
-fn mount(volume: &str, folder: &str) -> Value {
-    json!({"name": volume, "mountPath": folder, "readOnly": true})
+fn mount(volume: &str, directory: &str) -> Value {
+    json!({"name": volume, "mountPath": directory, "readOnly": true})
 }
 
 /// Variables of the container `node`.
 pub(super) fn node_variables(cluster: &RaftCluster) -> Vec<Value> {
     let mut variables = vec![
-        variable("RAFT_TLS_CERT", &format!("{PEER_FOLDER}/{CERTIFICATE}")),
-        variable("RAFT_TLS_KEY", &format!("{PEER_FOLDER}/{KEY}")),
+        variable("RAFT_TLS_CERT", &format!("{PEER_DIRECTORY}/{CERTIFICATE}")),
+        variable("RAFT_TLS_KEY", &format!("{PEER_DIRECTORY}/{KEY}")),
     ];
     variables.extend(variables_of("RAFT", ACCESS, cluster));
     variables
@@ -156,22 +156,23 @@ pub(super) fn node_variables(cluster: &RaftCluster) -> Vec<Value> {
 /// Variables of the container `replicator`.
 pub(super) fn replicator_variables(cluster: &RaftCluster) -> Vec<Value> {
     let mut variables = variables_of("REPLICATOR", REPLICATOR_ACCESS, cluster);
-    // Nodes connect by a socket. By default, an authority would make TLS a requirement, and the files may not exist yet.
+    // Nodes connect by a socket. By default, a CA would make TLS a requirement, and the files may not exist yet.
     variables.push(variable("REPLICATOR_TLS_PEERS", "off"));
     variables
 }
 
 /// The modes are in the access file: a variable could not change without a restart. The operator never reads the Secret of the spec, so the
 /// programs choose: they use the operator's certificate if the other is missing or does not match its key, and for clients that trust only the
-/// operator's authority.
+/// operator's CA.
 fn variables_of(program: &str, access: &str, cluster: &RaftCluster) -> Vec<Value> {
-    let file = |name: &str, path: &str| variable(&format!("{program}_{name}"), &format!("{FOLDER}/{path}"));
+    let file =
+        |name: &str, path: &str| variable(&format!("{program}_{name}"), &format!("{DIRECTORY}/{path}"));
     let tls = cluster.spec.tls.as_ref();
     let serving = |name: &str, path: &str| {
-        let operators = format!("{FOLDER}/{path}");
+        let operators = format!("{DIRECTORY}/{path}");
         let has_own = tls.is_some_and(|tls| !tls.secret_name.is_empty());
         let all = if has_own {
-            format!("{FOLDER}/{OWN}/{path},{operators}")
+            format!("{DIRECTORY}/{OWN}/{path},{operators}")
         } else {
             operators
         };
@@ -231,12 +232,12 @@ fn local() -> [String; 3] {
     ["localhost", "127.0.0.1", "::1"].map(str::to_owned)
 }
 
-/// ConfigMap `demo-peer-trust`: the authorities that nodes trust as signers of peer certificates.
+/// ConfigMap `demo-peer-trust`: the CAs that nodes trust as signers of peer certificates.
 pub fn peer_trust(cluster: &RaftCluster, authorities: &[String]) -> Resource {
     authorities_map(cluster, names::peer_trust(&cluster.name_any()), authorities)
 }
 
-/// ConfigMap `demo-ca`: the authorities that clients have to trust.
+/// ConfigMap `demo-ca`: the CAs that clients have to trust.
 pub fn ca(cluster: &RaftCluster, authorities: &[String]) -> Resource {
     authorities_map(cluster, names::ca(&cluster.name_any()), authorities)
 }
@@ -262,7 +263,7 @@ fn config(cluster: &RaftCluster, name: String, data: &Value) -> Resource {
     Resource::new(Kind::ConfigMap, name, Some(body))
 }
 
-/// The authorities in such a ConfigMap, one text for each.
+/// The CAs in such a ConfigMap, one text for each.
 pub fn authorities_of(config_map: &Value) -> Vec<String> {
     const END: &str = "-----END CERTIFICATE-----\n";
     let text = config_map
@@ -279,13 +280,13 @@ pub fn authorities_of(config_map: &Value) -> Vec<String> {
 mod tests {
     use raftlog_tls::ca::Purpose;
 
-    use super::super::pod::{self, Kept};
+    use super::super::pod::{self, PinnedSettings};
     use super::super::tests::{cluster, images};
     use super::*;
     use crate::authority::Certified;
 
     fn template(spec: &str) -> Value {
-        let kept = Kept {
+        let kept = PinnedSettings {
             latest_defaults: true,
             certificates: true,
         };
@@ -305,20 +306,20 @@ mod tests {
     fn only_the_node_has_the_peer_certificate_and_no_container_has_an_authority() {
         let template = template("replicator: {executor: {stateMachine: {image: kv}}}");
         assert!(has_certificates(&template));
-        let has = |container, folder| {
+        let has = |container, directory| {
             mounts_of(&template, container)
                 .iter()
-                .any(|(_, path)| *path == folder)
+                .any(|(_, path)| *path == directory)
         };
-        for (folder, expected) in [
-            (PEER_FOLDER, [true, false, false]),
-            (FOLDER, [true, true, false]),
-            (TOKEN_FOLDER, [true, true, false]),
+        for (directory, expected) in [
+            (PEER_DIRECTORY, [true, false, false]),
+            (DIRECTORY, [true, true, false]),
+            (TOKEN_DIRECTORY, [true, true, false]),
         ] {
             assert_eq!(
-                [0, 1, 2].map(|container| has(container, folder)),
+                [0, 1, 2].map(|container| has(container, directory)),
                 expected,
-                "{folder}"
+                "{directory}"
             );
         }
         let text = template.to_string();
@@ -385,13 +386,13 @@ mod tests {
     #[test]
     fn volumes_of_the_spec_keep_their_names_and_places() {
         let template = template(&format!(
-            "volumes: [{{name: raftlog-tls, mountPath: /a, emptyDir: {{}}}}, {{name: b, mountPath: {TOKEN_FOLDER}, emptyDir: {{}}}}]"
+            "volumes: [{{name: raftlog-tls, mountPath: /a, emptyDir: {{}}}}, {{name: b, mountPath: {TOKEN_DIRECTORY}, emptyDir: {{}}}}]"
         ));
         let mounts = mounts_of(&template, 0);
         for expected in [
             ("raftlog-tls", "/a"),
-            ("raftlog-tlsx", FOLDER),
-            ("b", TOKEN_FOLDER),
+            ("raftlog-tlsx", DIRECTORY),
+            ("b", TOKEN_DIRECTORY),
         ] {
             assert!(mounts.contains(&expected), "{mounts:?}");
         }
@@ -439,6 +440,6 @@ mod tests {
         let authorities = vec![one("a"), one("b")];
         let written = peer_trust(&cluster("replicas: 3"), &authorities).body.unwrap();
         assert_eq!(authorities_of(&written), authorities);
-        assert_eq!(authorities_of(&json!({"data": {CA: "damaged"}})), [""; 0]);
+        assert_eq!(authorities_of(&json!({"data": {CA: "corrupt"}})), [""; 0]);
     }
 }

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """A replicated ledger, as an example to copy: a state machine in Python on the Raft Log Replicator.
 
-It listens at STATE_MACHINE_LISTEN, and stores its data in the folder STATE_MACHINE_DATA_DIR.
+It listens at STATE_MACHINE_LISTEN, and stores its data in the directory STATE_MACHINE_DATA_DIR.
 """
 
 from __future__ import annotations
@@ -31,16 +31,16 @@ def main() -> str | None:
     """Serves until SIGTERM or SIGINT. Returns an error message if it cannot."""
     logging.basicConfig(level=logging.INFO, format="ledger: %(message)s")
     listen = os.environ.get("STATE_MACHINE_LISTEN", "127.0.0.1:7001")
-    folder = Path(os.environ.get("STATE_MACHINE_DATA_DIR", "./data/ledger"))
+    directory = Path(os.environ.get("STATE_MACHINE_DATA_DIR", "./data/ledger"))
     if LISTEN.fullmatch(listen) is None:
         return f"'{listen}' is not an address to listen at: give unix:///PATH or IP:PORT"
     end = threading.Event()
     for number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(number, lambda *_: end.set())
     try:
-        machine = StateMachine(Store(folder))
+        machine = StateMachine(Store(directory))
     except Exception as error:
-        return f"cannot open {folder}: {error}"
+        return f"cannot open {directory}: {error}"
     server = grpc.server(
         ThreadPoolExecutor(CALLS_MAX),
         options=[
@@ -55,9 +55,9 @@ def main() -> str | None:
     except RuntimeError:
         bound = 0
     if bound == 0:
-        return f"cannot listen at {listen}: the address is in use, or its folder does not exist"
+        return f"cannot listen at {listen}: the address is in use, or its directory does not exist"
     server.start()
-    logging.info("listens at %s, data in %s", listen, folder)
+    logging.info("listens at %s, data in %s", listen, directory)
     end.wait()
     # No grace period: the replicator keeps its Apply stream open.
     server.stop(None).wait()

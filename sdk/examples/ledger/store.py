@@ -60,19 +60,19 @@ class NotFound(Exception):
 class Store:
     """Only one thread at a time may change it. Each query and snapshot reads through its own connection."""
 
-    def __init__(self, folder: Path) -> None:
-        folder.mkdir(parents=True, exist_ok=True)
+    def __init__(self, directory: Path) -> None:
+        directory.mkdir(parents=True, exist_ok=True)
         # Two programs must not share a state. The system releases the lock when this program ends, even by a kill.
-        self._lock = open(folder / "lock", "w")
+        self._lock = open(directory / "lock", "w")
         try:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             self._lock.close()
             raise OSError("another program has it open") from None
-        self._path = folder / "ledger.sqlite"
+        self._path = directory / "ledger.sqlite"
         self._writer = self._connect()
         self._writer.executescript(TABLES)
-        _sync_folder(folder)
+        _sync_directory(directory)
 
     def close(self) -> None:
         self._writer.close()
@@ -252,9 +252,9 @@ def _fits(value: str | int) -> bool:
     return NAME.fullmatch(value) is not None if isinstance(value, str) else 0 <= value <= INTEGER_MAX
 
 
-def _sync_folder(folder: Path) -> None:
+def _sync_directory(directory: Path) -> None:
     """Makes the names of new files survive a crash of the machine."""
-    descriptor = os.open(folder, os.O_RDONLY)
+    descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)
     finally:

@@ -1,4 +1,4 @@
-"""Tests of the ledger: run `generate`, and then `python3 -m unittest` in this folder."""
+"""Tests of the ledger: run `generate`, and then `python3 -m unittest` in this directory."""
 
 from __future__ import annotations
 
@@ -85,16 +85,16 @@ class CommandTests(unittest.TestCase):
                 parse_query(text)
 
 
-class FolderTestCase(unittest.TestCase):
+class DirectoryTestCase(unittest.TestCase):
     def setUp(self) -> None:
-        folder = tempfile.TemporaryDirectory()
-        self.addCleanup(folder.cleanup)
-        self.folder = Path(folder.name)
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.directory = Path(directory.name)
 
 
-class StoreTests(FolderTestCase):
+class StoreTests(DirectoryTestCase):
     def open(self, name: str = "data") -> Store:
-        store = Store(self.folder / name)
+        store = Store(self.directory / name)
         self.addCleanup(store.close)
         return store
 
@@ -148,7 +148,7 @@ class StoreTests(FolderTestCase):
     def test_only_one_program_opens_a_store(self) -> None:
         self.filled()
         with self.assertRaises(OSError):
-            Store(self.folder / "data")
+            Store(self.directory / "data")
 
     def test_applied_operations_survive_a_restart(self) -> None:
         self.filled().close()
@@ -208,16 +208,16 @@ class StoreTests(FolderTestCase):
             self.assertEqual(self.balances(store), ["80", "20"])
 
 
-class ProgramTests(FolderTestCase):
+class ProgramTests(DirectoryTestCase):
     """Calls the program through a socket, as a replicator does."""
 
     def setUp(self) -> None:
         super().setUp()
-        self.socket = f"unix://{self.folder}/socket"
+        self.socket = f"unix://{self.directory}/socket"
         self.start()
 
     def start(self) -> None:
-        self.program = self.run_program(self.folder)
+        self.program = self.run_program(self.directory)
         self.addCleanup(self.program.communicate)
         self.addCleanup(self.program.kill)
         assert self.program.stderr is not None
@@ -227,11 +227,11 @@ class ProgramTests(FolderTestCase):
         self.addCleanup(channel.close)
         self.machine = state_machine_pb2_grpc.StateMachineStub(channel)
 
-    def run_program(self, folder: Path, listen: str | None = None) -> subprocess.Popen[str]:
+    def run_program(self, directory: Path, listen: str | None = None) -> subprocess.Popen[str]:
         environment = {
             **os.environ,
             "STATE_MACHINE_LISTEN": listen or self.socket,
-            "STATE_MACHINE_DATA_DIR": str(folder / "data"),
+            "STATE_MACHINE_DATA_DIR": str(directory / "data"),
         }
         script = Path(__file__).with_name("ledger.py")
         return subprocess.Popen([sys.executable, script], env=environment, stderr=subprocess.PIPE, text=True)
@@ -349,12 +349,12 @@ class ProgramTests(FolderTestCase):
         self.assertEqual(self.query(b"total").result, b"0")
 
     def test_a_failed_start_explains_the_reason(self) -> None:
-        for folder, listen, reason in [
-            (self.folder, None, "another program"),
-            (self.folder / "other", "nowhere", "not an address"),
-            (self.folder / "other", "unix:///not/there", "cannot listen"),
+        for directory, listen, reason in [
+            (self.directory, None, "another program"),
+            (self.directory / "other", "nowhere", "not an address"),
+            (self.directory / "other", "unix:///not/there", "cannot listen"),
         ]:
-            program = self.run_program(folder, listen)
+            program = self.run_program(directory, listen)
             _, errors = program.communicate(timeout=TIMEOUT)
             self.assertEqual(program.returncode, 1)
             self.assertIn(reason, errors)

@@ -51,9 +51,9 @@ pub(crate) enum Trial {
     Memory(MemoryArgs),
     /// Measure the latency of each stage of a single operation
     Budget(BudgetArgs),
-    /// Measure the processor time of each thread, and derive the limit for more cores
+    /// Measure the CPU time of each thread, and derive the limit for more cores
     Cores(FullLoad),
-    /// Measure the processor time of an idle demo
+    /// Measure the CPU time of an idle demo
     Idle(IdleArgs),
     /// Serve the echo, which acknowledges every operation immediately
     #[command(hide = true)]
@@ -85,7 +85,7 @@ pub(crate) struct FailoverArgs {
     #[arg(long, value_name = "DURATION", default_value = "50ms")]
     pub(crate) heartbeat_interval: String,
     #[command(flatten)]
-    pub(crate) folders: Folders,
+    pub(crate) directories: Directories,
     #[command(flatten)]
     pub(crate) own: OwnPrograms,
 }
@@ -146,8 +146,8 @@ pub(crate) struct BudgetArgs {
     /// Number of rounds
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) rounds: u16,
-    /// Folder in memory, where a sync takes no time
-    #[arg(long, value_name = "FOLDER", default_value = "/dev/shm")]
+    /// Directory in memory, where a sync takes no time
+    #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
     pub(crate) memory: PathBuf,
     #[command(flatten)]
     pub(crate) settings: Settings,
@@ -168,7 +168,7 @@ pub(crate) struct IdleArgs {
     #[arg(long, value_name = "PORT", default_value_t = 21_001)]
     pub(crate) base_port: u16,
     #[command(flatten)]
-    pub(crate) folders: Folders,
+    pub(crate) directories: Directories,
     #[command(flatten)]
     pub(crate) own: OwnPrograms,
 }
@@ -215,7 +215,7 @@ pub(crate) struct Selection {
     /// Number of operations between snapshots; only for raftlog [default: the default of raft-node]
     #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) snapshot_every: Vec<u64>,
-    /// Repeat a measurement during which other processes used a tenth of the processors, up to this many in all; the quietest counts
+    /// Repeat a measurement during which other processes used a tenth of the CPUs, up to this many in all; the quietest counts
     #[arg(long, conflicts_with_all = ["sweep", "log_length", "executors", "tls"], value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) attempts: u16,
     /// Number of rounds
@@ -245,24 +245,29 @@ pub(crate) struct Settings {
     #[arg(long, value_enum, default_value_t = ExecutorOutput::Null)]
     pub(crate) executor_output: ExecutorOutput,
     #[command(flatten)]
-    pub(crate) folders: Folders,
+    pub(crate) directories: Directories,
 }
 
-/// Flags for folders.
+/// Flags for directories.
 #[derive(Clone, Debug, Args)]
-pub(crate) struct Folders {
-    /// Folder for the data, on the disk to measure
-    #[arg(long, value_name = "FOLDER", default_value = "target/benchmark/data")]
-    pub(crate) folder: PathBuf,
+pub(crate) struct Directories {
+    /// Directory for the data, on the disk to measure
+    #[arg(
+        long,
+        alias = "folder",
+        value_name = "DIRECTORY",
+        default_value = "target/benchmark/data"
+    )]
+    pub(crate) directory: PathBuf,
     /// Keep data and logs
     #[arg(long)]
     pub(crate) keep: bool,
-    /// Folder for the results
-    #[arg(long, value_name = "FOLDER", default_value = "target/benchmark")]
+    /// Directory for the results
+    #[arg(long, value_name = "DIRECTORY", default_value = "target/benchmark")]
     pub(crate) output: PathBuf,
 }
 
-/// Paths of the programs. Names without a folder are searched on PATH.
+/// Paths of the programs. Names without a directory are searched on PATH.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ProgramArgs {
     #[command(flatten)]
@@ -291,8 +296,8 @@ pub(crate) struct ProgramArgs {
 /// Flags for the programs of this system.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OwnPrograms {
-    /// Folder with raft-node, raft-replicator and raftctl [default: build them with cargo]
-    #[arg(long, value_name = "FOLDER")]
+    /// Directory with raft-node, raft-replicator and raftctl [default: build them with cargo]
+    #[arg(long, value_name = "DIRECTORY")]
     pub(crate) programs: Option<PathBuf>,
 }
 
@@ -310,7 +315,7 @@ pub(crate) enum Target {
 pub(crate) enum ExecutorOutput {
     /// /dev/null
     Null,
-    /// A file in the data folder
+    /// A file in the data directory
     File,
 }
 

@@ -11,13 +11,13 @@ pub(crate) struct Machine {
     cpu: String,
     memory_bytes: u64,
     kernel: String,
-    /// The file system of the data folder.
+    /// The file system of the data directory.
     file_system: String,
 }
 
 impl Machine {
-    /// Describes this machine and the file system of `folder`. Unavailable values are `unknown`.
-    pub(crate) fn describe(folder: &Path) -> Self {
+    /// Describes this machine and the file system of `directory`. Unavailable values are `unknown`.
+    pub(crate) fn describe(directory: &Path) -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let unknown = || "unknown".to_owned();
         Self {
@@ -27,7 +27,7 @@ impl Machine {
             kernel: Some(read("/proc/sys/kernel/osrelease").trim().to_owned())
                 .filter(|kernel| !kernel.is_empty())
                 .unwrap_or_else(unknown),
-            file_system: file_system(folder).ok().flatten().unwrap_or_else(unknown),
+            file_system: file_system(directory).ok().flatten().unwrap_or_else(unknown),
         }
     }
 
@@ -55,20 +55,20 @@ fn memory_in(meminfo: &str) -> Option<u64> {
     kibibytes.checked_mul(1024)
 }
 
-fn file_system(folder: &Path) -> io::Result<Option<String>> {
+fn file_system(directory: &Path) -> io::Result<Option<String>> {
     let mounts = fs::read_to_string("/proc/self/mounts")?;
-    Ok(file_system_in(&mounts, &fs::canonicalize(folder)?))
+    Ok(file_system_in(&mounts, &fs::canonicalize(directory)?))
 }
 
-/// The type of the innermost mount that contains `folder`. Of two mounts at the same path, the later mount hides the
+/// The type of the innermost mount that contains `directory`. Of two mounts at the same path, the later mount hides the
 /// other.
-fn file_system_in(mounts: &str, folder: &Path) -> Option<String> {
+fn file_system_in(mounts: &str, directory: &Path) -> Option<String> {
     mounts
         .lines()
         .filter_map(|line| {
             let mut words = line.split(' ').skip(1);
             let (path, kind) = (Path::new(words.next()?), words.next()?);
-            folder
+            directory
                 .starts_with(path)
                 .then(|| (path.components().count(), kind.to_owned()))
         })
@@ -83,16 +83,16 @@ mod tests {
     #[test]
     fn innermost_mount_determines_the_file_system() {
         let mounts = "/dev/a / ext4 rw 0 0\ntmpfs /tmp tmpfs rw 0 0\n/dev/b /tmp/x xfs rw 0 0\n/dev/c /tmp/x btrfs rw 0 0\n";
-        for (folder, expected) in [
+        for (directory, expected) in [
             ("/home/user", "ext4"),
             ("/tmp/y", "tmpfs"),
             ("/tmpfile", "ext4"),
             ("/tmp/x/data", "btrfs"),
         ] {
             assert_eq!(
-                file_system_in(mounts, Path::new(folder)).as_deref(),
+                file_system_in(mounts, Path::new(directory)).as_deref(),
                 Some(expected),
-                "{folder}"
+                "{directory}"
             );
         }
         assert_eq!(file_system_in("", Path::new("/")), None);
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn fields_are_found_by_name() {
-        let text = "processor\t: 0\nmodel name\t: A CPU @ 2: fast\n";
+        let text = "CPU\t: 0\nmodel name\t: A CPU @ 2: fast\n";
         assert_eq!(field(text, "model name").as_deref(), Some("A CPU @ 2: fast"));
         assert_eq!(field(text, "model"), None);
         assert_eq!(memory_in("MemTotal:       2048 kB\n"), Some(2 << 20));

@@ -79,7 +79,7 @@ fn fail(failure: &Failure) -> ExitCode {
     ExitCode::FAILURE
 }
 
-/// Runs `work` until it completes or a signal arrives. Dropping it kills all processes and removes their folders.
+/// Runs `work` until it completes or a signal arrives. Dropping it kills all processes and removes their directories.
 async fn until_interrupted(work: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
     let signals = Signals::listen();
     let mut signals = signals.map_err(|error| Failure::new(format!("cannot listen for signals: {error}")))?;
@@ -90,7 +90,7 @@ async fn until_interrupted(work: impl Future<Output = Result<(), Failure>>) -> R
 }
 
 async fn measure(arguments: &Arguments, plan: Plan) -> Result<(), Failure> {
-    let output = &arguments.settings.folders.output;
+    let output = &arguments.settings.directories.output;
     let report = Run::new(arguments, plan)?.run().await?;
     let plots = plot::write_all(&report, output)?;
     let text = table::render(&report);

@@ -1,4 +1,4 @@
-//! A single measurement: applies a load to a running cluster, and records latency, processor time and memory.
+//! A single measurement: applies a load to a running cluster, and records latency, CPU time and memory.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use crate::{
 
 /// Some clients are fastest with a single connection, others with several.
 const SEVERAL_CONNECTIONS: u16 = 8;
-/// Maximum share of the processor time of other processes before the report contains a warning.
+/// Maximum share of the CPU time of other processes before the report contains a warning.
 pub(crate) const OTHERS_SHARE_MAX: f64 = 0.1;
 
 /// The result of a measurement.
@@ -32,11 +32,11 @@ pub(crate) struct Sample {
     /// Operations of an open loop without an answer.
     pub(crate) unanswered: u64,
     pub(crate) first_error: Option<String>,
-    /// Processor time of all servers per operation.
+    /// CPU time of all servers per operation.
     pub(crate) server_cpu_microseconds: f64,
-    /// Processor time of the load generator per operation.
+    /// CPU time of the load generator per operation.
     pub(crate) generator_cpu_microseconds: f64,
-    /// Share of the processor time that other processes used. Above a few percent, the results are unreliable.
+    /// Share of the CPU time that other processes used. Above a few percent, the results are unreliable.
     pub(crate) others_share: f64,
     /// Peak resident memory of the largest server.
     pub(crate) peak_bytes_largest: u64,
@@ -161,18 +161,18 @@ async fn apply_load(
     }
 }
 
-/// Processor time and memory during a measurement.
+/// CPU time and memory during a measurement.
 struct MeasuredUsage {
     servers: Usage,
     servers_cpu: Duration,
     generator_cpu: Duration,
     /// Of other processes on this machine.
     others_cpu: Duration,
-    /// The available processor time of all cores.
+    /// The available CPU time of all cores.
     cpu: Duration,
 }
 
-/// Processor time up to a moment, of the servers, of this process, and of the machine.
+/// CPU time up to a moment, of the servers, of this process, and of the machine.
 struct UsageSnapshot {
     at: Instant,
     servers: Usage,
@@ -184,7 +184,7 @@ impl UsageSnapshot {
     fn now(servers: &Servers) -> Result<Self, Failure> {
         let unavailable = |why| {
             Failure::new(format!(
-                "cannot read the processor time: {why}; check that /proc is mounted"
+                "cannot read the CPU time: {why}; check that /proc is mounted"
             ))
         };
         Ok(Self {

@@ -46,12 +46,12 @@ struct Panel<'a> {
 }
 
 /// Writes a file for each plot and returns their names.
-pub(crate) fn write_all(report: &Report, folder: &Path) -> Result<Vec<String>, Failure> {
+pub(crate) fn write_all(report: &Report, directory: &Path) -> Result<Vec<String>, Failure> {
     let mut files = Vec::new();
     for plot in plots(report.axis, &report.rows) {
         let svg = draw(&plot, report.axis);
         let svg = svg.map_err(|error| Failure::new(format!("cannot draw {}: {error}", plot.file)))?;
-        write(&folder.join(&plot.file), &svg)?;
+        write(&directory.join(&plot.file), &svg)?;
         files.push(plot.file);
     }
     Ok(files)

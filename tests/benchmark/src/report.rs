@@ -209,22 +209,22 @@ fn compare(row: &Row, rows: &[Row], floors: &[FloorRow]) -> Row {
 
 impl Report {
     /// Writes the report as JSON.
-    pub(crate) fn write(&self, folder: &Path) -> Result<(), Failure> {
-        let path = folder.join(format!("{}.json", self.name));
+    pub(crate) fn write(&self, directory: &Path) -> Result<(), Failure> {
+        let path = directory.join(format!("{}.json", self.name));
         let text = serde_json::to_string_pretty(self)
             .map_err(|error| Failure::new(format!("cannot write results as JSON: {error}")))?;
         write(&path, &(text + "\n"))
     }
 }
 
-/// Writes a file, and creates its folder if necessary.
+/// Writes a file, and creates its directory if necessary.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), Failure> {
-    let folder = path.parent().unwrap_or_else(|| Path::new("."));
-    let written = fs::create_dir_all(folder).and_then(|()| fs::write(path, text));
+    let directory = path.parent().unwrap_or_else(|| Path::new("."));
+    let written = fs::create_dir_all(directory).and_then(|()| fs::write(path, text));
     written.map_err(|error| {
         let path = path.display();
         Failure::new(format!(
-            "cannot write {path}: {error}; choose a folder with --output"
+            "cannot write {path}: {error}; choose a directory with --output"
         ))
     })
 }

@@ -7,13 +7,13 @@ use raftlog_load::floor;
 use tempfile::TempDir;
 
 use crate::{
-    arguments::{Arguments, Folders},
+    arguments::{Arguments, Directories},
     failure::Failure,
     machine::Machine,
     measure::{Sample, measure_best},
     plan::{Follower, Plan, Setup, counted},
     report::{Key, Report, Samples},
-    system::{Kind, Place, System},
+    system::{ClusterSetup, Kind, System},
 };
 
 /// The plan, and the results so far.
@@ -62,10 +62,10 @@ impl<'a> Run<'a> {
     /// Runs all rounds, and writes the results after each of them. Continues with the other systems if one fails.
     pub(crate) async fn run(mut self) -> Result<Report, Failure> {
         let settings = &self.arguments.settings;
-        let folder = data_folder(&settings.folders)?;
+        let directory = data_directory(&settings.directories)?;
         let rounds = self.arguments.selection.rounds;
         for round in 1..=rounds {
-            self.measure_floors(folder.path()).await?;
+            self.measure_floors(directory.path()).await?;
             for setup in self.plan.setups.clone() {
                 let snapshots = setup
                     .snapshot_every
@@ -77,7 +77,7 @@ impl<'a> Run<'a> {
                 );
                 let progress = format!("round {round} of {rounds}");
                 if let Err(failure) = self
-                    .measure_setup(&setup, &folder.path().join(name), &progress)
+                    .measure_setup(&setup, &directory.path().join(name), &progress)
                     .await
                 {
                     let failure = format!("{} in {progress}: {failure}", setup.system.name());
@@ -85,26 +85,32 @@ impl<'a> Run<'a> {
                     self.failures.push(failure);
                 }
             }
-            self.report(folder.path()).write(&settings.folders.output)?;
+            self.report(directory.path())
+                .write(&settings.directories.output)?;
         }
-        let report = self.report(folder.path());
-        if settings.folders.keep {
-            eprintln!("data and logs are in {}", folder.keep().display());
+        let report = self.report(directory.path());
+        if settings.directories.keep {
+            eprintln!("data and logs are in {}", directory.keep().display());
         }
         Ok(report)
     }
 
-    async fn measure_floors(&mut self, folder: &Path) -> Result<(), Failure> {
+    async fn measure_floors(&mut self, directory: &Path) -> Result<(), Failure> {
         for (members, payload) in self.plan.floors() {
-            let measured = floor::measure(payload, members.into(), folder).await;
-            let measured = measured.map_err(|error| Failure::new(format!("{error}; see --folder")))?;
+            let measured = floor::measure(payload, members.into(), directory).await;
+            let measured = measured.map_err(|error| Failure::new(format!("{error}; see --directory")))?;
             self.samples.floors.push((members, payload, measured));
         }
         Ok(())
     }
 
     /// Starts a cluster, runs its measurements, and stops it.
-    async fn measure_setup(&mut self, setup: &Setup, folder: &Path, progress: &str) -> Result<(), Failure> {
+    async fn measure_setup(
+        &mut self,
+        setup: &Setup,
+        directory: &Path,
+        progress: &str,
+    ) -> Result<(), Failure> {
         let settings = &self.arguments.settings;
         let kind = setup.system;
         let system = self
@@ -112,13 +118,17 @@ impl<'a> Run<'a> {
             .iter()
             .find(|system| system.describe().system == kind);
         let system = system.expect("the plan contains only available systems");
-        let in_folder =
-            |error| Failure::new(format!("cannot use {}: {error}; see --folder", folder.display()));
-        std::fs::create_dir(folder).map_err(in_folder)?;
+        let in_directory = |error| {
+            Failure::new(format!(
+                "cannot use {}: {error}; see --directory",
+                directory.display()
+            ))
+        };
+        std::fs::create_dir(directory).map_err(in_directory)?;
         sync_disks().await;
         let ports = Ports::claim();
-        let place = Place {
-            folder,
+        let place = ClusterSetup {
+            directory,
             ports: &ports,
             members: setup.members,
             target: settings.connect,
@@ -138,17 +148,17 @@ impl<'a> Run<'a> {
             self.samples.taken.push((key, sample));
         }
         drop(cluster);
-        if settings.folders.keep {
+        if settings.directories.keep {
             return Ok(());
         }
-        std::fs::remove_dir_all(folder).map_err(in_folder)
+        std::fs::remove_dir_all(directory).map_err(in_directory)
     }
 
-    fn report(&self, folder: &Path) -> Report {
+    fn report(&self, directory: &Path) -> Report {
         Report {
             name: self.plan.name,
             command: command(),
-            machine: Machine::describe(folder),
+            machine: Machine::describe(directory),
             optimized: is_optimized(),
             axis: self.plan.axis,
             systems: self
@@ -185,16 +195,18 @@ pub(crate) async fn sync_disks() {
     let _ = tokio::task::spawn_blocking(rustix::fs::sync).await;
 }
 
-/// Creates a data folder. Its path is absolute, as servers may have another working folder.
-pub(crate) fn data_folder(folders: &Folders) -> Result<TempDir, Failure> {
+/// Creates a data directory. Its path is absolute, as servers may have another working directory.
+pub(crate) fn data_directory(directories: &Directories) -> Result<TempDir, Failure> {
     let create = || {
-        std::fs::create_dir_all(&folders.folder)?;
-        let parent: PathBuf = std::fs::canonicalize(&folders.folder)?;
+        std::fs::create_dir_all(&directories.directory)?;
+        let parent: PathBuf = std::fs::canonicalize(&directories.directory)?;
         tempfile::Builder::new().prefix("run-").tempdir_in(parent)
     };
     create().map_err(|error| {
-        let folder = folders.folder.display();
-        Failure::new(format!("cannot use {folder}: {error}; choose another --folder"))
+        let directory = directories.directory.display();
+        Failure::new(format!(
+            "cannot use {directory}: {error}; choose another --directory"
+        ))
     })
 }
 

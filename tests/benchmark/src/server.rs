@@ -68,8 +68,8 @@ struct Server {
 }
 
 impl Server {
-    fn start(program: &Program<'_>, folder: &Path) -> Result<Self, Failure> {
-        let log = folder.join(format!("{}.log", program.name));
+    fn start(program: &Program<'_>, directory: &Path) -> Result<Self, Failure> {
+        let log = directory.join(format!("{}.log", program.name));
         let started = Self::spawn(program, &log);
         let child = started.map_err(|error| {
             let binary = program.binary.display();
@@ -133,15 +133,15 @@ impl Drop for Server {
 pub(crate) struct Servers(Vec<Server>);
 
 impl Servers {
-    /// Starts the servers, whose logs are in `folder`.
-    pub(crate) fn start(programs: &[Program<'_>], folder: &Path) -> Result<Self, Failure> {
-        let started = programs.iter().map(|program| Server::start(program, folder));
+    /// Starts the servers, whose logs are in `directory`.
+    pub(crate) fn start(programs: &[Program<'_>], directory: &Path) -> Result<Self, Failure> {
+        let started = programs.iter().map(|program| Server::start(program, directory));
         started.collect::<Result<_, _>>().map(Self)
     }
 
     /// Starts another server, or restarts a server that has ended.
-    pub(crate) fn add(&mut self, program: &Program<'_>, folder: &Path) -> Result<(), Failure> {
-        self.0.push(Server::start(program, folder)?);
+    pub(crate) fn add(&mut self, program: &Program<'_>, directory: &Path) -> Result<(), Failure> {
+        self.0.push(Server::start(program, directory)?);
         Ok(())
     }
 
@@ -230,7 +230,7 @@ mod tests {
 
     #[test]
     fn error_names_the_ended_server_and_its_last_log_lines() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let programs = [
             shell("first", "exec sleep 3600", Stdout::Null),
             shell(
@@ -239,7 +239,7 @@ mod tests {
                 Stdout::Log,
             ),
         ];
-        let mut servers = Servers::start(&programs, folder.path()).unwrap();
+        let mut servers = Servers::start(&programs, directory.path()).unwrap();
         let deadline = Instant::now() + Duration::from_secs(10);
         let failure = loop {
             match servers.check() {
@@ -261,8 +261,8 @@ mod tests {
 
     #[test]
     fn servers_are_killed_when_dropped() {
-        let folder = tempfile::tempdir().unwrap();
-        let servers = Servers::start(&[shell("it", "sleep 3600", Stdout::Null)], folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let servers = Servers::start(&[shell("it", "sleep 3600", Stdout::Null)], directory.path()).unwrap();
         let id = servers.0.first().unwrap().child.id();
         assert!(servers.usage().is_ok());
         drop(servers);
@@ -271,9 +271,9 @@ mod tests {
 
     #[test]
     fn ended_server_can_be_restarted() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let program = shell("it", "echo begun >&2; exec sleep 3600", Stdout::Null);
-        let mut servers = Servers::start(std::slice::from_ref(&program), folder.path()).unwrap();
+        let mut servers = Servers::start(std::slice::from_ref(&program), directory.path()).unwrap();
         servers.signal("it", Signal::TERM).unwrap();
         let deadline = Instant::now() + Duration::from_secs(10);
         while servers.ended("it").is_none() {
@@ -284,7 +284,7 @@ mod tests {
             servers.signal("it", Signal::TERM).is_err(),
             "the server has ended"
         );
-        servers.add(&program, folder.path()).unwrap();
+        servers.add(&program, directory.path()).unwrap();
         assert_eq!(servers.usage_of_each().unwrap().len(), 1);
         servers.kill("it");
         assert!(servers.group("it").is_none());
@@ -293,14 +293,14 @@ mod tests {
 
     #[test]
     fn error_names_the_missing_program() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let missing = Program::new(
             "it".to_owned(),
             Path::new("/no/such/program"),
             ["x"],
             Stdout::Null,
         );
-        let failure = Servers::start(&[missing], folder.path()).unwrap_err();
+        let failure = Servers::start(&[missing], directory.path()).unwrap_err();
         assert!(failure.to_string().contains("/no/such/program"), "{failure}");
     }
 }

@@ -100,7 +100,7 @@ pub(crate) fn render(report: &Report) -> String {
     if others > OTHERS_SHARE_MAX {
         let others = percent(Some(others));
         line(&format!(
-            "Other processes used up to {others} of the processor time: repeat the measurement on an idle machine."
+            "Other processes used up to {others} of the CPU time: repeat the measurement on an idle machine."
         ));
     }
     if !report.optimized {
@@ -326,7 +326,7 @@ mod tests {
             ..report()
         });
         assert!(
-            text.contains("Other processes used up to 50.0% of the processor time"),
+            text.contains("Other processes used up to 50.0% of the CPU time"),
             "{text}"
         );
     }

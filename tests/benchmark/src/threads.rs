@@ -1,4 +1,4 @@
-//! The threads of a process: their processor time, and the cores on which they may run.
+//! The threads of a process: their CPU time, and the cores on which they may run.
 
 use std::{fs, io, time::Duration};
 

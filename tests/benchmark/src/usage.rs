@@ -1,8 +1,8 @@
-//! Reads the processor time and memory of processes from `/proc` (see proc(5)).
+//! Reads the CPU time and memory of processes from `/proc` (see proc(5)).
 
 use std::{fs, time::Duration};
 
-/// Processor time and memory of one or more processes.
+/// CPU time and memory of one or more processes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Usage {
     /// Of all threads, including those that have ended.
@@ -22,7 +22,7 @@ impl Usage {
         };
         let (stat, status) = (read("stat")?, read("status")?);
         let cpu = cpu_in(&stat, rustix::param::clock_ticks_per_second())
-            .ok_or_else(|| format!("/proc/{id}/stat contains no processor time: {stat}"))?;
+            .ok_or_else(|| format!("/proc/{id}/stat contains no CPU time: {stat}"))?;
         let peak = peak_in(&status).ok_or_else(|| format!("/proc/{id}/status contains no VmHWM"))?;
         Ok(Self {
             cpu,
@@ -41,11 +41,11 @@ impl Usage {
     }
 }
 
-/// The processor time of all processes on this machine, including the time that a hypervisor took for other machines.
+/// The CPU time of all processes on this machine, including the time that a hypervisor took for other machines.
 pub(crate) fn of_machine() -> Result<Duration, String> {
     let stat = fs::read_to_string("/proc/stat").map_err(|error| format!("/proc/stat: {error}"))?;
     busy_in(&stat, rustix::param::clock_ticks_per_second())
-        .ok_or_else(|| "/proc/stat contains no processor time".to_owned())
+        .ok_or_else(|| "/proc/stat contains no CPU time".to_owned())
 }
 
 /// Parses the first line: user, nice, system, idle, I/O wait, interrupts, soft interrupts, stolen. User includes the time of guests.

@@ -10,14 +10,14 @@ use test_support::process::children;
 
 const BENCHMARK: &str = env!("CARGO_BIN_EXE_benchmark");
 
-/// Flags for a short run with all data in a folder.
-fn flags(folder: &Path) -> Vec<String> {
+/// Flags for a short run with all data in a directory.
+fn flags(directory: &Path) -> Vec<String> {
     let programs = binaries::path("raft-node").parent();
-    let programs = programs.expect("a program is in a folder");
+    let programs = programs.expect("a program is in a directory");
     [
         ("--programs", programs.display().to_string()),
-        ("--folder", folder.join("data").display().to_string()),
-        ("--output", folder.join("results").display().to_string()),
+        ("--directory", directory.join("data").display().to_string()),
+        ("--output", directory.join("results").display().to_string()),
         ("--systems", "raftlog".to_owned()),
         ("--members", "3".to_owned()),
         ("--clients", "1,4".to_owned()),
@@ -29,14 +29,14 @@ fn flags(folder: &Path) -> Vec<String> {
     .collect()
 }
 
-fn is_empty(folder: &Path) -> bool {
-    fs::read_dir(folder).is_ok_and(|mut files| files.next().is_none())
+fn is_empty(directory: &Path) -> bool {
+    fs::read_dir(directory).is_ok_and(|mut files| files.next().is_none())
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn run_writes_all_results_and_deletes_its_data() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut flags = flags(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut flags = flags(directory.path());
     flags.extend(["--duration", "300ms", "--rounds", "2"].map(str::to_owned));
     let finished = process::run(Path::new(BENCHMARK), &flags, b"").await;
     finished.expect(0, &[]);
@@ -51,7 +51,7 @@ async fn run_writes_all_results_and_deletes_its_data() {
     ] {
         assert!(text.contains(part), "no {part} in {text}");
     }
-    let results = folder.path().join("results");
+    let results = directory.path().join("results");
     let json = fs::read_to_string(results.join("results.json")).unwrap();
     let json: serde_json::Value = serde_json::from_str(&json).unwrap();
     let rows = json
@@ -68,31 +68,34 @@ async fn run_writes_all_results_and_deletes_its_data() {
                 .len(),
             2
         );
-        // The processor time of a short open loop may be less than a clock tick.
+        // The CPU time of a short open loop may be less than a clock tick.
         let cpu = row.pointer("/server_cpu_microseconds/median").unwrap();
         assert!(row.get("rate").is_some() || cpu.as_f64().unwrap() > 0.0, "{row}");
     }
     let plot = fs::read_to_string(results.join("clients-3-members-256-bytes.svg")).unwrap();
     assert!(plot.contains("</svg>"), "{plot}");
-    assert!(is_empty(&folder.path().join("data")));
+    assert!(is_empty(&directory.path().join("data")));
 }
 
 /// Runs a subcommand and returns its results.
 async fn run_trial(trial: &[&str], results: &str) -> serde_json::Value {
-    let folder = tempfile::tempdir().expect("a folder can be made");
+    let directory = tempfile::tempdir().expect("a directory can be made");
     let programs = binaries::path("raft-node").parent();
-    let programs = programs.expect("a program is in a folder").display().to_string();
-    let (data, output) = (folder.path().join("data"), folder.path().join("results"));
+    let programs = programs
+        .expect("a program is in a directory")
+        .display()
+        .to_string();
+    let (data, output) = (directory.path().join("data"), directory.path().join("results"));
     let (data_flag, output_flag) = (data.display().to_string(), output.display().to_string());
-    let folders = [
+    let directories = [
         "--programs",
         &programs,
-        "--folder",
+        "--directory",
         &data_flag,
         "--output",
         &output_flag,
     ];
-    let flags: Vec<&str> = trial.iter().copied().chain(folders).collect();
+    let flags: Vec<&str> = trial.iter().copied().chain(directories).collect();
     let finished = process::run(Path::new(BENCHMARK), &flags, b"").await;
     finished.expect(0, &[]);
     assert!(is_empty(&data));
@@ -185,8 +188,8 @@ async fn variants_and_threads_are_measured() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn interrupted_run_stops_its_servers_and_deletes_its_data() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut flags = flags(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut flags = flags(directory.path());
     flags.extend(["--duration", "1h", "--rounds", "1"].map(str::to_owned));
     // The first measurement, of the echo, would take an hour.
     let mut benchmark = Process::spawn("benchmark", Path::new(BENCHMARK), &flags);
@@ -206,7 +209,7 @@ async fn interrupted_run_stops_its_servers_and_deletes_its_data() {
     benchmark.signal(Signal::INT);
     let status = benchmark.wait().await;
     assert_eq!(status.code(), Some(1), "{:?}", benchmark.stderr());
-    assert!(is_empty(&folder.path().join("data")));
+    assert!(is_empty(&directory.path().join("data")));
     eventually("all servers to end", async || {
         let left: Vec<&u32> = servers
             .iter()

@@ -1,4 +1,4 @@
-//! `documentation`: writes the generated tables of all pages. `documentation man FOLDER` writes manual pages there.
+//! `documentation`: writes the generated tables of all pages. `documentation man DIRECTORY` writes manual pages there.
 
 use std::process::ExitCode;
 
@@ -9,9 +9,9 @@ fn main() -> ExitCode {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let result = match arguments.as_slice() {
         [] => pages::write_all(&root()),
-        ["man", folder] => man::write(folder.as_ref()),
+        ["man", directory] => man::write(directory.as_ref()),
         _ => {
-            eprintln!("usage: documentation [man FOLDER]");
+            eprintln!("usage: documentation [man DIRECTORY]");
             return ExitCode::from(2);
         }
     };

@@ -8,15 +8,15 @@ use regex::Regex;
 
 use crate::{cell, sources};
 
-/// The metrics that the sources below `folders` register.
+/// The metrics that the sources below `directories` register.
 ///
 /// # Errors
 /// When a file cannot be read, or no file registers a metric.
-pub fn table(root: &Path, folders: &[&str]) -> Result<String, String> {
+pub fn table(root: &Path, directories: &[&str]) -> Result<String, String> {
     let patterns = Patterns::new().map_err(|error| error.to_string())?;
-    let found = patterns.registered(&sources::read(root, folders)?);
+    let found = patterns.registered(&sources::read(root, directories)?);
     if found.is_empty() {
-        return Err(format!("no source below {folders:?} registers a metric"));
+        return Err(format!("no source below {directories:?} registers a metric"));
     }
     let mut text = "| metric | meaning |\n| --- | --- |\n".to_owned();
     for (name, help) in found {

@@ -3,14 +3,14 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The code of each source file below `folders`, without tests.
+/// The code of each source file below `directories`, without tests.
 ///
 /// # Errors
 /// When a file cannot be read.
-pub fn read(root: &Path, folders: &[&str]) -> Result<Vec<String>, String> {
+pub fn read(root: &Path, directories: &[&str]) -> Result<Vec<String>, String> {
     let mut code = Vec::new();
-    for folder in folders {
-        for file in files(&root.join(folder))? {
+    for directory in directories {
+        for file in files(&root.join(directory))? {
             let source = fs::read_to_string(&file)
                 .map_err(|error| format!("cannot read {}: {error}", file.display()))?;
             code.push(source.split("#[cfg(test)]").next().unwrap_or_default().to_owned());
@@ -19,11 +19,11 @@ pub fn read(root: &Path, folders: &[&str]) -> Result<Vec<String>, String> {
     Ok(code)
 }
 
-/// The source files below a folder, without those of tests.
-fn files(folder: &Path) -> Result<Vec<PathBuf>, String> {
-    let cannot = |error| format!("cannot read {}: {error}", folder.display());
+/// The source files below a directory, without those of tests.
+fn files(directory: &Path) -> Result<Vec<PathBuf>, String> {
+    let cannot = |error| format!("cannot read {}: {error}", directory.display());
     let mut found = Vec::new();
-    for entry in fs::read_dir(folder).map_err(cannot)? {
+    for entry in fs::read_dir(directory).map_err(cannot)? {
         let path = entry.map_err(cannot)?.path();
         if path
             .file_stem()

@@ -500,7 +500,7 @@ impl Rig {
         self.disk_queue.clear();
         match Node::open(config(), &mut self.disk, self.now, ChaCha8Rng::seed_from_u64(2)) {
             Ok(opened) => self.node = opened,
-            Err(error) => assert!(self.stopped, "a node can open its own folder again: {error}"),
+            Err(error) => assert!(self.stopped, "a node can open its own directory again: {error}"),
         }
     }
 }

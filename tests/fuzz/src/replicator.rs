@@ -60,7 +60,7 @@ struct Rig {
 /// The target.
 pub fn replicator(data: &[u8]) {
     let disk = MemoryDisk::new(VOLUME_BYTES);
-    let mut rig = Rig::open(disk, ExecuteOn::EveryNode).expect("an empty folder can be opened");
+    let mut rig = Rig::open(disk, ExecuteOn::EveryNode).expect("an empty directory can be opened");
     for chunk in chunks(data) {
         let execute_on = match chunk.kind & 0x0f {
             kind::REOPEN => Some(ExecuteOn::EveryNode),
@@ -70,7 +70,7 @@ pub fn replicator(data: &[u8]) {
         if let Some(execute_on) = execute_on {
             match Rig::open(rig.disk, execute_on) {
                 Ok(opened) => rig = opened,
-                Err(error) => panic!("a replicator can open its own folder again: {error}"),
+                Err(error) => panic!("a replicator can open its own directory again: {error}"),
             }
             continue;
         }

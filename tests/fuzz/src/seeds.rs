@@ -15,20 +15,20 @@ use std::path::Path;
 
 use crate::{Chunk, input, node, replicator, wal};
 
-/// The environment variable that names a folder: a target that is started with it writes its seeds there, and
+/// The environment variable that names a directory: a target that is started with it writes its seeds there, and
 /// exits.
-const FOLDER: &str = "RAFT_FUZZ_SEEDS";
+const DIRECTORY: &str = "RAFT_FUZZ_SEEDS";
 
 /// Writes the seeds of a target, and exits, if the environment asks for it.
 ///
 /// # Panics
 /// If a seed cannot be written.
 pub fn write_if_requested(target: &str) {
-    let Some(folder) = std::env::var_os(FOLDER) else {
+    let Some(directory) = std::env::var_os(DIRECTORY) else {
         return;
     };
     for (_, name, input) in seeds().into_iter().filter(|(of, ..)| *of == target) {
-        let file = Path::new(&folder).join(name);
+        let file = Path::new(&directory).join(name);
         std::fs::write(&file, input)
             .unwrap_or_else(|error| panic!("cannot write {}: {error}", file.display()));
     }

@@ -1,5 +1,5 @@
 //! Opens complete and incoming snapshot files of arbitrary bytes. Every snapshot that is found must be
-//! readable, or be reported as damaged. With any contents of the files, the next snapshot must be saved,
+//! readable, or be reported as corrupt. With any contents of the files, the next snapshot must be saved,
 //! and be found after a restart.
 //!
 //! Chunks of kind 0 and 1 are the files of the snapshots at 1 and 2, and kind 2 is the file of an incoming
@@ -28,7 +28,7 @@ pub fn snapshots(data: &[u8]) {
         };
         disk.overwrite(name(chunk.kind & 0x03), 0, &file);
     }
-    let Ok((mut snapshots, damages)) = Snapshots::open(&mut disk) else {
+    let Ok((mut snapshots, corruptions)) = Snapshots::open(&mut disk) else {
         return;
     };
     let found: Vec<Manifest> = snapshots.manifests().cloned().collect();
@@ -36,8 +36,8 @@ pub fn snapshots(data: &[u8]) {
         let _ = read(&snapshots, &mut disk, manifest);
     }
     let whole = found.iter().map(|manifest| manifest.index);
-    let damaged = damages.iter().map(|damage| damage.index);
-    let Some(index) = whole.chain(damaged).max().unwrap_or_default().checked_add(1) else {
+    let corrupt = corruptions.iter().map(|corruption| corruption.index);
+    let Some(index) = whole.chain(corrupt).max().unwrap_or_default().checked_add(1) else {
         return;
     };
     save_next(&mut snapshots, &mut disk, index);
@@ -75,7 +75,7 @@ fn with_good_crcs(mut bytes: Bytes) -> Vec<u8> {
     snapshot_file(&manifest, known & 1 == 0, &bytes)
 }
 
-/// Reads the data of a snapshot; `None` if it is damaged.
+/// Reads the data of a snapshot; `None` if it is corrupt.
 fn read(snapshots: &Snapshots, disk: &mut MemoryDisk, manifest: &Manifest) -> Option<Vec<u8>> {
     let mut data = Vec::new();
     loop {
@@ -118,8 +118,8 @@ fn save_next(snapshots: &mut Snapshots, disk: &mut MemoryDisk, index: u64) {
         saved |= events.contains(&SnapshotEvent::Saved(index));
     }
     assert!(saved, "the disk had room, and no write failed");
-    let (again, damages) = Snapshots::open(disk).expect("snapshots that were opened can be opened again");
-    assert_eq!(damages, [], "damage of older snapshots is not reported");
+    let (again, corruptions) = Snapshots::open(disk).expect("snapshots that were opened can be opened again");
+    assert_eq!(corruptions, [], "corruption of older snapshots is not reported");
     assert_eq!(again.newest(), Some(&manifest));
     assert_eq!(read(&again, disk, &manifest).as_deref(), Some(DATA));
 }

@@ -84,8 +84,8 @@ impl Installation {
     /// When helm fails.
     pub fn set(&self, values: &[&str]) {
         // From its package, as users get it.
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let destination = folder.path().display().to_string();
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let destination = directory.path().display().to_string();
         run(
             "helm",
             &["package", "charts/raft-operator", "--destination", &destination],

@@ -17,7 +17,7 @@ const FENCES: (&str, &str) = ("```shell", "```");
 /// A terminal whose current namespace is that of a test. Files that commands write are removed when it is dropped.
 #[derive(Debug)]
 pub struct Terminal {
-    folder: TempDir,
+    directory: TempDir,
     variables: Vec<(&'static str, String)>,
 }
 
@@ -25,22 +25,22 @@ impl Terminal {
     /// Opens a terminal in a directory with `deploy` of the checkout, and with these environment variables.
     ///
     /// # Panics
-    /// When the folder or raftctl cannot be made.
+    /// When the directory or raftctl cannot be made.
     pub fn open(installed: &Installation, variables: &[(&'static str, &str)]) -> Self {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let config = folder.path().join("config");
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let config = directory.path().join("config");
         let access = run("kubectl", &["config", "view", "--raw", "--flatten"]);
         fs::write(&config, access).expect("a configuration");
         let config = config.display().to_string();
         let namespace = installed.namespace();
         let set = ["config", "set-context", "--current", "--kubeconfig", &config];
         run("kubectl", &[&set[..], &["--namespace", namespace]].concat());
-        symlink(root().join("deploy"), folder.path().join("deploy")).expect("a new link");
+        symlink(root().join("deploy"), directory.path().join("deploy")).expect("a new link");
         let path = format!("{}:{}", programs(), std::env::var("PATH").unwrap_or_default());
         let own = [("KUBECONFIG", config), ("PATH", path)];
         let given = variables.iter().map(|(name, value)| (*name, (*value).to_owned()));
         let variables = given.chain(own).collect();
-        Self { folder, variables }
+        Self { directory, variables }
     }
 
     /// Pastes the commands in a section of a page, and returns their output.
@@ -59,7 +59,7 @@ impl Terminal {
     pub fn run(&self, commands: &str) -> Result<String, String> {
         let output = Command::new("timeout")
             .args(["15m", "bash", "-c", &format!("exec 2>&1\n{commands}")])
-            .current_dir(self.folder.path())
+            .current_dir(self.directory.path())
             .envs(self.variables.iter().cloned())
             .stdin(Stdio::null())
             .output()
@@ -83,17 +83,17 @@ pub fn blocks(path: &str, heading: &str) -> Vec<String> {
     blocks
 }
 
-/// Builds raftctl for the profile of this test, unless that is done, and returns its folder.
+/// Builds raftctl for the profile of this test, unless that is done, and returns its directory.
 ///
 /// # Panics
 /// When the build fails.
 pub fn programs() -> String {
     let test = std::env::current_exe().expect("the test's own path");
-    let folder = test
+    let directory = test
         .parent()
         .and_then(Path::parent)
         .expect("it is in target/PROFILE/deps");
-    let profile = match folder.file_name().and_then(|name| name.to_str()) {
+    let profile = match directory.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",
         Some(other) => other,
     };
@@ -102,7 +102,7 @@ pub fn programs() -> String {
         .current_dir(root())
         .status();
     assert!(built.is_ok_and(|status| status.success()), "see above");
-    folder.display().to_string()
+    directory.display().to_string()
 }
 
 /// The blocks of commands below a heading, up to the next heading.

@@ -108,7 +108,7 @@ fn operation(line: &str) -> (u64, String) {
     )
 }
 
-/// Gives a pod a token for a cluster, and its authority. raftctl uses them by default.
+/// Gives a pod a token for a cluster, and its CA. raftctl uses them by default.
 ///
 /// # Panics
 /// When the pod was not made by [`pod`].

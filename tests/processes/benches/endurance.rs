@@ -1,5 +1,5 @@
 //! Checks that a cluster stays small under continuous writes. A cluster on localhost receives operations by streams,
-//! and a line after every batch of operations shows the memory and the disk use of its processes. It fails if a folder
+//! and a line after every batch of operations shows the memory and the disk use of its processes. It fails if a directory
 //! exceeds the limit of its flags, or if memory grows.
 //!
 //! `cargo bench -p processes --bench endurance -- --operations 10000000`
@@ -16,7 +16,7 @@ const MEBIBYTE: u64 = 1 << 20;
 const SNAPSHOT_MEBIBYTES: u64 = 16;
 /// A log has at most three times the size between two snapshots. Up to five segments of 64 MiB are not full, and the
 /// snapshots of a few sessions are small.
-const FOLDER_BYTES_MAX: u64 = (3 * SNAPSHOT_MEBIBYTES + 5 * 64 + 1) * MEBIBYTE;
+const DIRECTORY_BYTES_MAX: u64 = (3 * SNAPSHOT_MEBIBYTES + 5 * 64 + 1) * MEBIBYTE;
 /// Memory that an allocator may keep, besides a tenth.
 const MEMORY_SPARE: u64 = 16 * MEBIBYTE;
 
@@ -80,8 +80,8 @@ async fn main() -> ExitCode {
     }
     if problems.is_empty() {
         println!(
-            "folders are within {}, and memory does not grow",
-            mebibytes(FOLDER_BYTES_MAX)
+            "directories are within {}, and memory does not grow",
+            mebibytes(DIRECTORY_BYTES_MAX)
         );
         ExitCode::SUCCESS
     } else {
@@ -141,10 +141,10 @@ fn measure(cluster: &mut Cluster) -> Taken {
     for number in cluster.numbers() {
         let node = cluster.node(number);
         taken.node_memory = taken.node_memory.max(node.process().resident_bytes());
-        taken.node_disk = taken.node_disk.max(volume::used(node.folder()));
+        taken.node_disk = taken.node_disk.max(volume::used(node.directory()));
         let replicator = cluster.replicator(number);
         taken.replicator_memory = taken.replicator_memory.max(replicator.process().resident_bytes());
-        taken.replicator_disk = taken.replicator_disk.max(volume::used(replicator.folder()));
+        taken.replicator_disk = taken.replicator_disk.max(volume::used(replicator.directory()));
     }
     taken
 }
@@ -157,7 +157,7 @@ fn show(operations: u64, elapsed: Duration, pace: f64, taken: Taken) {
         taken.replicator_memory / MEBIBYTE,
         taken.node_disk / MEBIBYTE,
         taken.replicator_disk / MEBIBYTE,
-        FOLDER_BYTES_MAX / MEBIBYTE,
+        DIRECTORY_BYTES_MAX / MEBIBYTE,
     );
 }
 
@@ -181,8 +181,8 @@ fn judge(taken: &[Taken]) -> Vec<String> {
     }
     for (whose, of) in DISKS {
         let bytes = most(taken, of);
-        if bytes > FOLDER_BYTES_MAX {
-            let (bytes, bound) = (mebibytes(bytes), mebibytes(FOLDER_BYTES_MAX));
+        if bytes > DIRECTORY_BYTES_MAX {
+            let (bytes, bound) = (mebibytes(bytes), mebibytes(DIRECTORY_BYTES_MAX));
             problems.push(format!("{whose} take {bytes} of a disk, more than {bound}"));
         }
     }

@@ -1,6 +1,6 @@
 //! Measures how long a node with a long log takes to start. A cluster of one node is filled by streams, killed and
 //! started again, with the log in the page cache and, as root, without it. For comparison, the files are also read
-//! directly. It fails if it takes longer than 3 s to open the folder.
+//! directly. It fails if it takes longer than 3 s to open the directory.
 //!
 //! `cargo bench -p processes --bench recovery`
 
@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 const MEBIBYTE: u64 = 1 << 20;
-/// Time limit for opening a folder with 1 GiB.
+/// Time limit for opening a directory with 1 GiB.
 const OPENED_WITHIN: Duration = Duration::from_secs(3);
 const ROUNDS: usize = 3;
 const DROP_CACHES: &str = "/proc/sys/vm/drop_caches";
@@ -42,7 +42,7 @@ struct Arguments {
 struct Start {
     /// Until all files are read, without a node.
     floor: Duration,
-    /// From the start of the process until its folder is open and it answers.
+    /// From the start of the process until its directory is open and it answers.
     opened: Duration,
     /// Until the node leads and is ready.
     ready: Duration,
@@ -59,8 +59,8 @@ async fn main() -> ExitCode {
     cluster.wait_until_ready().await;
     let operations = write(&cluster, &arguments).await;
     cluster.node(1).kill().await;
-    let folder = cluster.node(1).folder().to_owned();
-    let (bytes, _) = read_all(&folder);
+    let directory = cluster.node(1).directory().to_owned();
+    let (bytes, _) = read_all(&directory);
     println!(
         "{operations} operations of {} bytes, {} MiB of files; seconds:",
         arguments.bytes,
@@ -82,7 +82,7 @@ async fn main() -> ExitCode {
         }
     }
     if slowest > OPENED_WITHIN {
-        eprintln!("opening the folder took {slowest:.2?}, longer than {OPENED_WITHIN:?}");
+        eprintln!("opening the directory took {slowest:.2?}, longer than {OPENED_WITHIN:?}");
         return ExitCode::FAILURE;
     }
     ExitCode::SUCCESS
@@ -110,7 +110,7 @@ async fn write(cluster: &Cluster, arguments: &Arguments) -> u64 {
 async fn restart(cluster: &mut Cluster, cold: bool) -> Option<Start> {
     let drop_cache = || !cold || forget_files();
     drop_cache().then_some(())?;
-    let (_, floor) = read_all(cluster.node(1).folder());
+    let (_, floor) = read_all(cluster.node(1).directory());
     drop_cache().then_some(())?;
     let began = Instant::now();
     cluster.node(1).start_without_stdout();
@@ -133,12 +133,12 @@ fn forget_files() -> bool {
     fs::write(DROP_CACHES, "3").is_ok()
 }
 
-/// Reads all files of a folder, and returns their size and the duration.
-fn read_all(folder: &Path) -> (u64, Duration) {
+/// Reads all files of a directory, and returns their size and the duration.
+fn read_all(directory: &Path) -> (u64, Duration) {
     let (began, mut bytes) = (Instant::now(), 0);
     let mut buffer = vec![0; 1 << 20];
-    for file in fs::read_dir(folder).expect("the folder is there") {
-        let path = file.expect("the folder can be listed").path();
+    for file in fs::read_dir(directory).expect("the directory is there") {
+        let path = file.expect("the directory can be listed").path();
         let mut file = File::open(&path).expect("its files can be read");
         loop {
             match file.read(&mut buffer).expect("its files can be read") {

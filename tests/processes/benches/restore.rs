@@ -236,7 +236,7 @@ impl Pods {
 
 async fn lose(program: &mut Program) {
     program.kill().await;
-    program.delete_folder();
+    program.delete_directory();
     program.start();
 }
 

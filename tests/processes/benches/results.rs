@@ -37,7 +37,7 @@ struct Arguments {
 #[tokio::main]
 async fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    let sockets = tempfile::tempdir().expect("a folder");
+    let sockets = tempfile::tempdir().expect("a directory");
     for node in 1..=NODES {
         let listen = Listen::Unix(sockets.path().join(node.to_string()));
         tokio::spawn(async move { serve_until(&listen, Stateless::default(), std::future::pending()).await });

@@ -1,5 +1,5 @@
 //! Builds the programs under test once per test run, with the cargo that runs the tests. `RAFT_TEST_PROGRAMS` names a
-//! folder with programs to use instead.
+//! directory with programs to use instead.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -15,18 +15,19 @@ use test_support::cargo;
 pub fn path(name: &str) -> &'static Path {
     static BUILT: OnceLock<BTreeMap<String, PathBuf>> = OnceLock::new();
     let built = BUILT.get_or_init(|| {
-        std::env::var_os("RAFT_TEST_PROGRAMS").map_or_else(build, |folder| in_folder(folder.as_ref()))
+        std::env::var_os("RAFT_TEST_PROGRAMS")
+            .map_or_else(build, |directory| in_directory(directory.as_ref()))
     });
     built
         .get(name)
         .unwrap_or_else(|| panic!("the workspace builds no program {name}: it builds {built:?}"))
 }
 
-fn in_folder(folder: &Path) -> BTreeMap<String, PathBuf> {
+fn in_directory(directory: &Path) -> BTreeMap<String, PathBuf> {
     let entries = workspace()
-        .join(folder)
+        .join(directory)
         .read_dir()
-        .expect("RAFT_TEST_PROGRAMS names a folder");
+        .expect("RAFT_TEST_PROGRAMS names a directory");
     entries
         .flatten()
         .map(|entry| (entry.file_name().display().to_string(), entry.path()))

@@ -64,14 +64,14 @@ impl Browser {
     /// When it does not start.
     pub async fn start() -> Self {
         let chromium = binary("chromium");
-        let profile = tempfile::tempdir().expect("a temporary folder");
+        let profile = tempfile::tempdir().expect("a temporary directory");
         let mut command = Command::new("/bin/sh");
         command.args(["-c", SCRIPT, "sh"]).arg(chromium).args(FLAGS);
         command.arg(format!("--user-data-dir={}", profile.path().display()));
         if is_root() {
             command.arg("--no-sandbox");
         }
-        // Its other files belong into the same folder.
+        // Its other files belong into the same directory.
         command.env("HOME", profile.path()).env_remove("XDG_CONFIG_HOME");
         command
             .stdin(Stdio::piped())

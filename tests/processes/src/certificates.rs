@@ -1,4 +1,4 @@
-//! Authorities and certificates in files, for programs that a test starts.
+//! CAs and certificates in files, for programs that a test starts.
 
 use raftlog_tls::ca::{Authority, Purpose};
 use raftlog_tls::{Client, authorities, key_pair};
@@ -7,9 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// A folder with an authority for members, another for clients, and a certificate for all members.
+/// A directory with a CA for members, another for clients, and a certificate for all members.
 pub struct Certificates {
-    folder: PathBuf,
+    directory: PathBuf,
     /// The host names and addresses of the members.
     names: Vec<String>,
     peers: Authority,
@@ -17,25 +17,24 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Creates them in a new folder, for members on this machine.
+    /// Creates them in a new directory, for members on this machine.
     ///
     /// # Panics
     /// When they cannot be created.
-    pub fn create(folder: &Path) -> Self {
-        Self::for_members(folder, ["127.0.0.1", "localhost"].map(str::to_owned).to_vec())
+    pub fn create(directory: &Path) -> Self {
+        Self::for_members(directory, ["127.0.0.1", "localhost"].map(str::to_owned).to_vec())
     }
 
-    /// Creates them in a new folder, for members with these host names and addresses.
+    /// Creates them in a new directory, for members with these host names and addresses.
     ///
     /// # Panics
     /// When they cannot be created.
-    pub fn for_members(folder: &Path, names: Vec<String>) -> Self {
-        fs::create_dir_all(folder).expect("a new folder");
+    pub fn for_members(directory: &Path, names: Vec<String>) -> Self {
+        fs::create_dir_all(directory).expect("a new directory");
         let now = SystemTime::now();
-        let [peers, clients] =
-            ["peers", "clients"].map(|name| Authority::create(name, now).expect("an authority"));
+        let [peers, clients] = ["peers", "clients"].map(|name| Authority::create(name, now).expect("a CA"));
         let certificates = Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             names,
             peers,
             clients,
@@ -66,18 +65,18 @@ impl Certificates {
         self.write("peer.key", &pair.key);
     }
 
-    /// Replaces the authority of the members. Both are trusted until [`Certificates::trust_only_the_new`].
+    /// Replaces the CA of the members. Both are trusted until [`Certificates::trust_only_the_new`].
     ///
     /// # Panics
     /// When it cannot be created.
     pub fn replace_authority(&mut self) {
-        let new = Authority::create("peers", SystemTime::now()).expect("an authority");
+        let new = Authority::create("peers", SystemTime::now()).expect("a CA");
         let both = [&new, &self.peers].map(|authority| authority.pair().certificate.clone());
         self.write("peer-ca.crt", &both.concat());
         self.peers = new;
     }
 
-    /// Ends the trust in earlier authorities of the members.
+    /// Ends the trust in earlier CAs of the members.
     pub fn trust_only_the_new(&self) {
         self.write("peer-ca.crt", &self.peers.pair().certificate);
     }
@@ -94,9 +93,9 @@ impl Certificates {
         flags.concat()
     }
 
-    /// The path of a file in the folder.
+    /// The path of a file in the directory.
     pub fn path(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.directory.join(name)
     }
 
     /// Replaces a file whole.
@@ -125,19 +124,19 @@ impl Certificates {
         self.client_of(&self.peers, Purpose::Member, "member", SystemTime::now())
     }
 
-    /// A client with a certificate of an untrusted authority.
+    /// A client with a certificate of an untrusted CA.
     ///
     /// # Panics
     /// When it cannot be created.
     pub fn stranger(&self) -> Client {
-        let authority = Authority::create("strangers", SystemTime::now()).expect("an authority");
+        let authority = Authority::create("strangers", SystemTime::now()).expect("a CA");
         self.client_of(&authority, Purpose::Client, "stranger", SystemTime::now())
     }
 
     /// A client without a certificate.
     ///
     /// # Panics
-    /// When the authority cannot be read.
+    /// When the CA cannot be read.
     pub fn anonymous(&self) -> Client {
         let trusted = authorities(&self.path("peer-ca.crt")).expect("the peer CA");
         Client::new(&trusted, None).expect("settings of a client")

@@ -38,7 +38,7 @@ pub struct Options {
     pub node_flags: Vec<String>,
     /// Additional flags for every replicator. `{node}` is replaced by the node number.
     pub replicator_flags: Vec<String>,
-    /// Folders for the data of a node and its replicator, by node number, if they are not in the cluster's folder.
+    /// Directories for the data of a node and its replicator, by node number, if they are not in the cluster's directory.
     pub volumes: BTreeMap<u32, PathBuf>,
     /// Machines of nodes and their replicators, by node number.
     pub hosts: BTreeMap<u32, Host>,
@@ -107,9 +107,9 @@ pub struct Program {
     binary: PathBuf,
     launcher: Vec<String>,
     arguments: Vec<String>,
-    folder: PathBuf,
+    directory: PathBuf,
     runs: Vec<Process>,
-    /// The first run since its data folder was empty.
+    /// The first run since its data directory was empty.
     first_run: usize,
 }
 
@@ -123,33 +123,33 @@ pub struct Cluster {
     earlier_ports: Vec<Ports>,
     options: Options,
     // Dropped after the programs that write into it.
-    folder: TempDir,
+    directory: TempDir,
     _turn: SemaphorePermit<'static>,
 }
 
 impl Program {
-    /// Prepares a program, which gets its data folder with `--data-dir`.
-    pub fn new(name: String, binary: &'static str, folder: PathBuf, mut arguments: Vec<String>) -> Self {
-        arguments.extend(["--data-dir".into(), folder.display().to_string()]);
+    /// Prepares a program, which gets its data directory with `--data-dir`.
+    pub fn new(name: String, binary: &'static str, directory: PathBuf, mut arguments: Vec<String>) -> Self {
+        arguments.extend(["--data-dir".into(), directory.display().to_string()]);
         Self {
             name,
             binary: binaries::path(binary).to_owned(),
             launcher: vec![],
             arguments,
-            folder,
+            directory,
             runs: vec![],
             first_run: 0,
         }
     }
 
-    /// Prepares any program: `launcher` runs `binary`, and passes the data folder to it.
-    pub fn launched(name: String, launcher: Vec<String>, binary: PathBuf, folder: PathBuf) -> Self {
+    /// Prepares any program: `launcher` runs `binary`, and passes the data directory to it.
+    pub fn launched(name: String, launcher: Vec<String>, binary: PathBuf, directory: PathBuf) -> Self {
         Self {
             name,
             binary,
             launcher,
             arguments: vec![],
-            folder,
+            directory,
             runs: vec![],
             first_run: 0,
         }
@@ -241,7 +241,7 @@ impl Program {
         self.process().wait().await
     }
 
-    /// The lines on stdout of each run since the data folder was empty.
+    /// The lines on stdout of each run since the data directory was empty.
     pub fn outputs(&self) -> Vec<Vec<String>> {
         self.runs
             .iter()
@@ -262,30 +262,34 @@ impl Program {
         }
     }
 
-    /// The data folder.
-    pub fn folder(&self) -> &Path {
-        &self.folder
+    /// The data directory.
+    pub fn directory(&self) -> &Path {
+        &self.directory
     }
 
-    /// Deletes the data folder.
+    /// Deletes the data directory.
     ///
     /// # Panics
     /// While it runs.
-    pub fn delete_folder(&mut self) {
-        let folder = self.folder.clone();
-        self.delete_folder_at(&folder);
+    pub fn delete_directory(&mut self) {
+        let directory = self.directory.clone();
+        self.delete_directory_at(&directory);
     }
 
-    /// Deletes the data folder, given its path as this process sees it.
+    /// Deletes the data directory, given its path as this process sees it.
     ///
     /// # Panics
     /// While it runs.
-    pub fn delete_folder_at(&mut self, folder: &Path) {
-        assert!(!self.is_running(), "{} still writes into its folder", self.name);
-        match fs::remove_dir_all(folder) {
-            // The program was killed before it created the folder.
+    pub fn delete_directory_at(&mut self, directory: &Path) {
+        assert!(
+            !self.is_running(),
+            "{} still writes into its directory",
+            self.name
+        );
+        match fs::remove_dir_all(directory) {
+            // The program was killed before it created the directory.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
-            removed => removed.expect("a data folder can be removed"),
+            removed => removed.expect("a data directory can be removed"),
         }
         self.first_run = self.runs.len();
     }
@@ -305,7 +309,7 @@ impl Cluster {
         binaries::path("raft-node");
         let turn = TURNS.acquire().await.expect("the semaphore is never closed");
         let ports = Ports::claim();
-        let folder = tempfile::tempdir().expect("cannot make a temporary folder");
+        let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let peers: Vec<String> = (1..=options.nodes)
             .map(|node| {
                 let address = reached_by_peers(options.hosts.get(&node), client_port(&ports, node));
@@ -315,7 +319,10 @@ impl Cluster {
         let peers = peers.join(",");
         let (mut nodes, mut replicators) = (BTreeMap::new(), BTreeMap::new());
         for node in 1..=options.nodes {
-            let place = options.volumes.get(&node).map_or(folder.path(), PathBuf::as_path);
+            let place = options
+                .volumes
+                .get(&node)
+                .map_or(directory.path(), PathBuf::as_path);
             let host = options.hosts.get(&node);
             let program = node_program(&ports, node, ["--peer", &peers], place, host, &options.node_flags);
             nodes.insert(node, program);
@@ -328,7 +335,7 @@ impl Cluster {
             ports,
             earlier_ports: vec![],
             options,
-            folder,
+            directory,
             _turn: turn,
         }
     }
@@ -345,7 +352,7 @@ impl Cluster {
     /// Starts a new node and its replicator, which do not listen yet. Returns the node number.
     pub fn launch_new_node(&mut self) -> u32 {
         let node = self.nodes.keys().max().map_or(1, |last| last + 1);
-        let (place, options) = (self.folder.path(), &self.options);
+        let (place, options) = (self.directory.path(), &self.options);
         let host = options.hosts.get(&node);
         let address = reached_by_peers(host, self.port(node));
         let flags = ["--advertise", &address];
@@ -458,9 +465,9 @@ impl Cluster {
         select(&mut self.replicators, numbers)
     }
 
-    /// The folder that contains all data folders.
-    pub fn folder(&self) -> &Path {
-        self.folder.path()
+    /// The directory that contains all data directories.
+    pub fn directory(&self) -> &Path {
+        self.directory.path()
     }
 
     /// The address of a node for clients.
@@ -838,8 +845,8 @@ fn node_program(
     ]);
     flags.extend(membership.map(str::to_owned));
     flags.extend(more.iter().cloned());
-    let (name, folder) = (format!("node{node}"), place.join(format!("node{node}")));
-    Program::new(name, "raft-node", folder, flags).on(host)
+    let (name, directory) = (format!("node{node}"), place.join(format!("node{node}")));
+    Program::new(name, "raft-node", directory, flags).on(host)
 }
 
 fn replicator_program(
@@ -862,8 +869,8 @@ fn replicator_program(
     ]);
     let number = node.to_string();
     flags.extend(more.iter().map(|flag| flag.replace("{node}", &number)));
-    let (name, folder) = (format!("q4node{node}"), place.join(format!("q4node{node}")));
-    Program::new(name, "raft-replicator", folder, flags).on(host)
+    let (name, directory) = (format!("q4node{node}"), place.join(format!("q4node{node}")));
+    Program::new(name, "raft-replicator", directory, flags).on(host)
 }
 
 fn reached_by_peers(host: Option<&Host>, port: u16) -> String {

@@ -16,16 +16,16 @@ pub const BASE_IMAGE: &str = "RAFT_TEST_BASE_IMAGE";
 /// The base image in the Dockerfile.
 const DEFAULT_BASE_IMAGE: &str = "gcr.io/distroless/cc-debian12:nonroot";
 
-/// A containerd with data, state and socket in a temporary folder.
+/// A containerd with data, state and socket in a temporary directory.
 #[derive(Debug)]
 pub struct Containerd {
     tools: Tools,
     base_image: String,
     containers: Vec<String>,
     images: Vec<String>,
-    // Dropped after the containers, and before the folder that it writes into.
+    // Dropped after the containers, and before the directory that it writes into.
     daemon: Process,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 #[derive(Debug)]
@@ -50,14 +50,14 @@ impl Containerd {
     pub async fn start() -> Self {
         let base_image = std::env::var(BASE_IMAGE).unwrap_or_else(|_| DEFAULT_BASE_IMAGE.into());
         let tools = Tools::find(&base_image).await;
-        let folder = tempfile::tempdir().expect("cannot make a temporary folder");
-        let place = folder.path().display();
+        let directory = tempfile::tempdir().expect("cannot make a temporary directory");
+        let place = directory.path().display();
         let configuration = format!(
             "version = 2\nroot = '{place}/root'\nstate = '{place}/state'\n\
              disabled_plugins = ['io.containerd.grpc.v1.cri']\n[grpc]\naddress = '{place}/socket'\n"
         );
-        let file = folder.path().join("config.toml");
-        fs::write(&file, configuration).expect("the temporary folder can be written");
+        let file = directory.path().join("config.toml");
+        fs::write(&file, configuration).expect("the temporary directory can be written");
         let file = file.display().to_string();
         let daemon = Process::spawn("containerd", &tools.containerd, &["--config", &file]);
         let this = Self {
@@ -66,7 +66,7 @@ impl Containerd {
             containers: vec![],
             images: vec![],
             daemon,
-            folder,
+            directory,
         };
         eventually("containerd to answer", async || {
             let finished = this.ctr(&["version"]).await;
@@ -85,9 +85,9 @@ impl Containerd {
     pub async fn build(&mut self, target: &str) -> (String, serde_json::Value) {
         let image = format!("localhost/{target}:test-{}", std::process::id());
         self.images.push(image.clone());
-        let stage = self.folder.path().join("build");
+        let stage = self.directory.path().join("build");
         let archive = self
-            .folder
+            .directory
             .path()
             .join(format!("{target}.tar"))
             .display()
@@ -131,12 +131,12 @@ impl Containerd {
         command: &[&str],
     ) -> Container {
         self.containers.push(name.to_owned());
-        let pid_file = self.folder.path().join(format!("{name}.pid"));
+        let pid_file = self.directory.path().join(format!("{name}.pid"));
         let mut arguments = self.with_address(&["run", "--rm", "--net-host", "--pid-file"]);
         arguments.push(pid_file.display().to_string());
         arguments.extend([
             "--fifo-dir".into(),
-            self.folder.path().join("fifo").display().to_string(),
+            self.directory.path().join("fifo").display().to_string(),
         ]);
         for (variable, value) in environment {
             arguments.extend(["--env".into(), format!("{variable}={value}")]);
@@ -176,7 +176,7 @@ impl Containerd {
     fn with_address(&self, arguments: &[&str]) -> Vec<String> {
         let mut all = vec![
             "--address".to_owned(),
-            self.folder.path().join("socket").display().to_string(),
+            self.directory.path().join("socket").display().to_string(),
         ];
         all.extend(arguments.iter().map(|&argument| argument.to_owned()));
         all
@@ -235,7 +235,7 @@ impl Tools {
 }
 
 fn place_programs(stage: &Path) {
-    fs::create_dir_all(stage).expect("the temporary folder can be written");
+    fs::create_dir_all(stage).expect("the temporary directory can be written");
     for program in ["raft-replicator", "raftctl"] {
         let (from, to) = (binaries::path(program), stage.join(program));
         if !to.exists() {

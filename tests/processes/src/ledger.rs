@@ -43,8 +43,8 @@ impl Python {
                 succeeds(Command::new(interpreter).args(["-c", "import grpc, google.protobuf"]))
             })
             .ok_or("no python3 has gRPC: install python3-grpcio")?;
-        let messages = tempfile::tempdir().map_err(|error| format!("cannot make a folder: {error}"))?;
-        let made = Command::new(folder().join("generate"))
+        let messages = tempfile::tempdir().map_err(|error| format!("cannot make a directory: {error}"))?;
+        let made = Command::new(directory().join("generate"))
             .arg(messages.path())
             .output();
         let made = made.map_err(|error| format!("cannot run the ledger's generate: {error}"))?;
@@ -70,16 +70,16 @@ impl Python {
 
     /// The ledger script.
     pub fn script(&self) -> PathBuf {
-        folder().join("ledger.py")
+        directory().join("ledger.py")
     }
 
     /// The tests of the ledger.
     pub fn tests(&self) -> PathBuf {
-        folder().join("test_ledger.py")
+        directory().join("test_ledger.py")
     }
 }
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     binaries::workspace().join(Path::new("sdk/examples/ledger"))
 }
 

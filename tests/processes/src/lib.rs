@@ -1,4 +1,4 @@
-//! Helpers for the tests in `tests/`. They start the real programs on localhost with real data folders, kill and pause
+//! Helpers for the tests in `tests/`. They start the real programs on localhost with real data directories, kill and pause
 //! them, and check the acknowledgements of clients against the log of every replicator.
 //!
 //! - [`binaries`] builds the programs once per test run. [`process`] runs a program and captures its output. [`reaper`]

@@ -22,7 +22,7 @@ pub struct Machines {
     programs: BTreeMap<u32, Program>,
     // Files that the programs need while they run.
     _kind: Kind,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Machines {
@@ -30,14 +30,17 @@ impl Machines {
     /// Their data are on the volumes of their nodes, if there are any.
     ///
     /// # Panics
-    /// When no folder can be created.
+    /// When no directory can be created.
     pub fn beside(options: &mut Options, kind: Kind) -> Self {
-        let folder = tempfile::tempdir().expect("cannot make a temporary folder");
-        let url = format!("unix://{}/{{node}}", folder.path().display());
+        let directory = tempfile::tempdir().expect("cannot make a temporary directory");
+        let url = format!("unix://{}/{{node}}", directory.path().display());
         let flags = ["--executor", "state-machine", "--state-machine", &url];
         options.replicator_flags.extend(flags.map(str::to_owned));
         let program = |node: u32| {
-            let place = options.volumes.get(&node).map_or(folder.path(), PathBuf::as_path);
+            let place = options
+                .volumes
+                .get(&node)
+                .map_or(directory.path(), PathBuf::as_path);
             let data = place.join(format!("machine{node}"));
             let host = options.hosts.get(&node);
             let mut launcher = host.map(|host| host.launcher.clone()).unwrap_or_default();
@@ -62,7 +65,7 @@ impl Machines {
         Self {
             programs: (1..=options.nodes).map(program).collect(),
             _kind: kind,
-            _folder: folder,
+            _directory: directory,
         }
     }
 

@@ -75,7 +75,7 @@ impl Namespace {
         self.holder.id()
     }
 
-    /// The root folder, as this process sees it.
+    /// The root directory, as this process sees it.
     pub fn root(&self) -> PathBuf {
         format!("/proc/{}/root", self.holder()).into()
     }

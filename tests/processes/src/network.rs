@@ -34,7 +34,7 @@ pub struct Network {
     hub: Namespace,
     delays: Delays,
     relay: Option<Relay>,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl Network {
@@ -50,7 +50,7 @@ impl Network {
 
     fn try_make(nodes: u32, mebibytes: u32) -> Result<Self, String> {
         let hub = Namespace::network()?;
-        let folder = tempfile::tempdir().map_err(|error| format!("cannot make a folder: {error}"))?;
+        let directory = tempfile::tempdir().map_err(|error| format!("cannot make a directory: {error}"))?;
         hub.enter_network()?;
         hub.run(&["ip", "-batch", "-"], &hub_devices(nodes))?;
         let mut pods = BTreeMap::new();
@@ -58,7 +58,7 @@ impl Network {
             let pod = Namespace::network_and_mounts()?;
             hub.run(&["ip", "-batch", "-"], &link_to(node, pod.holder()))?;
             pod.run(&["ip", "-batch", "-"], &pod_devices(node))?;
-            mount(&pod, &disk(folder.path(), node), mebibytes)?;
+            mount(&pod, &disk(directory.path(), node), mebibytes)?;
             pods.insert(node, pod);
         }
         let network = Self {
@@ -66,7 +66,7 @@ impl Network {
             hub,
             delays: Delays::default(),
             relay: None,
-            folder,
+            directory,
         };
         // Checks that the kernel supports random packet loss.
         let mut losses = Losses::default();
@@ -100,7 +100,7 @@ impl Network {
 
     /// The mount point of each machine's disk, as its pod sees it.
     pub fn disks(&self) -> BTreeMap<u32, PathBuf> {
-        let place = |&node: &u32| (node, disk(self.folder.path(), node));
+        let place = |&node: &u32| (node, disk(self.directory.path(), node));
         self.pods.keys().map(place).collect()
     }
 
@@ -145,7 +145,7 @@ impl Network {
     }
 
     fn disk_from_outside(&self, node: u32) -> PathBuf {
-        self.from_outside(node, &disk(self.folder.path(), node))
+        self.from_outside(node, &disk(self.directory.path(), node))
     }
 
     /// Translates a path in a pod to a path for this process.
@@ -168,15 +168,15 @@ pub fn runtime() -> Runtime {
         .expect("a runtime can be started")
 }
 
-fn disk(folder: &Path, node: u32) -> PathBuf {
-    folder.join(format!("pod{node}"))
+fn disk(directory: &Path, node: u32) -> PathBuf {
+    directory.join(format!("pod{node}"))
 }
 
 fn mount(pod: &Namespace, disk: &Path, mebibytes: u32) -> Result<(), String> {
     fs::create_dir(disk).map_err(|error| format!("cannot make {}: {error}", disk.display()))?;
     let disk = disk
         .to_str()
-        .ok_or("the name of the temporary folder is not UTF-8")?;
+        .ok_or("the name of the temporary directory is not UTF-8")?;
     let options = format!("size={mebibytes}m,mode=0755");
     pod.run(
         &["mount", "-t", "tmpfs", "-o", &options, "raftlog-test", disk],

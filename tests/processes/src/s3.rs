@@ -1,4 +1,4 @@
-//! A real S3 server on loopback: versitygw, whose buckets are folders.
+//! A real S3 server on loopback: versitygw, whose buckets are directories.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -25,20 +25,20 @@ pub const SECRET: &str = "a-secret-of-the-test";
 #[derive(Debug)]
 pub struct S3 {
     program: PathBuf,
-    folder: PathBuf,
+    directory: PathBuf,
     port: u16,
     more: Vec<String>,
     process: Option<Process>,
 }
 
 impl S3 {
-    /// Starts a server for a cluster, with its buckets in `folder`. Skips the test if its binary is missing.
-    pub async fn start(cluster: &Cluster, folder: &Path, more: &[&str]) -> Self {
+    /// Starts a server for a cluster, with its buckets in `directory`. Skips the test if its binary is missing.
+    pub async fn start(cluster: &Cluster, directory: &Path, more: &[&str]) -> Self {
         let program = requirements::go_binary(PROGRAM);
-        std::fs::create_dir_all(folder.join(BUCKET)).expect("a bucket can be created");
+        std::fs::create_dir_all(directory.join(BUCKET)).expect("a bucket can be created");
         let mut server = Self {
             program,
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             port: cluster.spare_port(0),
             more: more.iter().map(|&flag| flag.to_owned()).collect(),
             process: None,
@@ -52,8 +52,8 @@ impl S3 {
         let address = format!("127.0.0.1:{}", self.port);
         let mut arguments = vec!["--port", &address, "--health", "/health"];
         arguments.extend(self.more.iter().map(String::as_str));
-        let folder = self.folder.display().to_string();
-        arguments.extend(["posix", &folder]);
+        let directory = self.directory.display().to_string();
+        arguments.extend(["posix", &directory]);
         let environment = [("ROOT_ACCESS_KEY", KEY), ("ROOT_SECRET_KEY", SECRET)];
         let process = Process::spawn_with("s3", &self.program, &arguments, &environment, Stdio::null());
         self.process = Some(process);
@@ -89,9 +89,9 @@ impl S3 {
         self.port
     }
 
-    /// The folder of the bucket.
+    /// The directory of the bucket.
     pub fn bucket(&self) -> PathBuf {
-        self.folder.join(BUCKET)
+        self.directory.join(BUCKET)
     }
 
     /// The variables that raftctl needs. Later pairs take precedence.

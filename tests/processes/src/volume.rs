@@ -11,7 +11,7 @@ use test_support::requirements;
 /// A mounted file system, which is unmounted when this is dropped.
 #[derive(Debug)]
 pub struct Volume {
-    folder: tempfile::TempDir,
+    directory: tempfile::TempDir,
     /// The image file of a disk that can be frozen.
     _image: Option<tempfile::NamedTempFile>,
 }
@@ -88,11 +88,11 @@ impl Volume {
 
     fn mount_from(arguments: &[&str], image: Option<tempfile::NamedTempFile>) -> Self {
         requirements::root("mount a file system");
-        let folder = tempfile::tempdir().expect("cannot make a folder to mount on");
-        let place = folder
+        let directory = tempfile::tempdir().expect("cannot make a directory to mount on");
+        let place = directory
             .path()
             .to_str()
-            .expect("temporary folders have plain names");
+            .expect("temporary directories have plain names");
         if let Err(why) = run("mount", &[arguments, &[place]].concat()) {
             if why.contains("unknown filesystem type") {
                 requirements::unsupported("the kernel lacks the file system");
@@ -100,14 +100,14 @@ impl Volume {
             requirements::skip(&format!("mount failed: {why}"));
         }
         Self {
-            folder,
+            directory,
             _image: image,
         }
     }
 
     /// The mount point.
     pub fn path(&self) -> &Path {
-        self.folder.path()
+        self.directory.path()
     }
 
     /// Fills the file system, except for less than `spare` bytes.
@@ -132,21 +132,21 @@ fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     }
 }
 
-/// The folders of volumes, by node number.
-pub fn folders(volumes: &BTreeMap<u32, Volume>) -> BTreeMap<u32, PathBuf> {
-    let folder = |(&node, volume): (&u32, &Volume)| (node, volume.path().to_owned());
-    volumes.iter().map(folder).collect()
+/// The directories of volumes, by node number.
+pub fn directories(volumes: &BTreeMap<u32, Volume>) -> BTreeMap<u32, PathBuf> {
+    let directory = |(&node, volume): (&u32, &Volume)| (node, volume.path().to_owned());
+    volumes.iter().map(directory).collect()
 }
 
-/// Fills the file system of `folder`, except for less than `spare` bytes.
+/// Fills the file system of `directory`, except for less than `spare` bytes.
 ///
 /// # Panics
-/// When the folder cannot be written to.
-pub fn fill(folder: &Path, spare: usize) {
+/// When the directory cannot be written to.
+pub fn fill(directory: &Path, spare: usize) {
     let mut file = File::options()
         .append(true)
         .create(true)
-        .open(ballast(folder))
+        .open(ballast(directory))
         .expect("cannot make the ballast");
     let mut chunk = vec![0xbb; 1 << 20];
     loop {
@@ -158,7 +158,7 @@ pub fn fill(folder: &Path, spare: usize) {
                 }
                 chunk.truncate(chunk.len() / 2);
             }
-            Err(error) => panic!("cannot fill {}: {error}", folder.display()),
+            Err(error) => panic!("cannot fill {}: {error}", directory.display()),
         }
     }
 }
@@ -167,33 +167,33 @@ pub fn fill(folder: &Path, spare: usize) {
 ///
 /// # Panics
 /// When nothing was filled.
-pub fn make_room(folder: &Path) {
-    fs::remove_file(ballast(folder)).expect("cannot remove the ballast");
+pub fn make_room(directory: &Path) {
+    fs::remove_file(ballast(directory)).expect("cannot remove the ballast");
 }
 
-/// Bytes that the files of a folder take on disk.
+/// Bytes that the files of a directory take on disk.
 ///
 /// # Panics
 /// When it cannot be listed.
-pub fn used(folder: &Path) -> u64 {
-    let files = fs::read_dir(folder).expect("the folder is there");
+pub fn used(directory: &Path) -> u64 {
+    let files = fs::read_dir(directory).expect("the directory is there");
     // A file may be removed meanwhile.
     let sizes = files.filter_map(|file| file.and_then(|file| file.metadata()).ok());
     sizes.map(|file| file.blocks() * 512).sum()
 }
 
-/// The files of a folder with their sizes on disk, for error messages.
+/// The files of a directory with their sizes on disk, for error messages.
 ///
 /// # Panics
 /// When it cannot be listed.
-pub fn files(folder: &Path) -> BTreeMap<PathBuf, u64> {
-    let files = fs::read_dir(folder).expect("the folder is there").flatten();
+pub fn files(directory: &Path) -> BTreeMap<PathBuf, u64> {
+    let files = fs::read_dir(directory).expect("the directory is there").flatten();
     let sized = files.filter_map(|file| Some((file.path(), file.metadata().ok()?.blocks() * 512)));
     sized.collect()
 }
 
-fn ballast(folder: &Path) -> PathBuf {
-    folder.join("ballast")
+fn ballast(directory: &Path) -> PathBuf {
+    directory.join("ballast")
 }
 
 impl Drop for Frozen {

@@ -59,7 +59,7 @@ events! {
     RolledBack "fault: node restarted as the earlier version",
     NodeStarted "node: started",
     NodeStopped "node: stopped itself after a disk error",
-    NodeRefused "node: refused a damaged folder",
+    NodeRefused "node: refused a corrupt directory",
     Compared "node: running hash compared on demand",
     MinorityStopped "node: stopped in the minority",
     NodeSuspect "node: came back with a suspect tail",
@@ -93,7 +93,7 @@ events! {
     LevelRewound "level: rewound with its entry",
     LevelFromSnapshot "level: came with a leader's snapshot",
     LeftBehind "level: member of the earlier version left behind",
-    VersionRefused "level: folder refused by the earlier version",
+    VersionRefused "level: directory refused by the earlier version",
     LogTruncated "log: tail replaced",
     LogShortened "log: unsynced tail lost in a crash",
     Conflicted "log: conflict answered with a hint",
@@ -152,7 +152,7 @@ events! {
     MachineQueried "state machine: register read",
     ReplicatorStarted "replicator: started",
     ReplicatorStopped "replicator: stopped itself after a disk error",
-    ReplicatorRefused "replicator: refused a damaged folder",
+    ReplicatorRefused "replicator: refused a corrupt directory",
 }
 
 /// The count of each event.

@@ -8,9 +8,9 @@ use raftlog_storage::{Disk, DiskError, DiskErrorKind, Op, OpId, Outcome};
 use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
-/// Damage to the content of a disk.
+/// Corruption to the content of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Damage {
+pub(crate) enum Corruption {
     None,
     /// A process has to detect it at startup, and may refuse to start.
     Evident,
@@ -28,7 +28,7 @@ pub(crate) struct QueuedDisk {
     fails_next: bool,
     /// Whether an operation has failed since the process started, which allows the process to stop.
     pub(crate) has_failed: bool,
-    pub(crate) damage: Damage,
+    pub(crate) corruption: Corruption,
 }
 
 /// The result of the next operation.
@@ -48,7 +48,7 @@ impl QueuedDisk {
             stalled_until: Time(0),
             fails_next: false,
             has_failed: false,
-            damage: Damage::None,
+            corruption: Corruption::None,
         }
     }
 
@@ -59,19 +59,19 @@ impl QueuedDisk {
         self.free_at
     }
 
-    pub(crate) fn is_damaged(&self) -> bool {
-        self.damage > Damage::None
+    pub(crate) fn is_corrupt(&self) -> bool {
+        self.corruption > Corruption::None
     }
 
-    /// Records damage in addition to earlier damage.
-    pub(crate) fn damage(&mut self, damage: Damage) {
-        self.damage = self.damage.max(damage);
+    /// Records corruption in addition to earlier corruption.
+    pub(crate) fn corrupt(&mut self, corruption: Corruption) {
+        self.corruption = self.corruption.max(corruption);
     }
 
     /// Deletes all files.
     pub(crate) fn wipe(&mut self) {
         self.content.wipe();
-        self.damage = Damage::None;
+        self.corruption = Corruption::None;
     }
 
     /// Number of operations in the queue.

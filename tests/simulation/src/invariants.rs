@@ -87,9 +87,9 @@ struct SeenLog {
     supports: Option<FeatureLevel>,
     /// The last entry that a snapshot replaces.
     base: LogIndex,
-    /// Terms of the entries that were on disk before it was damaged, until as many entries are on disk again. They still count as
+    /// Terms of the entries that were on disk before it was corrupt, until as many entries are on disk again. They still count as
     /// acknowledged, because the member does not vote for a candidate that lacks them.
-    damaged: Vec<Term>,
+    corrupt: Vec<Term>,
 }
 
 impl SeenLog {
@@ -108,15 +108,15 @@ impl SeenLog {
 
     /// The last entry that the member has acknowledged.
     fn acknowledged(&self) -> (Term, LogIndex) {
-        let lost = self.damaged.len() as u64;
+        let lost = self.corrupt.len() as u64;
         self.position(self.persisted)
-            .max((term_at(&self.damaged, lost).unwrap_or(0), lost))
+            .max((term_at(&self.corrupt, lost).unwrap_or(0), lost))
     }
 
     /// Whether the member has acknowledged an entry.
     fn has_acknowledged(&self, index: LogIndex, term: Term) -> bool {
         let is_persisted = self.persisted >= index && self.term_at(index) == Some(term);
-        is_persisted || term_at(&self.damaged, index) == Some(term)
+        is_persisted || term_at(&self.corrupt, index) == Some(term)
     }
 }
 
@@ -421,7 +421,7 @@ impl Invariants {
             operation_index: entry.operation_index,
             running_hash: entry.running_hash,
         });
-        // The base is 0 if the snapshot was damaged and the log is still complete.
+        // The base is 0 if the snapshot was corrupt and the log is still complete.
         demand(
             base.index == 0 || expected == Some(*base),
             "snapshots contain committed entries",
@@ -482,14 +482,14 @@ impl Invariants {
     ) {
         let log = self.logs.entry(member).or_default();
         log.persisted = through;
-        if through >= log.damaged.len() as u64 {
-            log.damaged.clear();
+        if through >= log.corrupt.len() as u64 {
+            log.corrupt.clear();
         }
         let seen = self.executions.entry(node).or_default();
         seen.persisted = seen.persisted.max(operations);
     }
 
-    /// Durability: after a restart a member still has its persisted entries. `kept` is the last unchanged entry. After damage to the disk,
+    /// Durability: after a restart a member still has its persisted entries. `kept` is the last unchanged entry. After corruption to the disk,
     /// entries may be missing, or replaced entries may reappear, but only if the member `is_aware` of it and does not vote based on its log.
     pub fn restarted(&mut self, member: MemberId, kept: LogIndex, is_aware: bool) -> Verdict {
         let log = self.logs.entry(member).or_default();
@@ -498,9 +498,9 @@ impl Invariants {
         let persisted = log.persisted;
         // It no longer knows about committed entries that were not on its disk.
         log.commit = log.commit.min(persisted).min(kept);
-        if kept < persisted && log.damaged.len() < log.terms.len() {
-            log.damaged.clone_from(&log.terms);
-            log.damaged
+        if kept < persisted && log.corrupt.len() < log.terms.len() {
+            log.corrupt.clone_from(&log.terms);
+            log.corrupt
                 .truncate(usize::try_from(persisted).unwrap_or(usize::MAX));
         }
         log.terms.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
@@ -1084,9 +1084,9 @@ mod tests {
         );
     }
 
-    /// A member that lost an acknowledged entry to a damaged disk does not vote for a candidate that lacks it.
+    /// A member that lost an acknowledged entry to a corrupt disk does not vote for a candidate that lacks it.
     #[test]
-    fn entry_counts_as_acknowledged_after_damage_to_the_disk() {
+    fn entry_counts_as_acknowledged_after_corruption_to_the_disk() {
         let mut seen = cluster(&[1, 1], 1);
         seen.persisted(member(3), 3, 1, 0);
         seen.restarted(member(2), 1, true).unwrap();
@@ -1111,10 +1111,10 @@ mod tests {
         assert_eq!(violated(seen.restarted(member(3), 1, false)), "durability");
     }
 
-    /// The last batch of a log replaced entries with committed entries of a later leader. After damage to this batch, the replaced
-    /// entries reappear. This is valid if the member is aware of the damage.
+    /// The last batch of a log replaced entries with committed entries of a later leader. After corruption to this batch, the replaced
+    /// entries reappear. This is valid if the member is aware of the corruption.
     #[test]
-    fn replaced_entries_may_reappear_after_damage_to_the_disk() {
+    fn replaced_entries_may_reappear_after_corruption_to_the_disk() {
         let mut seen = cluster(&[1, 2], 2);
         seen.committed(member(3), 2, 2).unwrap();
         seen.restarted(member(3), 1, true).unwrap();

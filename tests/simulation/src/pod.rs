@@ -46,7 +46,7 @@ pub(crate) struct Pod {
     pub(crate) is_to_be_forged: bool,
     /// The last entry of a forged log.
     pub(crate) forged: Option<LogIndex>,
-    /// The former member ID of a node that was removed from the cluster. Its data are kept in another folder.
+    /// The former member ID of a node that was removed from the cluster. Its data are kept in another directory.
     pub(crate) removed: Option<MemberId>,
     /// Whether the pod stays stopped.
     pub(crate) is_given_up: bool,

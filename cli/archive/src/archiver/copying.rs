@@ -10,7 +10,7 @@ use crate::{
     chain::{Chain, Object},
     error::Error,
     names,
-    object::{Head, Kind, Place},
+    object::{ArchivePosition, Head, Kind},
     objects::Created,
     segment::Operation,
     source::{Next, Operations as _, Source},
@@ -35,7 +35,7 @@ pub(super) struct Copying<'a, S> {
 }
 
 impl<'a, S: Source> Copying<'a, S> {
-    pub(super) fn new(session: &'a Session<'a, S>, end: Place) -> Self {
+    pub(super) fn new(session: &'a Session<'a, S>, end: ArchivePosition) -> Self {
         Self {
             session,
             chain: Chain::new(
@@ -51,7 +51,7 @@ impl<'a, S: Source> Copying<'a, S> {
     }
 
     /// The last archived operation.
-    pub(super) fn end(&self) -> Place {
+    pub(super) fn end(&self) -> ArchivePosition {
         self.chain.end()
     }
 
@@ -114,7 +114,7 @@ impl<'a, S: Source> Copying<'a, S> {
                 return Ok(Some(ended));
             }
             let operation = Operation {
-                place: Place {
+                place: ArchivePosition {
                     index: operation.index,
                     running_hash: operation.running_hash,
                 },
@@ -232,7 +232,7 @@ impl<'a, S: Source> Copying<'a, S> {
         };
         self.chain
             .advance(&head, wall())
-            .map_err(|why| store.damaged(&name, &why))?;
+            .map_err(|why| store.corrupt(&name, &why))?;
         self.session
             .set_size(self.session.bytes.get().saturating_add(head.object_bytes()));
         self.session.archived.send_replace(head.after.index);

@@ -5,7 +5,7 @@ use std::{cell::Cell, time::Duration};
 use tokio::time::Instant;
 
 use super::Session;
-use crate::{error::Error, object::Place, snapshot::Pending, source::Source};
+use crate::{error::Error, object::ArchivePosition, snapshot::Pending, source::Source};
 
 /// How long a gap waits for a replicator that may hold its operations. Nothing is archived meanwhile.
 const GRACE: Duration = Duration::from_mins(5);
@@ -26,9 +26,9 @@ impl Patience {
 /// A gap that may be written.
 pub(super) struct Gap {
     /// The last operation that all replicators have dropped, if that is known and before the snapshot.
-    pub(super) dropped: Option<Place>,
+    pub(super) dropped: Option<ArchivePosition>,
     /// The snapshot in the archive from which the cluster can be restored again.
-    pub(super) snapshot: Place,
+    pub(super) snapshot: ArchivePosition,
 }
 
 impl<S: Source> Session<'_, S> {
@@ -52,7 +52,7 @@ impl<S: Source> Session<'_, S> {
     }
 
     /// Fails while a replicator may hold the operation `next`.
-    async fn last_dropped(&self, next: u64) -> Result<Option<Place>, Error> {
+    async fn last_dropped(&self, next: u64) -> Result<Option<ArchivePosition>, Error> {
         let dropped = self.source.dropped(self.cluster, next).await;
         let Some(doubt) = dropped.doubt else {
             return Ok(dropped.last);

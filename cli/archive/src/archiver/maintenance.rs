@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Backoff, Copying, Event, RETRY_DELAYS, Session, presence};
 use crate::{
     error::Error,
-    object::Place,
+    object::ArchivePosition,
     retention,
     snapshot::{self, Pending},
     source::Source,
@@ -106,7 +106,7 @@ impl<S: Source> Session<'_, S> {
         Ok(())
     }
 
-    async fn check_history(&self, snapshot: Place) -> Result<(), Error> {
+    async fn check_history(&self, snapshot: ArchivePosition) -> Result<(), Error> {
         let contents = self.store.contents(self.cluster).await?;
         if snapshot::matches_log(self.store, self.cluster, &contents, snapshot).await? {
             return Ok(());

@@ -22,7 +22,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::{error::Error, object::Place, source::Source, store::Store};
+use crate::{error::Error, object::ArchivePosition, source::Source, store::Store};
 use copying::Copying;
 use gap::Patience;
 
@@ -49,15 +49,15 @@ pub struct Settings {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A session began, and continues after this operation of the cluster.
-    Begun(u64, Place),
+    Begun(u64, ArchivePosition),
     /// Length of all objects of the cluster in the archive.
     Size(u64),
     /// The archive has all operations up to this position.
-    Archived(Place),
+    Archived(ArchivePosition),
     /// The operations from the first to the second are in no archive, because the cluster dropped them too early.
     Missed(u64, u64),
     /// The archive has a snapshot at this operation.
-    Snapshot(Place),
+    Snapshot(ArchivePosition),
     /// There is no new snapshot for this reason. It will be tried again.
     NoSnapshot(Error),
     /// This number of objects was deleted, because no restore within the retention period needs them. It may be 0.

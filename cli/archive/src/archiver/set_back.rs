@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use crate::{
     error::Error,
-    object::Place,
+    object::ArchivePosition,
     source::{Next, Operations as _, Source},
     store::Store,
 };
@@ -13,8 +13,8 @@ use crate::{
 pub(super) async fn check(
     source: &impl Source,
     store: &Store,
-    (cluster, committed): (u64, Place),
-    end: Place,
+    (cluster, committed): (u64, ArchivePosition),
+    end: ArchivePosition,
 ) -> Result<(), Error> {
     let is_set_back = match committed.index.cmp(&end.index) {
         Ordering::Greater => false,

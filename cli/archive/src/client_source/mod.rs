@@ -19,7 +19,7 @@ use tonic::{Status, Streaming};
 
 use crate::{
     error::Error,
-    object::Place,
+    object::ArchivePosition,
     source::{Data, Dropped, Source, Taken},
 };
 use log_reader::{LogReader, Reading};
@@ -75,13 +75,13 @@ impl Source for ClusterSource {
     type Operations = LogReader;
     type Data = Download;
 
-    async fn cluster(&self) -> Result<(u64, Place), Error> {
+    async fn cluster(&self) -> Result<(u64, ArchivePosition), Error> {
         // Without any node, the known replicators may still serve the log.
         if let Ok(found) = self.finder.find().await {
             *self.lock() = found;
         }
         let status = self.replicators().any_status().await?;
-        let committed = Place {
+        let committed = ArchivePosition {
             index: status.commit_index,
             running_hash: status.commit_hash,
         };
@@ -130,7 +130,7 @@ impl Source for ClusterSource {
             stream: None,
         };
         let taken = Taken {
-            place: Place {
+            place: ArchivePosition {
                 index: response.index,
                 running_hash: response.running_hash,
             },

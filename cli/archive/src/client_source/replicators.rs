@@ -7,7 +7,7 @@ use raftlog_client::{Endpoint, OperationLog};
 use raftlog_proto::v1::GetLogStatusResponse;
 
 use super::{STATUS_TIMEOUT, temporary};
-use crate::{error::Error, object::Place, objects::Answer, source::Dropped};
+use crate::{error::Error, object::ArchivePosition, objects::Answer, source::Dropped};
 
 /// Finds the replicators of a cluster, which change with its members.
 pub trait Finder: Debug + Send + Sync {
@@ -79,7 +79,7 @@ fn dropped(
                     "the replicator at {replicator} holds it, and did not send it"
                 ));
             }
-            Ok(status) if status.dropped_index >= next => places.push(Place {
+            Ok(status) if status.dropped_index >= next => places.push(ArchivePosition {
                 index: status.dropped_index,
                 running_hash: status.dropped_hash,
             }),

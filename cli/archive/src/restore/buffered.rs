@@ -1,7 +1,7 @@
 //! Joins consecutive writes, because a sync of each would take most of the time of a restore.
 //!
 //! Operations keep their order, and none succeeds after a write has failed. So all data are durable once the identity is written, and the
-//! folder belongs to no node before that.
+//! directory belongs to no node before that.
 
 use bytes::Bytes;
 use raftlog_storage::{Disk, DiskError, FileName, Op, Outcome};
@@ -59,8 +59,8 @@ impl Disk for Buffered<'_> {
         Ok(Outcome::Done)
     }
 
-    fn folder(&self) -> String {
-        self.disk.folder()
+    fn directory(&self) -> String {
+        self.disk.directory()
     }
 
     fn is_overwritten_in_place(&mut self, file: FileName) -> bool {
@@ -76,8 +76,8 @@ mod tests {
 
     #[test]
     fn writes_keep_their_order_and_a_failure_lasts() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut disk = FileDisk::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = FileDisk::open(directory.path()).unwrap();
         let mut disk = Buffered::new(&mut disk);
         let (file, missing) = (FileName::named("file"), FileName::named("missing"));
         let write = |file, offset, data: &'static str| Op::Write {
@@ -101,6 +101,6 @@ mod tests {
         for op in [Op::List, write(file, 0, "Z"), create] {
             assert!(disk.execute(&op).is_err(), "{op:?}");
         }
-        assert_eq!(std::fs::read(folder.path().join("file")).unwrap(), b"aXcd");
+        assert_eq!(std::fs::read(directory.path().join("file")).unwrap(), b"aXcd");
     }
 }

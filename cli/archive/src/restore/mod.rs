@@ -1,15 +1,15 @@
-//! Restores the data folder of a node from an archive.
+//! Restores the data directory of a node from an archive.
 //!
-//! The folder looks like that of a member that was recovered: its identity names the archived cluster, and the next start of the node
-//! appends the first entry of the new cluster. The identity is written last. Until then the folder belongs to no node, and a node that finds
+//! The directory looks like that of a member that was recovered: its identity names the archived cluster, and the next start of the node
+//! appends the first entry of the new cluster. The identity is written last. Until then the directory belongs to no node, and a node that finds
 //! a log in it refuses it.
 //!
 //! State machines get the newest snapshot up to the target, and the operations after it to apply. The executors `log`, `http` and `exec`
-//! have no state of their own, and must not repeat what the restored operations did outside. For them the folder contains the latest
+//! have no state of their own, and must not repeat what the restored operations did outside. For them the directory contains the latest
 //! operations, marked as executed, after a snapshot that stands for all earlier operations.
 
 mod buffered;
-mod folder;
+mod directory;
 mod history;
 mod target;
 
@@ -26,7 +26,7 @@ use raftlog_storage::{Disk, snapshots::Manifest as NodeManifest};
 use crate::{
     error::Error,
     names::{self, SnapshotName},
-    object::{Head, Place},
+    object::{ArchivePosition, Head},
     operations,
     segment::Operation,
     snapshot::{self, Manifest, Metadata, PART_BYTES},
@@ -34,7 +34,7 @@ use crate::{
     survey::{Flaw, Survey},
 };
 use buffered::Buffered;
-use folder::Folder;
+use directory::Directory;
 use target::Choice;
 pub use target::Target;
 
@@ -46,7 +46,7 @@ pub struct Restore<'a> {
     /// The archived cluster.
     pub cluster: u64,
     /// The last operation that is restored.
-    pub target: Place,
+    pub target: ArchivePosition,
     /// The term of that operation.
     pub term: u64,
     /// When the archiver received it; `None` if it is known from a snapshot only.
@@ -55,7 +55,7 @@ pub struct Restore<'a> {
     pub last: u64,
     /// The target is a time after that of the last operation in the archive.
     pub is_after_end: bool,
-    /// One line for each missing or damaged object that was found, and that this restore does without.
+    /// One line for each missing or corrupt object that was found, and that this restore does without.
     pub problems: Vec<String>,
     /// The first operation that may be restored for clients to read.
     first: u64,
@@ -168,7 +168,7 @@ impl<'a> Restore<'a> {
         Some(&self.nearest).filter(|snapshot| snapshot.metadata.place.index <= self.target.index)
     }
 
-    /// Writes the data folder of `node`, which must be empty. `seen` is called with the length of each object that was read.
+    /// Writes the data directory of `node`, which must be empty. `seen` is called with the length of each object that was read.
     pub async fn write(
         &self,
         disk: &mut dyn Disk,
@@ -181,22 +181,22 @@ impl<'a> Restore<'a> {
             member: MemberId::random(random),
         };
         let mut disk = Buffered::new(disk);
-        let mut folder = Folder::create(&mut disk, restored.member)?;
-        let after = self.log_begins_after(folder.volume_bytes()?);
+        let mut directory = Directory::create(&mut disk, restored.member)?;
+        let after = self.log_begins_after(directory.volume_bytes()?);
         if self.is_replayed() {
             if let Some(base) = self.base() {
-                self.copy_snapshot(&mut folder, base, seen).await?;
+                self.copy_snapshot(&mut directory, base, seen).await?;
             }
-            self.copy_operations(&mut folder, after, seen).await?;
+            self.copy_operations(&mut directory, after, seen).await?;
         } else {
-            self.write_executed(&mut folder, after).await?;
-            folder.begin_executed(self.target.index);
-            self.copy_operations(&mut folder, after, seen).await?;
-            folder.end_executed(self.target)?;
+            self.write_executed(&mut directory, after).await?;
+            directory.begin_executed(self.target.index);
+            self.copy_operations(&mut directory, after, seen).await?;
+            directory.end_executed(self.target)?;
         }
         let parent = ClusterId::new(self.cluster)
-            .ok_or_else(|| Error::lasting("the archive belongs to no cluster: its folder is named 0"))?;
-        folder.finish(restored, parent, node)?;
+            .ok_or_else(|| Error::lasting("the archive belongs to no cluster: its directory is named 0"))?;
+        directory.finish(restored, parent, node)?;
         Ok(restored)
     }
 
@@ -210,7 +210,7 @@ impl<'a> Restore<'a> {
     }
 
     /// Writes a snapshot of an executor without state after the operation `index`, if there is such an operation.
-    async fn write_executed(&self, folder: &mut Folder<'_>, index: u64) -> Result<(), Error> {
+    async fn write_executed(&self, directory: &mut Directory<'_>, index: u64) -> Result<(), Error> {
         let (at, term) = match index {
             0 => return Ok(()),
             _ if index == self.target.index => (self.target, self.term),
@@ -250,21 +250,21 @@ impl<'a> Restore<'a> {
             term,
             state_bytes,
             cluster: self.cluster,
-            member: folder.member().get(),
+            member: directory.member().get(),
         };
-        let manifest = folder::manifest(
+        let manifest = directory::manifest(
             last,
             metadata.encode(),
             (data.len() as u64, crc32fast::hash(&data)),
         );
-        let mut receiving = folder.receive(manifest)?;
+        let mut receiving = directory.receive(manifest)?;
         receiving.push(&data)?;
         receiving.finish()
     }
 
     async fn copy_snapshot(
         &self,
-        folder: &mut Folder<'_>,
+        directory: &mut Directory<'_>,
         base: &Archived,
         seen: &mut dyn FnMut(u64),
     ) -> Result<(), Error> {
@@ -276,8 +276,8 @@ impl<'a> Restore<'a> {
             ..
         } = base.manifest;
         let manifest: NodeManifest =
-            folder::manifest(LogPosition { index, term }, base.metadata.encode(), (bytes, crc));
-        let mut receiving = folder.receive(manifest)?;
+            directory::manifest(LogPosition { index, term }, base.metadata.encode(), (bytes, crc));
+        let mut receiving = directory.receive(manifest)?;
         let mut parts = snapshot::parts(self.store, (self.cluster, base.name), &base.manifest);
         while let Some(part) = parts.try_next().await.map_err(of_snapshot)? {
             receiving.push(&part)?;
@@ -287,8 +287,9 @@ impl<'a> Restore<'a> {
     }
 
     /// The position of the base, or else the start of the log.
-    fn start(&self) -> Place {
-        self.base().map_or(Place::default(), |base| base.metadata.place)
+    fn start(&self) -> ArchivePosition {
+        self.base()
+            .map_or(ArchivePosition::default(), |base| base.metadata.place)
     }
 
     /// Length of the objects that [`Restore::write`] reads at most.
@@ -305,14 +306,14 @@ impl<'a> Restore<'a> {
     /// Checks that the operations lead from the base to the target, and appends those that follow `after`.
     async fn copy_operations(
         &self,
-        folder: &mut Folder<'_>,
+        directory: &mut Directory<'_>,
         after: u64,
         seen: &mut dyn FnMut(u64),
     ) -> Result<(), Error> {
         let mut take = |head: &Head, mut operations: Vec<Operation>| {
             operations.retain(|operation| operation.place.index > after);
             if !operations.is_empty() {
-                folder.append(operations)?;
+                directory.append(operations)?;
             }
             seen(head.object_bytes());
             Ok(())
@@ -335,11 +336,11 @@ fn of_snapshot(error: Error) -> Error {
 
 async fn read_snapshot(store: &Store, cluster: u64, name: SnapshotName) -> Result<Archived, Error> {
     let (head, manifest) = snapshot::read_manifest(store, cluster, name).await?;
-    let damaged = |why| store.damaged(&names::manifest(cluster, name), why);
+    let corrupt = |why| store.corrupt(&names::manifest(cluster, name), why);
     let metadata =
-        snapshot::metadata(&manifest).ok_or_else(|| damaged("its metadata are of another version"))?;
+        snapshot::metadata(&manifest).ok_or_else(|| corrupt("its metadata are of another version"))?;
     if metadata.place != head.after || metadata.place.index > manifest.last_log_index {
-        return Err(damaged("its metadata are those of another snapshot"));
+        return Err(corrupt("its metadata are those of another snapshot"));
     }
     Ok(Archived {
         name,
@@ -363,7 +364,7 @@ async fn read_replicated_state(
     }
     decoder.finish().map_err(|error| {
         let name = names::manifest(cluster, base.name);
-        store.damaged(&name, &format!("its replicated state is {error}"))
+        store.corrupt(&name, &format!("its replicated state is {error}"))
     })
 }
 

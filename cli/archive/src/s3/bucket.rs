@@ -1,4 +1,4 @@
-//! A bucket of an S3 store, or a folder in it.
+//! A bucket of an S3 store, or a directory in it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +30,7 @@ use super::{
 /// How often, and how long, a failed request is sent again.
 const RETRIES: (usize, Duration) = (5, Duration::from_mins(1));
 
-/// A bucket, or a folder in it.
+/// A bucket, or a directory in it.
 #[derive(Debug)]
 pub(crate) struct Bucket {
     store: AmazonS3,
@@ -168,9 +168,9 @@ impl Objects for Bucket {
         })
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<(String, u64)>> {
+    fn list<'a>(&'a self, directory: &'a str) -> Answer<'a, Vec<(String, u64)>> {
         Box::pin(async move {
-            let found = self.store.list(Some(&self.path(folder)));
+            let found = self.store.list(Some(&self.path(directory)));
             let found = found.try_filter_map(async |object| {
                 Ok(self.name(&object.location).map(|name| (name, object.size)))
             });
@@ -188,7 +188,7 @@ impl Objects for Bucket {
         })
     }
 
-    fn folders(&self) -> Answer<'_, Vec<String>> {
+    fn directories(&self) -> Answer<'_, Vec<String>> {
         Box::pin(async {
             let prefix = Some(&self.prefix).filter(|prefix| !prefix.as_ref().is_empty());
             let found = self.store.list_with_delimiter(prefix).await;
@@ -196,7 +196,7 @@ impl Objects for Bucket {
             Ok(found
                 .common_prefixes
                 .iter()
-                .filter_map(|folder| self.name(folder))
+                .filter_map(|directory| self.name(directory))
                 .collect())
         })
     }

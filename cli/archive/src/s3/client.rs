@@ -29,7 +29,7 @@ const _: () = assert!(OBJECT_BYTES_MAX < ANSWER_BYTES_MAX as u64);
 pub(crate) struct Http(Client);
 
 impl Http {
-    /// Trusts the servers of the authorities in this file, or else those that the system trusts.
+    /// Trusts the servers of the CAs in this file, or else those that the system trusts.
     pub(crate) fn new(authorities: Option<&Path>) -> Result<Self, Error> {
         Self::build(Client::builder(), authorities)
     }

@@ -193,10 +193,10 @@ mod tests {
 
     #[test]
     fn credentials_are_found_in_the_usual_order() {
-        let folder = tempfile::tempdir().unwrap();
-        std::fs::create_dir(folder.path().join(".aws")).unwrap();
-        let home = folder.path().to_str().unwrap();
-        let path = folder.path().join(".aws/credentials");
+        let directory = tempfile::tempdir().unwrap();
+        std::fs::create_dir(directory.path().join(".aws")).unwrap();
+        let home = directory.path().to_str().unwrap();
+        let path = directory.path().join(".aws/credentials");
         assert!(
             credentials(&[("HOME", home)])
                 .unwrap_err()
@@ -234,8 +234,8 @@ mod tests {
 
     #[test]
     fn changed_file_is_used_at_once() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("credentials");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("credentials");
         let profile = |profile: &str| Profile {
             path: path.clone(),
             profile: profile.to_owned(),

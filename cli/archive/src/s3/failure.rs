@@ -45,7 +45,7 @@ impl Failure {
         let why = root.to_string();
         Self::new(match root.downcast_ref::<rustls::Error>() {
             Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                "its certificate is signed by an authority that is not trusted here: name a file with its CA in AWS_CA_BUNDLE"
+                "its certificate is signed by a CA that is not trusted here: name a file with its CA in AWS_CA_BUNDLE"
                     .to_owned()
             }
             Some(rustls::Error::InvalidCertificate(_)) => {

@@ -16,7 +16,7 @@ pub(crate) struct Settings {
     pub(crate) endpoint: Option<String>,
     /// Region of the bucket.
     pub(crate) region: String,
-    /// File with the certificate authorities of the server, instead of those that the system trusts.
+    /// File with the CAs of the server, instead of those that the system trusts.
     pub(crate) authorities: Option<PathBuf>,
     /// They sign the requests.
     pub(crate) credentials: Credentials,

@@ -13,7 +13,7 @@ use crate::{
     ahead,
     error::Error,
     names::{self, SnapshotName},
-    object::{Head, Kind, Place},
+    object::{ArchivePosition, Head, Kind},
     operations::place_at,
     store::{Contents, Store},
 };
@@ -22,9 +22,9 @@ pub(crate) use upload::Pending;
 /// Length of all parts but the last.
 pub const PART_BYTES: usize = 8 << 20;
 
-/// The remedy for a damaged snapshot. Parts that stay would be used by the next snapshot of the same operation.
+/// The remedy for a corrupt snapshot. Parts that stay would be used by the next snapshot of the same operation.
 pub(crate) const REMEDY: &str =
-    "put back a copy of it, or move the whole folder of this snapshot out of the archive";
+    "put back a copy of it, or move the whole directory of this snapshot out of the archive";
 
 /// The body of a manifest, in JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ impl From<Parent> for ParentView {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metadata {
     /// The last operation.
-    pub place: Place,
+    pub place: ArchivePosition,
     /// The term of that operation.
     pub term: u64,
     /// Length of the executor's state.
@@ -96,7 +96,7 @@ impl Metadata {
         let (index, term) = (from.get_u64_le(), from.get_u64_le());
         let running_hash = from.get_u64_le();
         Some(Self {
-            place: Place { index, running_hash },
+            place: ArchivePosition { index, running_hash },
             term,
             state_bytes: from.get_u64_le(),
             cluster: from.get_u64_le(),
@@ -123,12 +123,12 @@ impl Metadata {
 }
 
 /// Whether a snapshot up to `place` belongs to the archived operations: they have the same running hash there. A node whose volume was set
-/// back may have sent another. Damaged objects decide nothing.
+/// back may have sent another. Corrupt objects decide nothing.
 pub async fn matches_log(
     store: &Store,
     cluster: u64,
     contents: &Contents,
-    place: Place,
+    place: ArchivePosition,
 ) -> Result<bool, Error> {
     let next = || contents.containing(place.index + 1);
     let Some(listed) = contents.containing(place.index).or_else(next) else {
@@ -151,13 +151,13 @@ pub async fn read_manifest(
 ) -> Result<(Head, Manifest), Error> {
     let path = names::manifest(cluster, name);
     let object = store.read(&path).await?;
-    let object = object.ok_or_else(|| store.damaged(&path, "it is missing"))?;
-    let (head, body) = Head::split(&object).map_err(|why| store.damaged(&path, &why))?;
+    let object = object.ok_or_else(|| store.corrupt(&path, "it is missing"))?;
+    let (head, body) = Head::split(&object).map_err(|why| store.corrupt(&path, &why))?;
     let manifest: Manifest = serde_json::from_slice(&body)
-        .map_err(|error| store.damaged(&path, &format!("it is not a manifest: {error}")))?;
+        .map_err(|error| store.corrupt(&path, &format!("it is not a manifest: {error}")))?;
     let named = (Kind::Snapshot, cluster, name.index, name.crc);
     if (head.kind, head.cluster, head.after.index, manifest.crc) != named {
-        return Err(store.damaged(&path, "it describes another snapshot: it was exchanged"));
+        return Err(store.corrupt(&path, "it describes another snapshot: it was exchanged"));
     }
     Ok((head, manifest))
 }
@@ -200,19 +200,19 @@ pub async fn read_part(
     let offset = (number * PART_BYTES) as u64;
     let path = names::data(cluster, name, offset);
     let part = store.read(&path).await?;
-    let part = part.ok_or_else(|| store.damaged(&path, "it is missing"))?;
+    let part = part.ok_or_else(|| store.corrupt(&path, "it is missing"))?;
     let expected = manifest.bytes.saturating_sub(offset).min(PART_BYTES as u64);
     if part.len() as u64 != expected {
         let why = format!("it has {} bytes instead of {expected}", part.len());
-        return Err(store.damaged(&path, &why));
+        return Err(store.corrupt(&path, &why));
     }
     if manifest.parts.get(number) != Some(&crc32fast::hash(&part)) {
-        return Err(store.damaged(&path, "its checksum does not match"));
+        return Err(store.corrupt(&path, "its checksum does not match"));
     }
     Ok(part)
 }
 
-/// Decodes the metadata in a manifest. `None` if they are damaged or of another version.
+/// Decodes the metadata in a manifest. `None` if they are corrupt or of another version.
 pub fn metadata(manifest: &Manifest) -> Option<Metadata> {
     let digits = manifest.metadata.as_bytes().chunks(2);
     let bytes = digits.map(|pair| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok());
@@ -226,7 +226,7 @@ mod tests {
     #[test]
     fn metadata_are_read_as_they_were_written() {
         let metadata_of = Metadata {
-            place: Place {
+            place: ArchivePosition {
                 index: 7,
                 running_hash: 11,
             },

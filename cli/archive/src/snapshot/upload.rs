@@ -10,7 +10,7 @@ use super::{Manifest, Metadata, PART_BYTES, ParentView, REMEDY, read_manifest};
 use crate::{
     error::Error,
     names::{self, SnapshotName},
-    object::{Head, Kind, Place, Times},
+    object::{ArchivePosition, Head, Kind, Times},
     objects::Created,
     source::{Data, Source, Taken},
     store::Store,
@@ -48,7 +48,7 @@ impl<D: Data> Pending<D> {
     }
 
     /// Its last operation.
-    pub(crate) fn place(&self) -> Place {
+    pub(crate) fn place(&self) -> ArchivePosition {
         self.taken.place
     }
 
@@ -76,7 +76,7 @@ impl<D: Data> Pending<D> {
         let manifest = manifest(&taken, parts, parent, is_in_log);
         let body = serde_json::to_vec(&manifest)
             .map_err(|error| Error::lasting(format!("cannot write a manifest: {error}")))?;
-        let before = Place {
+        let before = ArchivePosition {
             index: taken.place.index.saturating_sub(1),
             running_hash: 0,
         };
@@ -172,7 +172,7 @@ impl<'a> Upload<'a> {
             && self.store.read(&name).await? != Some(part)
         {
             let why = "it differs from the data of a new snapshot of the same operation";
-            return Err(self.store.damaged(&name, why).advising(REMEDY));
+            return Err(self.store.corrupt(&name, why).advising(REMEDY));
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Full stores, jumping clocks and damaged objects.
+//! Full stores, jumping clocks and corrupt objects.
 
 use super::*;
 use crate::{object::HEAD_BYTES, retention};
@@ -89,20 +89,20 @@ async fn jumps_of_the_clock_delete_nothing_and_leave_no_gap() {
 }
 
 #[tokio::test]
-async fn retention_does_not_rely_on_a_damaged_snapshot() {
+async fn retention_does_not_rely_on_a_corrupt_snapshot() {
     let (objects, store) = three_hours().await;
     let part = names::data(CLUSTER, store.contents(CLUSTER).await.unwrap().snapshots[1], 0);
-    objects.objects().insert(part.clone(), "damaged".into());
+    objects.objects().insert(part.clone(), "corrupt".into());
     let refused = retention::apply(&store, CLUSTER, 2 * HOUR).await.unwrap_err();
     assert!(refused.to_string().contains(&part), "{refused}");
     assert_eq!(verified(&store).await.0, 30);
 }
 
 #[tokio::test]
-async fn damaged_manifest_stops_neither_archiver_nor_retention() {
+async fn corrupt_manifest_stops_neither_archiver_nor_retention() {
     let (objects, store) = three_hours().await;
     let newest = names::manifest(CLUSTER, store.contents(CLUSTER).await.unwrap().snapshots[2]);
-    objects.objects().insert(newest, "damaged".into());
+    objects.objects().insert(newest, "corrupt".into());
     run(&Cluster::new(40, 1, "log"), &store, settings(true), || 4 * HOUR).await;
     retention::apply(&store, CLUSTER, 4 * HOUR).await.unwrap();
     assert_eq!(verified(&store).await, (10, 1, Vec::new()));
@@ -153,7 +153,7 @@ async fn chains_without_snapshots_are_not_offered() {
 }
 
 #[tokio::test]
-async fn damage_between_snapshot_and_target_is_refused_for_every_executor() {
+async fn corruption_between_snapshot_and_target_is_refused_for_every_executor() {
     for executor in ["log", "state-machine"] {
         let (objects, store) = store();
         for operations in [10, 20, 30] {
@@ -161,8 +161,8 @@ async fn damage_between_snapshot_and_target_is_refused_for_every_executor() {
         }
         let name = names::log(CLUSTER, 11);
         objects.flip(&name, 100);
-        let folder = tempfile::tempdir().unwrap();
-        let mut disk = FileDisk::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = FileDisk::open(directory.path()).unwrap();
         let restore = Restore::prepare(&store, CLUSTER, Target::Last).await.unwrap();
         let written = restore
             .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
@@ -173,7 +173,7 @@ async fn damage_between_snapshot_and_target_is_refused_for_every_executor() {
 }
 
 #[tokio::test]
-async fn damage_before_the_snapshot_prevents_only_a_restore_with_history() {
+async fn corruption_before_the_snapshot_prevents_only_a_restore_with_history() {
     let (objects, store) = store();
     for operations in [10, 20] {
         archive(&Cluster::new(operations, 1, "log"), &store).await;
@@ -185,8 +185,8 @@ async fn damage_before_the_snapshot_prevents_only_a_restore_with_history() {
         }
         let name = names::log(CLUSTER, 1);
         let whole = objects.objects().remove(&name).unwrap();
-        let folder = tempfile::tempdir().unwrap();
-        let mut disk = FileDisk::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = FileDisk::open(directory.path()).unwrap();
         let written = restore
             .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
             .await;

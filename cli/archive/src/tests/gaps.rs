@@ -1,6 +1,6 @@
 //! Operations that replicators have dropped.
 
-use super::{damage::offered, faults::run, *};
+use super::{corruption::offered, faults::run, *};
 
 /// The replicators hold the operations from 25 to 30, and say so.
 fn compacted() -> Cluster {

@@ -1,7 +1,7 @@
 //! Snapshots and the log belong together: the archiver writes no snapshot without its operations, and none of another history.
 
 use super::{
-    damage::offered,
+    corruption::offered,
     faults::{HOUR, live, run, target, three_hours},
     *,
 };
@@ -80,7 +80,7 @@ async fn snapshot_shows_that_the_last_segments_are_missing() {
 }
 
 #[tokio::test]
-async fn damaged_part_without_its_manifest_is_not_published_again() {
+async fn corrupt_part_without_its_manifest_is_not_published_again() {
     let (objects, store) = three_hours().await;
     let newest = store.contents(CLUSTER).await.unwrap().snapshots[2];
     let (part, manifest) = (names::data(CLUSTER, newest, 0), names::manifest(CLUSTER, newest));
@@ -88,20 +88,24 @@ async fn damaged_part_without_its_manifest_is_not_published_again() {
     objects.objects().remove(&manifest);
     let events = run(&Cluster::new(30, 1, "log"), &store, settings(true), || 9 * HOUR).await;
     let why = no_snapshot(&events);
-    assert!(why.contains(&part) && why.contains("whole folder"), "{why}");
+    assert!(why.contains(&part) && why.contains("whole directory"), "{why}");
     assert!(!objects.objects().contains_key(&manifest));
 }
 
 #[tokio::test(start_paused = true)]
 async fn emptied_archive_is_filled_again() {
-    for folder in ["/", "/log/", "/snapshots/"] {
+    for directory in ["/", "/log/", "/snapshots/"] {
         let (objects, store) = store();
         let empty = async {
             sleep(Duration::from_secs(90)).await;
-            objects.objects().retain(|name, _| !name.contains(folder));
+            objects.objects().retain(|name, _| !name.contains(directory));
             sleep(Duration::from_mins(1)).await;
         };
         kill_after(&live(20), &store, empty).await;
-        assert_eq!(offered(&store).await, (vec![(1, 20)], String::new()), "{folder}");
+        assert_eq!(
+            offered(&store).await,
+            (vec![(1, 20)], String::new()),
+            "{directory}"
+        );
     }
 }

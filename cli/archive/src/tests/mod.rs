@@ -1,6 +1,6 @@
 //! The archiver with a cluster in memory.
 
-mod damage;
+mod corruption;
 mod faults;
 mod gaps;
 mod histories;
@@ -24,7 +24,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Archiver, Error, Event, Settings, Store, inventory, names,
-    object::Place,
+    object::ArchivePosition,
     objects::{Answer, Created, Objects},
     restore::{Restore, Target},
     segment::{self, Operation},
@@ -56,7 +56,7 @@ struct Cluster {
 impl Cluster {
     fn new(operations: u64, first: u64, executor: &'static str) -> Self {
         Self {
-            log: segment::tests::operations(Place::default(), operations, 0),
+            log: segment::tests::operations(ArchivePosition::default(), operations, 0),
             first,
             executor,
             is_live: false,
@@ -98,7 +98,7 @@ impl Source for Cluster {
     type Operations = Reader;
     type Data = Pieces;
 
-    async fn cluster(&self) -> Result<(u64, Place), Error> {
+    async fn cluster(&self) -> Result<(u64, ArchivePosition), Error> {
         Ok((CLUSTER, self.last().place))
     }
 
@@ -243,11 +243,11 @@ impl Objects for Memory {
         Box::pin(async { Ok(object) })
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<(String, u64)>> {
+    fn list<'a>(&'a self, directory: &'a str) -> Answer<'a, Vec<(String, u64)>> {
         let objects = self.objects();
         let found = objects
             .iter()
-            .filter(|(name, _)| name.starts_with(&format!("{folder}/")));
+            .filter(|(name, _)| name.starts_with(&format!("{directory}/")));
         let found: Vec<_> = found
             .map(|(name, object)| (name.clone(), object.len() as u64))
             .collect();
@@ -259,14 +259,14 @@ impl Objects for Memory {
         Box::pin(async { Ok(()) })
     }
 
-    fn folders(&self) -> Answer<'_, Vec<String>> {
+    fn directories(&self) -> Answer<'_, Vec<String>> {
         let objects = self.objects();
-        let folders: BTreeSet<_> = objects
+        let directories: BTreeSet<_> = objects
             .keys()
             .filter_map(|name| name.split_once('/'))
-            .map(|(folder, _)| folder.to_owned())
+            .map(|(directory, _)| directory.to_owned())
             .collect();
-        Box::pin(async { Ok(folders.into_iter().collect()) })
+        Box::pin(async { Ok(directories.into_iter().collect()) })
     }
 }
 
@@ -428,7 +428,7 @@ async fn operations_that_the_cluster_dropped_leave_a_gap_that_ends_with_a_snapsh
 }
 
 #[tokio::test]
-async fn damaged_truncated_exchanged_and_missing_objects_are_named() {
+async fn corrupt_truncated_exchanged_and_missing_objects_are_named() {
     let (objects, store) = store();
     for operations in [10, 20, 30] {
         archive(&Cluster::new(operations, 1, "log"), &store).await;
@@ -439,7 +439,7 @@ async fn damaged_truncated_exchanged_and_missing_objects_are_named() {
     let mut flipped = second.to_vec();
     flipped[100] ^= 1;
     for (case, object) in [
-        ("damaged", Some(flipped.into())),
+        ("corrupt", Some(flipped.into())),
         ("truncated", Some(second.slice(..second.len() - 1))),
         ("exchanged", Some(first)),
         ("missing", None),
@@ -461,10 +461,10 @@ async fn damaged_truncated_exchanged_and_missing_objects_are_named() {
     assert_eq!(verified(&store).await, (30, 1, Vec::new()));
 }
 
-/// Restores to an operation, and returns the entries in the data folder.
+/// Restores to an operation, and returns the entries in the data directory.
 async fn restored(store: &Store, target: Target) -> (Option<Identity>, Vec<Entry>) {
-    let folder = tempfile::tempdir().unwrap();
-    let mut disk = FileDisk::open(folder.path()).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let mut disk = FileDisk::open(directory.path()).unwrap();
     let restore = Restore::prepare(store, CLUSTER, target).await.unwrap();
     let written = restore
         .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})

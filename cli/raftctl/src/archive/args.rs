@@ -12,7 +12,7 @@ const INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ArchiveArgs {
-    /// URL of the archive: `s3://BUCKET/FOLDER`, or `file:///FOLDER` on this machine
+    /// URL of the archive: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` on this machine
     #[arg(long = "to", visible_alias = "from", global = true, value_name = "URL", value_parser = Location::parse)]
     pub(super) url: Option<Location>,
     /// URL of the S3 store, if it is not that of AWS. Credentials, region and CA come from the variables AWS_*
@@ -49,7 +49,7 @@ pub(super) enum ArchiveCommand {
         #[arg(value_name = "URL", value_parser = Location::parse)]
         location: Option<Location>,
     },
-    /// Read the whole archive and check it; exits with 1 if an object is damaged or missing, or a cluster cannot be restored
+    /// Read the whole archive and check it; exits with 1 if an object is corrupt or missing, or a cluster cannot be restored
     Verify {
         /// URL of the archive, instead of --from
         #[arg(value_name = "URL", value_parser = Location::parse)]
@@ -57,9 +57,9 @@ pub(super) enum ArchiveCommand {
     },
     /// Print archived operations, as 'raftctl watch' prints those of a cluster
     Read(ReadArgs),
-    /// Create the data folder of a new cluster from the archive
+    /// Create the data directory of a new cluster from the archive
     ///
-    /// The folder belongs to the only voter of a new cluster, with the operations up to --at. The command describes the result and
+    /// The directory belongs to the only voter of a new cluster, with the operations up to --at. The command describes the result and
     /// asks for confirmation.
     Restore(RestoreArgs),
 }
@@ -93,10 +93,10 @@ pub(super) struct RestoreArgs {
     /// ID of the archived cluster, if there are several
     #[arg(long, value_name = "ID", value_parser = cluster)]
     pub(super) cluster: Option<u64>,
-    /// Data folder to create; an existing folder must be empty
-    #[arg(long, value_name = "FOLDER")]
+    /// Data directory to create; an existing directory must be empty
+    #[arg(long, value_name = "DIRECTORY")]
     pub(super) data_dir: PathBuf,
-    /// Number of the node that will start with this folder
+    /// Number of the node that will start with this directory
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(super) id: u32,
     /// Address of the node for its peers [default: as in the archived cluster]
@@ -105,7 +105,7 @@ pub(super) struct RestoreArgs {
     /// Address of the node for clients [default: as in the archived cluster]
     #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::parse)]
     pub(super) client_address: Option<Endpoint>,
-    /// Restore no operations for clients to read: objects before the newest snapshot may then be damaged
+    /// Restore no operations for clients to read: objects before the newest snapshot may then be corrupt
     #[arg(long)]
     pub(super) without_history: bool,
     /// Change nothing, and only describe the result
@@ -114,7 +114,7 @@ pub(super) struct RestoreArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     pub(super) yes: bool,
-    /// For the pods of a `StatefulSet`: restore only in the first pod, unless its folder has a node, or `RAFTCTL_FORMED` is set
+    /// For the pods of a `StatefulSet`: restore only in the first pod, unless its directory has a node, or `RAFTCTL_FORMED` is set
     #[arg(long, hide = true)]
     pub(super) first_start: bool,
 }

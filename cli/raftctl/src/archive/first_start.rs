@@ -20,15 +20,15 @@ pub(super) fn is_due(arguments: &RestoreArgs) -> Result<bool, Failure> {
     clear_incomplete(&arguments.data_dir)
 }
 
-/// Returns false if the folder belongs to a node. A restore writes the identity last.
-fn clear_incomplete(folder: &Path) -> Result<bool, Failure> {
-    let mut disk = FileDisk::open(folder).map_err(|error| Failure::failed(error.to_string()))?;
+/// Returns false if the directory belongs to a node. A restore writes the identity last.
+fn clear_incomplete(directory: &Path) -> Result<bool, Failure> {
+    let mut disk = FileDisk::open(directory).map_err(|error| Failure::failed(error.to_string()))?;
     let identity = Identity::load(&mut disk).map_err(|error| Failure::failed(error.to_string()))?;
     if identity.is_some() {
         return Ok(false);
     }
-    let failed = |error| Failure::failed(format!("cannot empty {}: {error}", folder.display()));
-    for entry in fs::read_dir(folder).map_err(failed)? {
+    let failed = |error| Failure::failed(format!("cannot empty {}: {error}", directory.display()));
+    for entry in fs::read_dir(directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;
         let kind = entry.file_type().map_err(failed)?;
         if entry.file_name() != LOCK_FILE && kind.is_file() {
@@ -46,9 +46,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_of_a_node_is_kept_and_an_incomplete_folder_is_emptied() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("node");
+    fn directory_of_a_node_is_kept_and_an_incomplete_directory_is_emptied() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("node");
         assert!(clear_incomplete(&path).unwrap());
         fs::write(path.join("rest"), "x").unwrap();
         assert!(clear_incomplete(&path).unwrap());

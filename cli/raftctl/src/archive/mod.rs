@@ -14,14 +14,14 @@ mod verify;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use raftlog_archive::{Error, Location, Store, open_bucket, open_folder};
+use raftlog_archive::{Error, Location, Store, open_bucket, open_directory};
 
 pub(crate) use args::ArchiveArgs;
 use args::ArchiveCommand;
 
 use crate::{args::Common, failure::Failure, text};
 
-/// Maximum number of damaged objects of a cluster that `list` and `restore` name.
+/// Maximum number of corrupt objects of a cluster that `list` and `restore` name.
 const WARNINGS_MAX: usize = 10;
 
 /// Runs an `archive` command.
@@ -53,11 +53,11 @@ pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), F
 fn open(location: Option<Location>, create: bool, endpoint: Option<&str>) -> Result<Store, Failure> {
     let location = location.ok_or_else(|| {
         Failure::usage(
-            "no archive is given: name its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/FOLDER",
+            "no archive is given: name its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/PREFIX",
         )
     })?;
     match location {
-        Location::Folder(path) => Ok(open_folder(&path, create)?),
+        Location::Directory(path) => Ok(open_directory(&path, create)?),
         Location::Bucket(location) => Ok(open_bucket(&location, endpoint)?),
     }
 }
@@ -83,13 +83,13 @@ async fn cluster(store: &Store, given: Option<u64>) -> Result<u64, Failure> {
     }
 }
 
-/// Names missing and damaged objects on stderr.
+/// Names missing and corrupt objects on stderr.
 fn warn(problems: &[String]) {
     for problem in problems.iter().take(WARNINGS_MAX) {
         eprintln!("raftctl: {problem}");
     }
     if problems.len() > WARNINGS_MAX {
-        eprintln!("raftctl: more objects are missing or damaged: run 'raftctl archive verify'");
+        eprintln!("raftctl: more objects are missing or corrupt: run 'raftctl archive verify'");
     }
 }
 

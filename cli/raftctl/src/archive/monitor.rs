@@ -162,14 +162,14 @@ impl Probe for Monitor {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_archive::{Error, object::Place};
+    use raftlog_archive::{Error, object::ArchivePosition};
 
     use super::*;
 
     #[test]
     fn status_has_the_last_operation_and_the_present_problem() {
         let monitor = Monitor::new();
-        let place = |index| Place {
+        let place = |index| ArchivePosition {
             index,
             running_hash: 0,
         };

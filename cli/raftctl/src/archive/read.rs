@@ -17,7 +17,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) ->
     let end = match store.end(cluster, &contents).await {
         Ok(end) => end.index,
         Err(error) if error.is_temporary() => return Err(error.into()),
-        // The last object is damaged. The read fails when it gets there.
+        // The last object is corrupt. The read fails when it gets there.
         Err(_) => u64::MAX,
     };
     let oldest = contents.log.iter().find(|listed| !listed.is_gap());

@@ -1,4 +1,4 @@
-//! `archive restore`: creates a data folder from an archive, after it has described the result and asked for confirmation.
+//! `archive restore`: creates a data directory from an archive, after it has described the result and asked for confirmation.
 
 use std::{fs, io::ErrorKind, path::Path};
 
@@ -20,7 +20,7 @@ use crate::{
     text,
 };
 
-/// The folder that a file system creates on a new volume.
+/// The directory that a file system creates on a new volume.
 const LOST_AND_FOUND: &str = "lost+found";
 
 #[derive(Serialize)]
@@ -49,7 +49,7 @@ struct PlanView {
 }
 
 pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs) -> Result<(), Failure> {
-    let folder = &arguments.data_dir;
+    let directory = &arguments.data_dir;
     let cluster = cluster(store, arguments.cluster).await?;
     let target = arguments.at.unwrap_or(Target::Last);
     let mut restore = Restore::prepare(store, cluster, target).await?;
@@ -57,7 +57,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         restore.omit_history();
     }
     let node = node_of(arguments, &restore)?;
-    check_empty(folder)?;
+    check_empty(directory)?;
     warn(&restore.problems);
     let plan = plan(arguments, store, &restore, &node);
     let mut output = Output::stdout();
@@ -70,8 +70,9 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
             after_end: restore.is_after_end,
             bytes: restore.bytes(),
         };
-        let table =
-            || format!("{plan}\nNothing was changed. Give --yes instead of --dry-run to create the folder.");
+        let table = || {
+            format!("{plan}\nNothing was changed. Give --yes instead of --dry-run to create the directory.")
+        };
         return output.result(common.output, &view, table, || view.index.to_string());
     }
     if common.output == Format::Table {
@@ -79,19 +80,19 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         output.flush()?;
     }
     if !arguments.yes {
-        ask(common, folder)?;
+        ask(common, directory)?;
     }
-    let restored = write(folder, &restore, node).await.map_err(|failure| {
+    let restored = write(directory, &restore, node).await.map_err(|failure| {
         failure.with_note(&format!(
             "{} is incomplete: empty it before the next attempt",
-            folder.display()
+            directory.display()
         ))
     })?;
     print(common, arguments, &restore, restored)
 }
 
-async fn write(folder: &Path, restore: &Restore<'_>, node: Member) -> Result<Restored, Failure> {
-    let mut disk = FileDisk::open(folder)
+async fn write(directory: &Path, restore: &Restore<'_>, node: Member) -> Result<Restored, Failure> {
+    let mut disk = FileDisk::open(directory)
         .map_err(|error| Failure::failed(error.to_string()))?
         .allocating();
     let bar = progress_bar(
@@ -104,7 +105,7 @@ async fn write(folder: &Path, restore: &Restore<'_>, node: Member) -> Result<Res
     Ok(restored?)
 }
 
-/// The node that will start with the folder, with the addresses from the flags or else from the archived cluster.
+/// The node that will start with the directory, with the addresses from the flags or else from the archived cluster.
 fn node_of(arguments: &RestoreArgs, restore: &Restore<'_>) -> Result<Member, Failure> {
     let known = restore.members().node(arguments.id);
     let address = |given: &Option<Endpoint>, known: Option<&String>, flag: &str| {
@@ -127,26 +128,26 @@ fn node_of(arguments: &RestoreArgs, restore: &Restore<'_>) -> Result<Member, Fai
     })
 }
 
-/// Rejects a folder with content, so that no data is ever overwritten.
-fn check_empty(folder: &Path) -> Result<(), Failure> {
-    let entries = match fs::read_dir(folder) {
+/// Rejects a directory with content, so that no data is ever overwritten.
+fn check_empty(directory: &Path) -> Result<(), Failure> {
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries.and_then(Iterator::collect::<Result<Vec<_>, _>>),
     };
     let entries =
-        entries.map_err(|error| Failure::failed(format!("cannot read {}: {error}", folder.display())))?;
+        entries.map_err(|error| Failure::failed(format!("cannot read {}: {error}", directory.display())))?;
     let mut names = entries.iter().map(fs::DirEntry::file_name);
     match names.find(|name| name != LOCK_FILE && name != LOST_AND_FOUND) {
         None => Ok(()),
         Some(name) => Err(Failure::failed(format!(
-            "{} is not empty (it contains {}): give an empty folder, or a path that does not exist",
-            folder.display(),
+            "{} is not empty (it contains {}): give an empty directory, or a path that does not exist",
+            directory.display(),
             name.display()
         ))),
     }
 }
 
-fn ask(common: &Common, folder: &Path) -> Result<(), Failure> {
+fn ask(common: &Common, directory: &Path) -> Result<(), Failure> {
     let why = if common.output == Format::Table {
         match confirm() {
             Ok(Answer::Yes) => return Ok(()),
@@ -159,7 +160,7 @@ fn ask(common: &Common, folder: &Path) -> Result<(), Failure> {
     };
     Err(Failure::usage(format!(
         "{} was not created: {why}",
-        folder.display()
+        directory.display()
     )))
 }
 
@@ -194,7 +195,7 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
          Forgotten: all sessions; an operation that a client submits again may be appended twice.\n\
          {execution}\n\
          Never start nodes of the old cluster with their old data again: they would continue as the old cluster, beside the new cluster.\n\
-         To be done: {} becomes the data folder of node {}, at {} and for clients at {}, the only voter of a new cluster, which \
+         To be done: {} becomes the data directory of node {}, at {} and for clients at {}, the only voter of a new cluster, which \
          continues with operation {}.",
         store.url(),
         arguments.data_dir.display(),
@@ -222,7 +223,7 @@ fn print(
     let table = || {
         format!(
             "Done. Node {} is the only voter of cluster {}, as member {}. Start it with --id {} --data-dir {}. Start the other nodes with \
-             empty data folders, and add them with 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'.",
+             empty data directories, and add them with 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'.",
             view.node, view.cluster_id, view.member_id, view.node, view.data_dir
         )
     };

@@ -56,7 +56,7 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
     match (problems.first(), unrestorable) {
         (None, None) => Ok(()),
         (None, Some(cluster)) => Err(Failure::failed(format!(
-            "cluster {cluster} in {} cannot be restored: no object is damaged, but there is no snapshot; if the archive is new, wait for \
+            "cluster {cluster} in {} cannot be restored: no object is corrupt, but there is no snapshot; if the archive is new, wait for \
              its first snapshot, and otherwise run 'raftctl archive --to URL --once'",
             store.url()
         ))),

@@ -74,11 +74,11 @@ pub(crate) async fn run(common: &Common, arguments: &BenchArgs) -> Result<(), Fa
 }
 
 async fn measure_floor(arguments: &BenchArgs) -> Result<Floor, Failure> {
-    let folder = arguments.data_dir.clone().unwrap_or_else(std::env::temp_dir);
-    let measured = floor::measure(arguments.size, MEMBERS, &folder).await;
+    let directory = arguments.data_dir.clone().unwrap_or_else(std::env::temp_dir);
+    let measured = floor::measure(arguments.size, MEMBERS, &directory).await;
     measured.map_err(|error| match error {
         floor::Error::Echo(_) => Failure::failed(error.to_string()),
-        floor::Error::Sync(_) => Failure::failed(format!("{error}; choose a folder with --data-dir")),
+        floor::Error::Sync(_) => Failure::failed(format!("{error}; choose a directory with --data-dir")),
     })
 }
 

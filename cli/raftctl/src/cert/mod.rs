@@ -1,6 +1,6 @@
 //! `cert`: creates certificates for clusters that are run by hand.
 
-mod folder;
+mod directory;
 
 use std::path::Path;
 
@@ -12,11 +12,11 @@ use crate::{
     failure::Failure,
     output::{Format, Output},
 };
-pub(crate) use folder::Folder;
+pub(crate) use directory::Directory;
 
-/// The authority of members, and of servers for clients.
+/// The CA of members, and of servers for clients.
 pub(crate) const PEERS: &str = "peer-ca";
-/// The authority of clients.
+/// The CA of clients.
 pub(crate) const CLIENTS: &str = "client-ca";
 /// Names of this machine, which certificates of members and servers contain, for tools that run beside them.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -30,11 +30,11 @@ struct Created {
 }
 
 impl Created {
-    fn new(folder: Folder<'_>, name: &str) -> Self {
+    fn new(directory: Directory<'_>, name: &str) -> Self {
         Self {
             name: name.to_owned(),
-            certificate: folder.certificate(name).display().to_string(),
-            key: folder.key(name).display().to_string(),
+            certificate: directory.certificate(name).display().to_string(),
+            key: directory.key(name).display().to_string(),
         }
     }
 }
@@ -43,11 +43,11 @@ impl Created {
 pub(crate) fn run(format: Format, command: &CertCommand) -> Result<(), Failure> {
     let (created, next) = match command {
         CertCommand::Ca { names, files } => {
-            let folder = files.folder();
+            let directory = files.directory();
             for name in names {
-                folder.create_authority(name).map_err(Failure::failed)?;
+                directory.create_authority(name).map_err(Failure::failed)?;
             }
-            let created = names.iter().map(|name| Created::new(folder, name));
+            let created = names.iter().map(|name| Created::new(directory, name));
             let next = "keep the keys secret; next, for every node: raftctl cert issue --member NAME HOST...";
             (created.collect(), next.to_owned())
         }
@@ -58,34 +58,40 @@ pub(crate) fn run(format: Format, command: &CertCommand) -> Result<(), Failure> 
             ca,
             files,
         } => {
-            let (folder, purpose) = (files.folder(), purpose.get());
+            let (directory, purpose) = (files.directory(), purpose.get());
             let ca = ca.as_deref().unwrap_or(match purpose {
                 Purpose::Member | Purpose::Server => PEERS,
                 Purpose::Client => CLIENTS,
             });
-            issue(folder, purpose, name, hosts, ca).map_err(Failure::failed)?;
+            issue(directory, purpose, name, hosts, ca).map_err(Failure::failed)?;
             (
-                vec![Created::new(folder, name)],
-                next_step(folder, purpose, ca, name),
+                vec![Created::new(directory, name)],
+                next_step(directory, purpose, ca, name),
             )
         }
     };
     print(format, &created, &next)
 }
 
-fn issue(folder: Folder<'_>, purpose: Purpose, name: &str, hosts: &[String], ca: &str) -> Result<(), String> {
+fn issue(
+    directory: Directory<'_>,
+    purpose: Purpose,
+    name: &str,
+    hosts: &[String],
+    ca: &str,
+) -> Result<(), String> {
     if purpose == Purpose::Client && ca == PEERS {
         return Err(format!(
             "a client with a certificate of {PEERS} would be a member of the cluster, which may do everything: use --ca {CLIENTS}, or \
              --member for a node"
         ));
     }
-    let authority = folder.authority(ca)?;
+    let authority = directory.authority(ca)?;
     let hosts = match purpose {
         Purpose::Member | Purpose::Server => names(name, hosts),
         Purpose::Client => hosts.to_vec(),
     };
-    folder.issue(&authority, name, &hosts, purpose)
+    directory.issue(&authority, name, &hosts, purpose)
 }
 
 /// The names in the certificate of a member or a server.
@@ -95,10 +101,10 @@ pub(crate) fn names(name: &str, hosts: &[String]) -> Vec<String> {
     all.map(str::to_owned).collect()
 }
 
-fn next_step(folder: Folder<'_>, purpose: Purpose, ca: &str, name: &str) -> String {
-    let (certificate, key) = (shell(&folder.certificate(name)), shell(&folder.key(name)));
+fn next_step(directory: Directory<'_>, purpose: Purpose, ca: &str, name: &str) -> String {
+    let (certificate, key) = (shell(&directory.certificate(name)), shell(&directory.key(name)));
     let peers = if purpose == Purpose::Client { PEERS } else { ca };
-    let [peers, clients] = [peers, CLIENTS].map(|ca| shell(&folder.certificate(ca)));
+    let [peers, clients] = [peers, CLIENTS].map(|ca| shell(&directory.certificate(ca)));
     match purpose {
         Purpose::Member => format!(
             "start raft-node and raft-replicator with: --tls-cert {certificate} --tls-key {key} --tls-ca {peers} --client-ca {clients} \
@@ -148,38 +154,38 @@ mod tests {
     #[test]
     fn certificates_are_created_once_and_keys_are_private() {
         let path = tempfile::tempdir().unwrap();
-        let folder = Folder {
+        let directory = Directory {
             path: path.path(),
             replaces: false,
         };
-        let error = issue(folder, Purpose::Member, "node1", &[], PEERS).unwrap_err();
+        let error = issue(directory, Purpose::Member, "node1", &[], PEERS).unwrap_err();
         assert!(error.contains("raftctl cert ca"), "{error}");
         for name in [PEERS, CLIENTS] {
-            folder.create_authority(name).unwrap();
+            directory.create_authority(name).unwrap();
         }
         for (purpose, name, ca) in [
             (Purpose::Member, "node1", PEERS),
             (Purpose::Server, "demo", PEERS),
             (Purpose::Client, "ops", CLIENTS),
         ] {
-            issue(folder, purpose, name, &["a.example".to_owned()], ca).unwrap();
-            key_pair(&folder.certificate(name), &folder.key(name)).unwrap();
-            let mode = fs::metadata(folder.key(name)).unwrap().permissions().mode();
+            issue(directory, purpose, name, &["a.example".to_owned()], ca).unwrap();
+            key_pair(&directory.certificate(name), &directory.key(name)).unwrap();
+            let mode = fs::metadata(directory.key(name)).unwrap().permissions().mode();
             assert_eq!(mode & 0o777, 0o600, "{name}");
-            let before = fs::read(folder.key(name)).unwrap();
-            let error = issue(folder, purpose, name, &[], ca).unwrap_err();
+            let before = fs::read(directory.key(name)).unwrap();
+            let error = issue(directory, purpose, name, &[], ca).unwrap_err();
             assert!(error.contains("--force"), "{error}");
-            assert_eq!(fs::read(folder.key(name)).unwrap(), before);
-            let forced = Folder {
+            assert_eq!(fs::read(directory.key(name)).unwrap(), before);
+            let forced = Directory {
                 replaces: true,
-                ..folder
+                ..directory
             };
             issue(forced, purpose, name, &[], ca).unwrap();
-            assert_ne!(fs::read(folder.key(name)).unwrap(), before);
+            assert_ne!(fs::read(directory.key(name)).unwrap(), before);
         }
-        let error = issue(folder, Purpose::Client, "shop", &[], PEERS).unwrap_err();
+        let error = issue(directory, Purpose::Client, "shop", &[], PEERS).unwrap_err();
         assert!(error.contains("would be a member"), "{error}");
-        let member = authorities(&folder.certificate("node1")).unwrap();
+        let member = authorities(&directory.certificate("node1")).unwrap();
         let names = raftlog_tls::Names::of(&member[0]).unwrap();
         assert_eq!(names.dns, ["node1", "localhost"]);
     }

@@ -5,33 +5,33 @@ use std::{ffi::OsString, path::PathBuf};
 use raftlog_client::Credentials;
 use raftlog_tls::ca::{Authority, Purpose};
 
-use crate::cert::{self, CLIENTS, Folder, PEERS, shell};
+use crate::cert::{self, CLIENTS, Directory, PEERS, shell};
 
 /// The certificate of the test client, which users may use as well.
 const CLIENT: &str = "client";
 
-/// A folder with a certificate for each node, and for clients.
+/// A directory with a certificate for each node, and for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Certificates(pub(super) PathBuf);
 
 impl Certificates {
-    /// Creates the files that are missing in the folder.
+    /// Creates the files that are missing in the directory.
     pub(super) fn prepare(path: PathBuf, nodes: u16) -> Result<Self, String> {
         let certificates = Self(path);
-        let folder = certificates.folder();
+        let directory = certificates.directory();
         let [peers, clients] = [PEERS, CLIENTS].map(|name| {
-            if has(folder, name) {
-                folder.authority(name)
+            if has(directory, name) {
+                directory.authority(name)
             } else {
-                folder.create_authority(name)
+                directory.create_authority(name)
             }
         });
         let (peers, clients) = (peers?, clients?);
         let issue = |authority: &Authority, name: &str, hosts: &[String], purpose| {
-            if has(folder, name) {
+            if has(directory, name) {
                 return Ok(());
             }
-            folder.issue(authority, name, hosts, purpose)
+            directory.issue(authority, name, hosts, purpose)
         };
         for number in 1..=nodes {
             let name = node(number);
@@ -42,8 +42,8 @@ impl Certificates {
     }
 
     /// Only files that belong to no complete pair are replaced.
-    fn folder(&self) -> Folder<'_> {
-        Folder {
+    fn directory(&self) -> Directory<'_> {
+        Directory {
             path: &self.0,
             replaces: true,
         }
@@ -51,16 +51,16 @@ impl Certificates {
 
     /// The flags of a node and its replicator.
     pub(super) fn flags_of_member(&self, number: u16) -> Vec<OsString> {
-        let (folder, name) = (self.folder(), node(number));
+        let (directory, name) = (self.directory(), node(number));
         vec![
             "--tls-cert".into(),
-            folder.certificate(&name).into(),
+            directory.certificate(&name).into(),
             "--tls-key".into(),
-            folder.key(&name).into(),
+            directory.key(&name).into(),
             "--tls-ca".into(),
-            folder.certificate(PEERS).into(),
+            directory.certificate(PEERS).into(),
             "--client-ca".into(),
-            folder.certificate(CLIENTS).into(),
+            directory.certificate(CLIENTS).into(),
             "--tls-peers".into(),
             "require".into(),
             "--tls-clients".into(),
@@ -70,23 +70,23 @@ impl Certificates {
 
     /// The flags of clients.
     pub(super) fn flags_of_client(&self) -> Vec<OsString> {
-        let folder = self.folder();
+        let directory = self.directory();
         vec![
             "--cacert".into(),
-            folder.certificate(PEERS).into(),
+            directory.certificate(PEERS).into(),
             "--cert".into(),
-            folder.certificate(CLIENT).into(),
+            directory.certificate(CLIENT).into(),
             "--key".into(),
-            folder.key(CLIENT).into(),
+            directory.key(CLIENT).into(),
         ]
     }
 
     /// The credentials of clients in this process.
     pub(super) fn of_client(&self) -> Credentials {
-        let folder = self.folder();
+        let directory = self.directory();
         Credentials::default()
-            .with_authorities(folder.certificate(PEERS))
-            .with_certificate(folder.certificate(CLIENT), folder.key(CLIENT))
+            .with_authorities(directory.certificate(PEERS))
+            .with_certificate(directory.certificate(CLIENT), directory.key(CLIENT))
     }
 
     /// The flags of clients, as words of a shell command.
@@ -97,8 +97,8 @@ impl Certificates {
     }
 }
 
-fn has(folder: Folder<'_>, name: &str) -> bool {
-    folder.certificate(name).exists() && folder.key(name).exists()
+fn has(directory: Directory<'_>, name: &str) -> bool {
+    directory.certificate(name).exists() && directory.key(name).exists()
 }
 
 fn node(number: u16) -> String {

@@ -110,46 +110,46 @@ impl Signals {
     }
 }
 
-/// The folder for the data of all processes.
+/// The directory for the data of all processes.
 enum Data {
     Kept(PathBuf),
     Temporary(TempDir),
 }
 
 impl Data {
-    fn prepare(folder: Option<&Path>) -> Result<Self, Failure> {
-        let Some(folder) = folder else {
+    fn prepare(directory: Option<&Path>) -> Result<Self, Failure> {
+        let Some(directory) = directory else {
             let created = tempfile::Builder::new().prefix("raftctl-demo-").tempdir();
             return created.map(Self::Temporary).map_err(|error| {
                 Failure::failed(format!(
-                    "cannot create a temporary folder: {error}; choose a folder with --data-dir"
+                    "cannot create a temporary directory: {error}; choose a directory with --data-dir"
                 ))
             });
         };
-        match std::fs::create_dir_all(folder) {
-            Ok(()) => Ok(Self::Kept(folder.to_owned())),
+        match std::fs::create_dir_all(directory) {
+            Ok(()) => Ok(Self::Kept(directory.to_owned())),
             Err(error) => Err(Failure::failed(format!(
-                "cannot create the folder {}: {error}; choose another --data-dir",
-                folder.display()
+                "cannot create the directory {}: {error}; choose another --data-dir",
+                directory.display()
             ))),
         }
     }
 
     fn path(&self) -> &Path {
         match self {
-            Self::Kept(folder) => folder,
-            Self::Temporary(folder) => folder.path(),
+            Self::Kept(directory) => directory,
+            Self::Temporary(directory) => directory.path(),
         }
     }
 
     fn remove(self) -> Result<(), Failure> {
-        let Self::Temporary(folder) = self else {
+        let Self::Temporary(directory) = self else {
             return Ok(());
         };
-        let path = folder.path().to_owned();
-        folder.close().map_err(|error| {
+        let path = directory.path().to_owned();
+        directory.close().map_err(|error| {
             Failure::failed(format!(
-                "cannot remove the temporary folder {}: {error}; remove it by hand",
+                "cannot remove the temporary directory {}: {error}; remove it by hand",
                 path.display()
             ))
         })

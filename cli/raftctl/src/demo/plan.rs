@@ -259,9 +259,9 @@ mod tests {
             certificates: Some(&certificates),
             ..options(2, 5001)
         });
-        for (place, folder) in [(1, "q4node2"), (3, "node2")] {
+        for (place, directory) in [(1, "q4node2"), (3, "node2")] {
             let expected = format!(
-                " --data-dir /data/{folder} --tls-cert /data/tls/node2.crt --tls-key /data/tls/node2.key --tls-ca /data/tls/peer-ca.crt \
+                " --data-dir /data/{directory} --tls-cert /data/tls/node2.crt --tls-key /data/tls/node2.key --tls-ca /data/tls/peer-ca.crt \
                  --client-ca /data/tls/client-ca.crt --tls-peers require --tls-clients require"
             );
             assert!(

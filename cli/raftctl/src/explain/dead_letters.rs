@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::failure::Failure;
 
-/// The files of a replicator's data folder, the newest letters first.
+/// The files of a replicator's data directory, the newest letters first.
 const FILES: [&str; 2] = ["dead-letters.jsonl", "dead-letters.old.jsonl"];
 
 /// The record of an operation that a replicator gave up, without its content.
@@ -22,10 +22,10 @@ pub(crate) struct Letter {
 }
 
 /// Returns the letter about an operation, if there is any.
-pub(crate) fn find(folder: &Path, index: u64) -> Result<Option<Letter>, Failure> {
+pub(crate) fn find(directory: &Path, index: u64) -> Result<Option<Letter>, Failure> {
     let mut has_file = false;
     for name in FILES {
-        let path = folder.join(name);
+        let path = directory.join(name);
         let file = match File::open(&path) {
             Ok(file) => file,
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
@@ -46,7 +46,7 @@ pub(crate) fn find(folder: &Path, index: u64) -> Result<Option<Letter>, Failure>
                 Err(error) if error.is_eof() => break,
                 Err(error) => {
                     return Err(Failure::failed(format!(
-                        "cannot read {}: {error}; remove the damaged line",
+                        "cannot read {}: {error}; remove the corrupt line",
                         path.display()
                     )));
                 }
@@ -58,7 +58,7 @@ pub(crate) fn find(folder: &Path, index: u64) -> Result<Option<Letter>, Failure>
     }
     Err(Failure::failed(format!(
         "{} has no dead letters: give the --data-dir of a replicator with --on-failure skip, on its machine",
-        folder.display()
+        directory.display()
     )))
 }
 
@@ -68,23 +68,23 @@ mod tests {
 
     #[test]
     fn letter_is_found_in_both_files_and_before_an_unfinished_line() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let line = |index: u64| {
             format!(
                 "{{\"index\":{index},\"term\":1,\"attempts\":3,\"error\":\"no {index}\",\"operation\":\"eA==\"}}\n"
             )
         };
-        assert!(find(folder.path(), 1).is_err(), "no files");
-        std::fs::write(folder.path().join(FILES[1]), line(2) + &line(3)).unwrap();
-        std::fs::write(folder.path().join(FILES[0]), line(7) + "{\"index\":9,\"te").unwrap();
+        assert!(find(directory.path(), 1).is_err(), "no files");
+        std::fs::write(directory.path().join(FILES[1]), line(2) + &line(3)).unwrap();
+        std::fs::write(directory.path().join(FILES[0]), line(7) + "{\"index\":9,\"te").unwrap();
         for (index, found) in [(2, true), (3, true), (7, true), (5, false), (9, false)] {
-            let letter = find(folder.path(), index).unwrap();
+            let letter = find(directory.path(), index).unwrap();
             assert_eq!(
                 letter.map(|letter| letter.error),
                 found.then(|| format!("no {index}"))
             );
         }
-        std::fs::write(folder.path().join(FILES[0]), "no letter").unwrap();
-        assert!(find(folder.path(), 2).is_err(), "a damaged file");
+        std::fs::write(directory.path().join(FILES[0]), "no letter").unwrap();
+        assert!(find(directory.path(), 2).is_err(), "a corrupt file");
     }
 }

@@ -168,7 +168,7 @@ fn unusual(node: u32, executor: &ExecutorView) -> Option<Finding> {
                 text::count(executor.skipped_operations, "operation")
             ),
             "They count as executed, and had no effect there",
-            "read dead-letters.jsonl in the replicator's data folder; `raftctl explain INDEX --dead-letters FOLDER` looks for an operation",
+            "read dead-letters.jsonl in the replicator's data directory; `raftctl explain INDEX --dead-letters DIRECTORY` looks for an operation",
         )
     })
 }

@@ -158,7 +158,7 @@ fn no_majority(situation: &Situation<'_>) -> Finding {
         consequence: "All writes wait or are refused; committed operations are safe on the disks".to_owned(),
         next: format!(
             "start {missing} or more of the missing nodes; only if their disks are permanently lost, \
-             `raft-node recover --data-dir FOLDER --as-single-voter --dry-run` shows what a remaining node holds"
+             `raft-node recover --data-dir DIRECTORY --as-single-voter --dry-run` shows what a remaining node holds"
         ),
     }
 }

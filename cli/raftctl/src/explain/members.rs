@@ -214,7 +214,7 @@ fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
             ),
             consequence: situation.reserve(),
             next: format!(
-                "start it with its earlier data folder, or else run `raftctl member replace {}`; on Kubernetes the operator does that",
+                "start it with its earlier data directory, or else run `raftctl member replace {}`; on Kubernetes the operator does that",
                 view.node
             ),
         };

@@ -55,7 +55,7 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
             let logs = logs(common, &nodes, arguments.timeout).await?;
             // After the statuses: an operation that they show as skipped has its letter by now.
             let letters = match &arguments.dead_letters {
-                Some(folder) => dead_letters::find(folder, index)?,
+                Some(directory) => dead_letters::find(directory, index)?,
                 None => None,
             };
             Some(locate(index, &situation, &logs, letters))

@@ -46,7 +46,7 @@ fn disk_full(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
         } else {
             "The other voters have room, so writes continue without it".to_owned()
         },
-        next: "free space on the volume with the node's data, which `df -h FOLDER` shows; the node continues by itself"
+        next: "free space on the volume with the node's data, which `df -h DIRECTORY` shows; the node continues by itself"
             .to_owned(),
     }
 }

@@ -295,10 +295,10 @@ fn reasons_for_members_that_are_not_ready_are_found() {
             &["configuration 9", "stop node 5"],
         ),
         (
-            "a damaged log",
-            with([not_ready(5, "the end of its log was damaged")]),
+            "a corrupt log",
+            with([not_ready(5, "the end of its log was corrupt")]),
             &["not-ready"],
-            &["was damaged"],
+            &["was corrupt"],
         ),
         (
             "a node behind a broken link",

@@ -15,7 +15,7 @@ const SERVER_NAME: &str = "localhost";
 pub(super) struct Certificates(Vec<(&'static str, File)>);
 
 impl Certificates {
-    /// Reads the authority if the command needs TLS. Reads the members' certificate only if the command needs an identity, and the user
+    /// Reads the CA if the command needs TLS. Reads the members' certificate only if the command needs an identity, and the user
     /// gives none.
     pub(super) fn find(arguments: &Arguments, resource: &Resource) -> Result<Self, Failure> {
         let is_given = |flag, variable| arguments.has_flag(flag) || std::env::var_os(variable).is_some();
@@ -41,7 +41,7 @@ impl Certificates {
         if !is_given("--cacert", "RAFTCTL_CACERT") {
             let authority = read(&format!("configmap/{name}-ca"), r#""ca.crt""#).map_err(|error| {
                 Failure::failed(format!(
-                    "cannot read the authority of RaftCluster {name}: {error}; give --cacert"
+                    "cannot read the CA of RaftCluster {name}: {error}; give --cacert"
                 ))
             })?;
             found.add("--cacert", &authority)?;

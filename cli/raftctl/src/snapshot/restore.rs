@@ -1,4 +1,4 @@
-//! `snapshot restore`: creates a data folder from a snapshot file, after it has described the loss and asked for confirmation.
+//! `snapshot restore`: creates a data directory from a snapshot file, after it has described the loss and asked for confirmation.
 
 use std::{
     fs,
@@ -20,7 +20,7 @@ use crate::{
     output::{Format, Output},
 };
 
-/// The folder that a file system creates on a new volume.
+/// The directory that a file system creates on a new volume.
 const LOST_AND_FOUND: &str = "lost+found";
 
 #[derive(Serialize)]
@@ -33,40 +33,40 @@ struct RestoredView {
     index: u64,
 }
 
-/// Creates the data folder.
+/// Creates the data directory.
 pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Failure> {
-    let folder = &arguments.data_dir;
+    let directory = &arguments.data_dir;
     let saved = open(&arguments.file)?;
     let node = node_of(arguments, &saved)?;
-    check_empty(folder)?;
+    check_empty(directory)?;
     if common.output == Format::Table || arguments.dry_run {
         let mut output = Output::stdout();
         output.line(&plan(arguments, &saved, &node))?;
         if arguments.dry_run {
-            output.line("Nothing was changed. Give --yes instead of --dry-run to create the folder.")?;
+            output.line("Nothing was changed. Give --yes instead of --dry-run to create the directory.")?;
             return output.flush();
         }
         output.flush()?;
     }
     if !arguments.yes {
-        ask(common, folder)?;
+        ask(common, directory)?;
     }
-    let alone = write(folder, &saved, node).map_err(|why| {
+    let alone = write(directory, &saved, node).map_err(|why| {
         Failure::failed(format!(
             "{why}; {} is incomplete: empty it before the next attempt",
-            folder.display()
+            directory.display()
         ))
     })?;
     print(common, arguments, &saved, alone)
 }
 
-fn write(folder: &Path, saved: &SavedSnapshot, node: Member) -> Result<MemberIdentity, String> {
-    let mut disk = FileDisk::open(folder).map_err(|error| error.to_string())?;
+fn write(directory: &Path, saved: &SavedSnapshot, node: Member) -> Result<MemberIdentity, String> {
+    let mut disk = FileDisk::open(directory).map_err(|error| error.to_string())?;
     let restored = saved.restore(&mut disk, node, &mut rand::rng());
     restored.map_err(|error| error.to_string())
 }
 
-/// The node that will start with the folder, with the addresses from the flags or else from the snapshot.
+/// The node that will start with the directory, with the addresses from the flags or else from the snapshot.
 fn node_of(arguments: &RestoreArgs, saved: &SavedSnapshot) -> Result<Member, Failure> {
     let known = saved.configuration.node(arguments.id);
     let address = |given: &Option<Endpoint>, known: Option<&String>, flag: &str| {
@@ -92,10 +92,10 @@ fn node_of(arguments: &RestoreArgs, saved: &SavedSnapshot) -> Result<Member, Fai
     })
 }
 
-/// Rejects a folder with content, so that no data is ever overwritten.
-fn check_empty(folder: &Path) -> Result<(), Failure> {
-    let cannot = |error: io::Error| Failure::failed(format!("cannot read {}: {error}", folder.display()));
-    let entries = match fs::read_dir(folder) {
+/// Rejects a directory with content, so that no data is ever overwritten.
+fn check_empty(directory: &Path) -> Result<(), Failure> {
+    let cannot = |error: io::Error| Failure::failed(format!("cannot read {}: {error}", directory.display()));
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
         entries => entries.map_err(cannot)?,
     };
@@ -103,8 +103,8 @@ fn check_empty(folder: &Path) -> Result<(), Failure> {
         let name = entry.map_err(cannot)?.file_name();
         if name != LOCK_FILE && name != LOST_AND_FOUND {
             return Err(Failure::failed(format!(
-                "{} is not empty (it contains {}): give an empty folder, or a path that does not exist",
-                folder.display(),
+                "{} is not empty (it contains {}): give an empty directory, or a path that does not exist",
+                directory.display(),
                 name.display()
             )));
         }
@@ -112,8 +112,8 @@ fn check_empty(folder: &Path) -> Result<(), Failure> {
     Ok(())
 }
 
-fn ask(common: &Common, folder: &Path) -> Result<(), Failure> {
-    let not_created = |why: &str| Failure::usage(format!("{} was not created: {why}", folder.display()));
+fn ask(common: &Common, directory: &Path) -> Result<(), Failure> {
+    let not_created = |why: &str| Failure::usage(format!("{} was not created: {why}", directory.display()));
     if common.output != Format::Table {
         return Err(not_created(
             "give --yes to confirm, or -o table to see what will be lost",
@@ -156,7 +156,7 @@ fn plan(arguments: &RestoreArgs, saved: &SavedSnapshot, node: &Member) -> String
          Left behind: {}. Never start any of them with its old data again: a majority of them would continue as the old \
          cluster, beside the new cluster. If the data of any node is left, 'raft-node recover' preserves more than this \
          command.\n\
-         To be done: {} becomes the data folder of node {number}, at {peer_address} and for clients at {client_address}, the \
+         To be done: {} becomes the data directory of node {number}, at {peer_address} and for clients at {client_address}, the \
          only voter of a new cluster, which continues with operation {}.",
         file.display(),
         place.index,
@@ -188,8 +188,8 @@ fn print(
         || {
             format!(
                 "Done. Node {} is the only voter of cluster {}, as member {}. Start it with --id {} --data-dir {}. Start the other \
-                 nodes with empty data folders, and add them with 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'. \
-                 Replicators may keep their data folders; they discard operations after the snapshot.",
+                 nodes with empty data directories, and add them with 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'. \
+                 Replicators may keep their data directories; they discard operations after the snapshot.",
                 view.node, view.cluster_id, view.member_id, view.node, view.data_dir
             )
         },

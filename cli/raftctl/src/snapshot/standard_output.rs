@@ -94,7 +94,7 @@ mod tests {
 
     #[test]
     fn output_has_the_bytes_of_the_saved_file() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         for (bytes, crc) in CASES {
             let data = vec![b'x'; bytes];
             let manifest = Manifest {
@@ -106,7 +106,7 @@ mod tests {
                     crc,
                 },
             };
-            let file = folder.path().join(bytes.to_string());
+            let file = directory.path().join(bytes.to_string());
             let (mut saving, _) = Saving::begin(&file, &manifest).unwrap();
             let mut output = Vec::new();
             let mut printing = Printing::to(&mut output, &manifest).unwrap();

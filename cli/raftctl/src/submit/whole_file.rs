@@ -47,8 +47,8 @@ mod tests {
 
     #[test]
     fn file_is_one_operation() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("operation");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("operation");
         let largest = vec![b'x'; OPERATION_BYTES_MAX];
         let marked = [b"\xef\xbb\xbf", &largest[..]].concat();
         for (content, is_raw, expected) in [
@@ -75,9 +75,9 @@ mod tests {
                 (result, _) => panic!("{shown}: {result:?}"),
             }
         }
-        assert!(read(folder.path(), false).is_err());
+        assert!(read(directory.path(), false).is_err());
         assert!(
-            read(&folder.path().join("none"), false)
+            read(&directory.path().join("none"), false)
                 .unwrap_err()
                 .contains("none")
         );

@@ -268,13 +268,13 @@ mod tests {
     #[tokio::test]
     async fn first_difference_is_found_at_any_index() {
         for from in 1..=40 {
-            for damaged in 0..5 {
-                let outcome = Logs::equal(&[40; 5]).diverged(damaged, from, 1).compare(5).await;
-                let others: Vec<Replica> = (0..5).filter(|&other| other != damaged).collect();
+            for corrupt in 0..5 {
+                let outcome = Logs::equal(&[40; 5]).diverged(corrupt, from, 1).compare(5).await;
+                let others: Vec<Replica> = (0..5).filter(|&other| other != corrupt).collect();
                 assert_eq!(
                     outcome.differences,
-                    [difference(from, &[&others, &[damaged]], true)],
-                    "replica {damaged} from {from} on"
+                    [difference(from, &[&others, &[corrupt]], true)],
+                    "replica {corrupt} from {from} on"
                 );
                 assert_eq!(outcome.agree, others);
             }

@@ -213,7 +213,7 @@ impl Report {
         let advice = wrong.map(|&number| {
             let node = self.nodes.iter().find(|node| node.node == number);
             if node.is_some_and(|node| node.agrees == Some(true)) {
-                format!("stop the replicator of node {number}, delete its data folder and start it again")
+                format!("stop the replicator of node {number}, delete its data directory and start it again")
             } else {
                 format!("stop node {number} and its replicator and run raftctl member replace {number}")
             }

@@ -98,7 +98,7 @@ impl Results {
         let remedy = match self.0.minority().as_deref() {
             Some([node]) => format!(
                 "run the same version of the state machine on every node, then stop node {node} with its replicator and state machine, \
-                 empty their data folders, start them again and run raftctl member replace {node}"
+                 empty their data directories, start them again and run raftctl member replace {node}"
             ),
             Some(_) => "run the same version of the state machine on every node, then replace the nodes in the minority, each with an \
                         empty replicator and state machine (raftctl member replace)"

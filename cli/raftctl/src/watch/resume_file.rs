@@ -52,8 +52,8 @@ impl ResumeFile {
     }
 
     fn replace(&self, token: &str) -> io::Result<()> {
-        let folder = self.path.parent().filter(|folder| *folder != Path::new(""));
-        let mut temporary = NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))?;
+        let directory = self.path.parent().filter(|directory| *directory != Path::new(""));
+        let mut temporary = NamedTempFile::new_in(directory.unwrap_or(Path::new(".")))?;
         writeln!(temporary, "{token}")?;
         temporary.as_file().sync_all()?;
         temporary.persist(&self.path)?;
@@ -74,8 +74,8 @@ mod tests {
 
     #[test]
     fn stored_token_is_read_back() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("cursor");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("cursor");
         let file = ResumeFile::new(&path);
         assert_eq!(file.token(), Ok(None), "there is no file");
         std::fs::write(&path, " \n").unwrap();
@@ -90,7 +90,7 @@ mod tests {
             assert_eq!(std::fs::read_to_string(&path).unwrap(), format!("{token}\n"));
         }
         assert_eq!(
-            std::fs::read_dir(folder.path()).unwrap().count(),
+            std::fs::read_dir(directory.path()).unwrap().count(),
             1,
             "no temporary file is left"
         );
@@ -98,13 +98,13 @@ mod tests {
 
     #[test]
     fn error_names_the_file_that_cannot_be_read_or_written() {
-        let folder = tempfile::tempdir().unwrap();
-        let missing_folder = ResumeFile::new(&folder.path().join("no/cursor"));
+        let directory = tempfile::tempdir().unwrap();
+        let missing_directory = ResumeFile::new(&directory.path().join("no/cursor"));
         let names_the_file = |failure: Failure| matches!(failure, Failure::Exit { code: 1, message } if message.contains("no/cursor"));
-        assert!(missing_folder.store(Some("1.abc")).is_err_and(names_the_file));
-        assert!(ResumeFile::new(folder.path()).token().is_err());
-        assert!(missing_folder.store(None).is_err());
-        let binary = folder.path().join("binary");
+        assert!(missing_directory.store(Some("1.abc")).is_err_and(names_the_file));
+        assert!(ResumeFile::new(directory.path()).token().is_err());
+        assert!(missing_directory.store(None).is_err());
+        let binary = directory.path().join("binary");
         std::fs::write(&binary, [0xff; 9]).unwrap();
         assert!(ResumeFile::new(&binary).token().is_err());
     }

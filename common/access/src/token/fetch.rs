@@ -28,8 +28,8 @@ struct Discovery {
     issuer: String,
 }
 
-/// Fetches the issuer and its keys, with the token and the CA in `folder`, which Kubernetes provides to a pod.
-pub(super) async fn fetch(folder: &Path) -> Result<Published, String> {
+/// Fetches the issuer and its keys, with the token and the CA in `directory`, which Kubernetes provides to a pod.
+pub(super) async fn fetch(directory: &Path) -> Result<Published, String> {
     let variable = |name: &str| {
         env::var(name).map_err(|_| format!("{name} is not set: tokens are only accepted in a pod"))
     };
@@ -41,16 +41,17 @@ pub(super) async fn fetch(folder: &Path) -> Result<Published, String> {
         .1
         .parse()
         .map_err(|_| format!("KUBERNETES_SERVICE_PORT {:?} is not a port", server.1))?;
-    let fetching = fetch_from(&server.0, port, folder);
+    let fetching = fetch_from(&server.0, port, directory);
     let fetched = tokio::time::timeout(TIMEOUT, fetching).await;
     fetched.unwrap_or_else(|_| Err("the API server does not answer".to_owned()))
 }
 
-async fn fetch_from(host: &str, port: u16, folder: &Path) -> Result<Published, String> {
-    let token = folder.join("token");
+async fn fetch_from(host: &str, port: u16, directory: &Path) -> Result<Published, String> {
+    let token = directory.join("token");
     let token =
         fs::read_to_string(&token).map_err(|error| format!("cannot read {}: {error}", token.display()))?;
-    let client = Client::new(&authorities(&folder.join("ca.crt"))?, None)?.with_server_name(SERVER_NAME)?;
+    let client =
+        Client::new(&authorities(&directory.join("ca.crt"))?, None)?.with_server_name(SERVER_NAME)?;
     let failed = |error: &dyn std::fmt::Display| format!("cannot connect to the API server: {error}");
     let bare = host.trim_start_matches('[').trim_end_matches(']');
     let stream = TcpStream::connect((bare, port))

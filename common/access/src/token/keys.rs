@@ -15,7 +15,7 @@ use super::fetch;
 use super::issuer::{Failure, Issuer, Published};
 use crate::identity::Identity;
 
-/// The folder in which a pod finds its `token` and `ca.crt` for the API server.
+/// The directory in which a pod finds its `token` and `ca.crt` for the API server.
 const CREDENTIALS: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 /// Keys are fetched at most this often.
 const PAUSE: Duration = Duration::from_mins(1);
@@ -87,7 +87,7 @@ impl KeySource {
         self.run_with(Path::new(CREDENTIALS)).await;
     }
 
-    /// `credentials`: the folder with the token and the authority for the API server.
+    /// `credentials`: the directory with the token and the CA for the API server.
     async fn run_with(self, credentials: &Path) {
         let mut problem = String::new();
         loop {
@@ -149,8 +149,8 @@ mod tests {
 
     #[tokio::test]
     async fn stored_keys_are_in_force_from_the_start() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("token-keys.json");
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("token-keys.json");
         let (signing, published) = key("a");
         store(&file, &published).unwrap();
         let token = token(&signing, "a", now());
@@ -160,8 +160,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn unknown_keys_are_awaited_only_while_keys_may_arrive() {
-        let folder = tempfile::tempdir().unwrap();
-        let source = KeySource::new(folder.path().join("token-keys.json"));
+        let directory = tempfile::tempdir().unwrap();
+        let source = KeySource::new(directory.path().join("token-keys.json"));
         let token = token(&key("a").0, "a", now());
         let verify = async || {
             let started = Instant::now();
@@ -175,7 +175,7 @@ mod tests {
             "the first keys may arrive at any moment"
         );
         // Without a token for the API server, no keys arrive.
-        let (fetched, credentials) = (source.clone(), folder.path().to_owned());
+        let (fetched, credentials) = (source.clone(), directory.path().to_owned());
         let fetching = tokio::spawn(async move { fetched.run_with(&credentials).await });
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(verify().await, Duration::ZERO);

@@ -410,15 +410,15 @@ mod tests {
         assert_metrics(&connections, &lines);
     }
 
-    /// Writes a certificate with its authority to a folder.
-    fn files(folder: &Path) -> Files {
+    /// Writes a certificate with its CA to a directory.
+    fn files(directory: &Path) -> Files {
         let now = SystemTime::now();
         let authority = Authority::create("peers", now).unwrap();
         let pair = authority
             .issue("node1", &["127.0.0.1".to_owned()], Purpose::Member, now)
             .unwrap();
         let write = |name: &str, text: &str| {
-            let path = folder.join(name);
+            let path = directory.join(name);
             std::fs::write(&path, text).unwrap();
             Some(path)
         };
@@ -432,12 +432,12 @@ mod tests {
 
     #[tokio::test]
     async fn port_tells_tls_from_plaintext_and_closes_connections_that_are_not_allowed_any_more() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let modes = Modes {
             peers: Mode::Allow,
             clients: Mode::Allow,
         };
-        let security = Security::new(files(folder.path()), modes);
+        let security = Security::new(files(directory.path()), modes);
         security.load(None, None).unwrap();
         let (bounded, address) = listener(&Connections::new(8)).await;
         let mut bounded = bounded.secured(security.clone(), Audience::Both);
@@ -539,12 +539,12 @@ mod tests {
 
     #[tokio::test]
     async fn handshake_has_a_time_limit_although_the_server_writes_first() {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let modes = Modes {
             peers: Mode::Require,
             clients: Mode::Require,
         };
-        let security = Security::new(files(folder.path()), modes);
+        let security = Security::new(files(directory.path()), modes);
         security.load(None, None).unwrap();
         tokio::time::pause();
         for sent in [&[][..], &[22, 3, 1]] {

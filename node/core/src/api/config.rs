@@ -19,7 +19,7 @@ pub struct NodeConfig {
     pub client_address: String,
     /// Peer addresses of the initial voters, including this node. Empty if the node waits to be bootstrapped or added.
     pub initial_peers: BTreeMap<NodeNumber, String>,
-    /// A member with this data folder was removed from its cluster: this node does not form another cluster, even if its peers
+    /// A member with this data directory was removed from its cluster: this node does not form another cluster, even if its peers
     /// belong to none.
     pub was_removed: bool,
     /// Minimum election timeout. While a member hears from its leader within this time, it ignores candidates. Leases rely on that.

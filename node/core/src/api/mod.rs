@@ -23,7 +23,7 @@ pub use raftlog_raft::ReadCounts;
 pub use raftlog_raft::effect::{ElectedBy, Proposal, Proposed, RequestId, StreamId};
 pub use raftlog_raft::replicated_state::Parent;
 pub use replicate_log::{
-    FromReplicator, Leading, Place, Position, Progress, QueryRefused, SnapshotChunk, StartAction,
+    FromReplicator, Leading, OperationPosition, Position, Progress, QueryRefused, SnapshotChunk, StartAction,
     StateSnapshot, ToReplicator, WhyRefused,
 };
 
@@ -36,7 +36,8 @@ pub use response::{
     SnapshotRefusal, TakenSnapshot, TransferRefusal, Transferred,
 };
 pub use status::{
-    Disks, Kept, MemberProgress, ReplicatorView, Role, SessionUse, SnapshotFailure, Status, Unreachable,
+    Disks, MemberProgress, ReplicatorView, RetainedLog, Role, SessionUse, SnapshotFailure, Status,
+    Unreachable,
 };
 
 /// An event that a node handles.

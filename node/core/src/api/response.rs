@@ -5,7 +5,7 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationInde
 use raftlog_raft::session::opened_id;
 use raftlog_storage::snapshots::Manifest;
 
-use super::{Place, QueryRefused};
+use super::{OperationPosition, QueryRefused};
 
 /// The leader, and where clients reach it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,7 +122,7 @@ pub struct TakenSnapshot {
     /// Its manifest.
     pub manifest: Manifest,
     /// The last operation in it.
-    pub place: Place,
+    pub place: OperationPosition,
 }
 
 /// Why a request for a snapshot failed.

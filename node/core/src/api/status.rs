@@ -101,7 +101,7 @@ pub struct Status {
     /// Problems with disks.
     pub disks: Disks,
     /// The beginning of the log, and the snapshots.
-    pub kept: Kept,
+    pub kept: RetainedLog,
     /// Why the node gets no new snapshots; `None` while they succeed.
     pub snapshot_failure: Option<SnapshotFailure>,
     /// Why the node cannot take part in full, for people: for example, which nodes are missing to form the cluster.
@@ -137,7 +137,7 @@ pub struct SessionUse {
 
 /// The part of the history that a node keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Kept {
+pub struct RetainedLog {
     /// The first operation in the log. Earlier operations are in a snapshot.
     pub first_index: OperationIndex,
     /// The last operation in the newest snapshot; 0 without a snapshot.
@@ -150,7 +150,7 @@ pub struct Kept {
     pub log_full: bool,
 }
 
-impl Default for Kept {
+impl Default for RetainedLog {
     /// The whole history.
     fn default() -> Self {
         Self {

@@ -18,7 +18,7 @@ pub(super) struct LogIo {
     /// Pending reads, oldest first.
     reads: VecDeque<(u64, ReadPurpose)>,
     last_read: u64,
-    /// The end of the log was damaged, and the log was not informed yet that it is repaired.
+    /// The end of the log was corrupt, and the log was not informed yet that it is repaired.
     needs_repair: bool,
 }
 
@@ -115,7 +115,7 @@ impl LogIo {
         Some(purpose)
     }
 
-    /// The core has received everything that the damaged end of the log may have lost.
+    /// The core has received everything that the corrupt end of the log may have lost.
     pub(super) fn repair(&mut self, wal: &mut Wal<Entry>) {
         if std::mem::take(&mut self.needs_repair) {
             wal.repaired();

@@ -42,7 +42,7 @@ impl LogRetention {
     }
 
     /// The snapshot to compact the log up to: the older of two, so that the log still follows a snapshot if the newer snapshot turns out
-    /// to be damaged. When the log is nearly full, the newest.
+    /// to be corrupt. When the log is nearly full, the newest.
     fn compaction_target<'a>(&self, snapshots: &'a Snapshots) -> Option<&'a Manifest> {
         if self.budget.log_bytes_max() == u64::MAX {
             // The node keeps its whole log, even if snapshots were requested.

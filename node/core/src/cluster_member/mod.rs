@@ -260,7 +260,7 @@ impl ClusterMember {
         outputs: &mut Vec<Output>,
     ) -> Result<bool, String> {
         let contradiction = self.log_retention.snapshot_check.contradiction();
-        if let Some(why) = self.raft.damaged().or(contradiction) {
+        if let Some(why) = self.raft.corrupt().or(contradiction) {
             return Err(why.to_owned());
         }
         let mut has_more = false;

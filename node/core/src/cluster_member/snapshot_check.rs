@@ -1,4 +1,4 @@
-//! Compares snapshots with the log. A snapshot may come from a damaged member, and the entry that it ends with may have left memory here,
+//! Compares snapshots with the log. A snapshot may come from a corrupt member, and the entry that it ends with may have left memory here,
 //! or may arrive later. So before the log is compacted up to a snapshot, that entry is read from disk and compared.
 
 use raftlog_raft::Raft;
@@ -58,7 +58,7 @@ impl SnapshotCheck {
         self.contradiction = Some(format!(
             "the snapshot up to entry {index} contradicts the log: the snapshot has term {term}, operation {operation_index} \
              and running hash {running_hash:016x} there, the log has term {}, operation {} and running hash {:016x}: the \
-             snapshot or the log is damaged; {REPLACE}",
+             snapshot or the log is corrupt; {REPLACE}",
             entry.term, entry.operation_index, entry.running_hash
         ));
     }

@@ -72,8 +72,8 @@ impl ClusterMember {
             SnapshotEvent::Synced(_) => return,
             SnapshotEvent::Read { id, data } => (id, Some(data)),
             SnapshotEvent::Gone { id } => (id, None),
-            SnapshotEvent::Damaged { id, damage } => {
-                outputs.push(self.notice(format!("goes on without a snapshot: {damage}")));
+            SnapshotEvent::Corrupt { id, corruption } => {
+                outputs.push(self.notice(format!("goes on without a snapshot: {corruption}")));
                 (id, None)
             }
         };

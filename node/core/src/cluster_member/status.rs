@@ -8,7 +8,7 @@ use raftlog_time::Time;
 
 use super::ClusterMember;
 use super::replicator::newest_contents;
-use crate::api::{Disks, Kept, MemberProgress, Role, SessionUse, SnapshotFailure, Status};
+use crate::api::{Disks, MemberProgress, RetainedLog, Role, SessionUse, SnapshotFailure, Status};
 use crate::store::Store;
 
 impl ClusterMember {
@@ -66,9 +66,9 @@ impl ClusterMember {
         }
     }
 
-    fn kept(&self, store: &Store) -> Kept {
+    fn kept(&self, store: &Store) -> RetainedLog {
         let snapshots = store.snapshots.manifests();
-        Kept {
+        RetainedLog {
             first_index: self.raft.log().base().operation_index + 1,
             snapshot_index: newest_contents(store).map_or(0, |(_, contents)| contents.place.index),
             snapshot_bytes: snapshots.map(|manifest| manifest.whole.bytes).sum(),
@@ -100,13 +100,13 @@ impl ClusterMember {
         }
         if let Some(why) = self.raft.rejection() {
             return Some(format!(
-                "refuses the entries of its leader: {why}: one of the two logs is damaged; compare the replicas with \
+                "refuses the entries of its leader: {why}: one of the two logs is corrupt; compare the replicas with \
                  'raftctl verify' before you restart either node"
             ));
         }
         if self.raft.is_suspect() {
             return Some(
-                "the end of its log was damaged; until a leader has sent the committed entries again, its vote counts only if \
+                "the end of its log was corrupt; until a leader has sent the committed entries again, its vote counts only if \
                  all other voters vote for the same candidate"
                     .to_owned(),
             );

@@ -104,7 +104,7 @@ impl ClusterMember {
     ) -> Result<(), String> {
         let (read, data) = match event {
             SnapshotEvent::Read { id, data } => (*id, Some(data.clone())),
-            SnapshotEvent::Gone { id } | SnapshotEvent::Damaged { id, .. } => (*id, None),
+            SnapshotEvent::Gone { id } | SnapshotEvent::Corrupt { id, .. } => (*id, None),
             _ => (0, None),
         };
         if let Some((member, part)) = self.transfers.sender.read_done(read, data) {
@@ -178,7 +178,7 @@ impl ClusterMember {
         });
         let installed = installed.map_err(|why| {
             let file = store.snapshots.file(position.index);
-            format!("{file} contradicts the log: {why}: the snapshot or the log is damaged; {REPLACE}")
+            format!("{file} contradicts the log: {why}: the snapshot or the log is corrupt; {REPLACE}")
         })?;
         let node = self.membership.node_of(leader);
         if installed == Installed::LogReplaced {

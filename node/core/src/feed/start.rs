@@ -7,14 +7,14 @@ use super::feeding::Feeding;
 use super::read_back::ReadBack;
 use super::restoring::Restoring;
 use super::{Feed, State, Step, View};
-use crate::api::{Place, Position, StartAction, StateSnapshot, ToReplicator};
+use crate::api::{OperationPosition, Position, StartAction, StateSnapshot, ToReplicator};
 
 /// Why it is not decided where the replicator continues.
 enum Obstacle {
     /// This entry has to be read back from disk first.
     Unread(LogIndex),
     /// The replicator has committed another operation at this place than the cluster.
-    Differs(Place),
+    Differs(OperationPosition),
     /// The replicator lacks compacted operations, and no usable snapshot covers them.
     NoSnapshot,
 }
@@ -41,7 +41,7 @@ impl Feed {
         };
         if !self.is_own_cluster(&position, view) {
             let why = format!(
-                "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right folder or an empty folder",
+                "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right directory or an empty directory",
                 position.cluster_id.map_or_else(String::new, |id| id.to_string()),
                 self.cluster
             );
@@ -56,7 +56,7 @@ impl Feed {
                 self.close(why, steps);
             }
             Err(Obstacle::NoSnapshot) => {
-                let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are damaged, or of \
+                let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are corrupt, or of \
                            another member's log; replace this member with 'raftctl member replace'";
                 self.close(why.to_owned(), steps);
             }
@@ -144,7 +144,7 @@ fn restore(view: View<'_>) -> Result<StartAction, Obstacle> {
     }))
 }
 
-fn compare_place(place: Place, view: View<'_>, read_back: &ReadBack) -> Comparison {
+fn compare_place(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> Comparison {
     let base = view.log.base();
     if place.index < base.operation_index {
         return Comparison::Compacted;
@@ -170,8 +170,8 @@ fn compare_place(place: Place, view: View<'_>, read_back: &ReadBack) -> Comparis
 }
 
 /// The reason for closing the stream to a replicator that has committed another operation at this place than the cluster.
-fn difference(place: Place, view: View<'_>, read_back: &ReadBack) -> String {
-    let Place {
+fn difference(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> String {
+    let OperationPosition {
         index, running_hash, ..
     } = place;
     let at = view.log.log_index_of(index);
@@ -182,6 +182,6 @@ fn difference(place: Place, view: View<'_>, read_back: &ReadBack) -> String {
     format!(
         "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \
          running hash there is {running_hash:016x}, this node's {own:016x}; 'raftctl verify' names the first operation \
-         that differs; empty its data folder so that it receives the operations again"
+         that differs; empty its data directory so that it receives the operations again"
     )
 }

@@ -23,7 +23,7 @@ pub(crate) struct Formation {
     peers: BTreeMap<NodeNumber, String>,
     /// The node has initial peers. Without them it waits to be bootstrapped or added.
     has_peers: bool,
-    /// A member with this data folder was removed from a cluster, so this node does not form another cluster.
+    /// A member with this data directory was removed from a cluster, so this node does not form another cluster.
     was_removed: bool,
     /// The reports of the current round.
     reports: BTreeMap<NodeNumber, PeerReport>,
@@ -60,7 +60,7 @@ impl Formation {
         }
     }
 
-    /// A member with this data folder was removed from a cluster: this node must not form another cluster.
+    /// A member with this data directory was removed from a cluster: this node must not form another cluster.
     pub(crate) fn forbid_forming(&mut self) {
         self.was_removed = true;
     }
@@ -168,7 +168,7 @@ impl Formation {
             }
         }
         if self.was_removed {
-            return "belongs to no cluster: it was removed from its cluster (the folder removed-... beside its data holds the old \
+            return "belongs to no cluster: it was removed from its cluster (the directory removed-... beside its data holds the old \
                 data), so it does not form a new cluster with its peers; it waits to be added as a new member"
                 .to_owned();
         }
@@ -181,7 +181,7 @@ impl Formation {
         }
         if !duplicates.is_empty() {
             return format!(
-                "{}: one of the data folders is a copy: empty it",
+                "{}: one of the data directories is a copy: empty it",
                 duplicates.join(", ")
             );
         }
@@ -209,7 +209,7 @@ impl Formation {
             );
         }
         format!(
-            "Node {node} belongs to cluster {cluster}, which does not list member {own_id}: this data folder is new or was \
+            "Node {node} belongs to cluster {cluster}, which does not list member {own_id}: this data directory is new or was \
              emptied, so this node is a new member; it waits to be added as a new member"
         )
     }

@@ -1,13 +1,13 @@
 //! Chooses the snapshot that the log begins after.
 //!
 //! The base is the oldest intact snapshot that covers all compacted entries. The log then still reaches back far enough if the newer
-//! snapshot turns out to be damaged.
+//! snapshot turns out to be corrupt.
 
 use raftlog_raft::feature::Supports;
 use raftlog_raft::log::Log;
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_storage::snapshots::{Damage, Snapshots};
+use raftlog_storage::snapshots::{Corruption, Snapshots};
 use raftlog_storage::{Append, Disk, OpenError};
 
 use super::REPLACE;
@@ -20,16 +20,16 @@ pub(super) fn find(
     disk: &mut dyn Disk,
     snapshots: &Snapshots,
     compacted: u64,
-    damages: &[Damage],
+    corruptions: &[Corruption],
     supports: Supports,
 ) -> Result<Option<(LogPosition, ReplicatedState)>, OpenError> {
-    let mut why = damages
+    let mut why = corruptions
         .iter()
-        .find(|damage| damage.index >= compacted)
-        .map(|damage| {
+        .find(|corruption| corruption.index >= compacted)
+        .map(|corruption| {
             format!(
                 "{} is corrupt at offset {}: {}",
-                damage.file, damage.offset, damage.problem
+                corruption.file, corruption.offset, corruption.problem
             )
         });
     for manifest in snapshots

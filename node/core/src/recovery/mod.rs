@@ -14,7 +14,7 @@ use raftlog_raft::planted::{Bug, Planted};
 use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_raft::session::Sessions;
 use raftlog_storage::identity::Identity;
-use raftlog_storage::snapshots::{Damage, Snapshots};
+use raftlog_storage::snapshots::{Corruption, Snapshots};
 use raftlog_storage::{Disk, OpenError, Wal, WalOptions};
 
 use super::api::Bounds;
@@ -27,7 +27,7 @@ pub(super) use new_cluster::single_voter;
 use replay::Replay;
 
 /// Advice for a member that cannot recover by itself.
-pub(super) const REPLACE: &str = "check the disk, move the data folder away, start the node with an empty folder, and run 'raftctl member replace'";
+pub(super) const REPLACE: &str = "check the disk, move the data directory away, start the node with an empty directory, and run 'raftctl member replace'";
 
 /// The contents of a member's disk.
 pub(super) struct Recovered {
@@ -42,8 +42,8 @@ pub(super) struct Recovered {
     /// The replicated state at the base of the log.
     pub(super) base_replicated_state: ReplicatedState,
     pub(super) log_size: LogSize,
-    /// Damaged snapshots that the member does not need.
-    pub(super) damages: Vec<Damage>,
+    /// Corrupt snapshots that the member does not need.
+    pub(super) corruptions: Vec<Corruption>,
 }
 
 impl Recovered {
@@ -58,7 +58,7 @@ impl Recovered {
             appends: 1,
             base_replicated_state: replicated_state,
             log_size: log_budget.log_size(0),
-            damages: Vec::new(),
+            corruptions: Vec::new(),
         }
     }
 }
@@ -67,7 +67,7 @@ impl Recovered {
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct Settings {
     pub(super) bounds: Bounds,
-    /// A folder of any other feature level is refused and left unchanged.
+    /// A directory of any other feature level is refused and left unchanged.
     pub(super) supports: Supports,
     /// A bug, in tests.
     pub(super) planted: Planted,
@@ -85,10 +85,10 @@ pub(super) fn recover(
     let configuration = &recovered.log.replicated_state().configuration;
     let is_only_voter = configuration.is_voter(identity.member) && configuration.voters().count() == 1;
     if recovered.suspect && is_only_voter {
-        let folder = disk.folder();
+        let directory = disk.directory();
         return Err(OpenError::Identity(format!(
-            "the end of the log in {folder} is damaged, and no other voter has a copy: acknowledged operations may be lost; \
-             restore the folder from a copy, or keep what is left with 'raft-node recover --data-dir {folder} --as-single-voter'"
+            "the end of the log in {directory} is corrupt, and no other voter has a copy: acknowledged operations may be lost; \
+             restore the directory from a copy, or keep what is left with 'raft-node recover --data-dir {directory} --as-single-voter'"
         )));
     }
     Ok((store, recovered))
@@ -106,10 +106,10 @@ pub(super) fn read(
         supports,
         planted,
     } = settings;
-    let (folder, owner) = (disk.folder(), identity.log_owner().get());
-    let (snapshots, damages) = Snapshots::open(disk)?;
+    let (directory, owner) = (disk.directory(), identity.log_owner().get());
+    let (snapshots, corruptions) = Snapshots::open(disk)?;
     let compacted = Wal::<Entry>::compacted_through_of(disk, owner)?;
-    let (base, replicated_state) = base::find(disk, &snapshots, compacted, &damages, supports)?
+    let (base, replicated_state) = base::find(disk, &snapshots, compacted, &corruptions, supports)?
         .unwrap_or_else(|| {
             let bootstrap = Configuration::new(0, identity.bootstrap.clone());
             (
@@ -127,10 +127,12 @@ pub(super) fn read(
     // This version may not understand the entries after the entry that raised the feature level, so the level is checked before
     // errors.
     let level = replay.log.replicated_state().feature_level;
-    supports.check(level).map_err(|why| unsupported(&folder, &why))?;
+    supports
+        .check(level)
+        .map_err(|why| unsupported(&directory, &why))?;
     let (wal, recovery) = opened?;
     if !planted.has(Bug::LogDeletedIdentityKept) {
-        Identity::check_log(Some(identity), &recovery, &folder)?;
+        Identity::check_log(Some(identity), &recovery, &directory)?;
     }
     if let Some(problem) = replay.mismatch {
         let file = snapshots.file(base.index);
@@ -165,7 +167,7 @@ pub(super) fn read(
         appends,
         base_replicated_state,
         log_size,
-        damages,
+        corruptions,
     };
     Ok((store, recovered))
 }

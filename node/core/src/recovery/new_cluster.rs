@@ -11,7 +11,7 @@ use raftlog_storage::{Append, Disk, OpenError};
 use super::Recovered;
 use crate::store::Store;
 
-/// Appends the entry if the identity asks for it and the log does not have it yet. Entries that a damaged end of the log has lost are
+/// Appends the entry if the identity asks for it and the log does not have it yet. Entries that a corrupt end of the log has lost are
 /// given up with this.
 pub(super) fn begin(
     disk: &mut dyn Disk,
@@ -22,11 +22,11 @@ pub(super) fn begin(
     let Some(from) = identity.recovered else {
         return Ok(());
     };
-    let (folder, last) = (disk.folder(), recovered.log.last());
+    let (directory, last) = (disk.directory(), recovered.log.last());
     if last.index > from.after {
         return Ok(());
     }
-    // If the folder was restored from a saved snapshot, the identity has the node's addresses.
+    // If the directory was restored from a saved snapshot, the identity has the node's addresses.
     let restored = identity
         .bootstrap
         .iter()
@@ -37,8 +37,8 @@ pub(super) fn begin(
     };
     let (true, Some(configuration)) = (last.index == from.after, configuration) else {
         return Err(OpenError::Identity(format!(
-            "the log in {folder} ends with entry {}, but the cluster was recovered after entry {}: restore the folder from a copy, \
-             or start with an empty folder as a new member",
+            "the log in {directory} ends with entry {}, but the cluster was recovered after entry {}: restore the directory from a copy, \
+             or start with an empty directory as a new member",
             last.index, from.after
         )));
     };
@@ -66,7 +66,7 @@ pub(super) fn begin(
         state: Some(state.into()),
     });
     store.write_now(disk)?;
-    // Until the entry is on disk, the end of the log has to count as damaged.
+    // Until the entry is on disk, the end of the log has to count as corrupt.
     store.wal.repaired();
     store.write_now(disk)?;
     (recovered.suspect, recovered.was_listed) = (false, true);

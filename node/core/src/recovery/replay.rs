@@ -18,7 +18,7 @@ pub(super) struct Replay {
     /// The records read so far belong to a log that holds the base's entry.
     pub(super) has_base_entry: bool,
     /// Why the base's own record, or the first record after it, does not match the base. It may belong to a diverged log whose beginning
-    /// was compacted and whose end is truncated by a later record. If no such record follows, the log or the snapshot is damaged.
+    /// was compacted and whose end is truncated by a later record. If no such record follows, the log or the snapshot is corrupt.
     pub(super) mismatch: Option<String>,
     pub(super) hard_state: HardState,
     pub(super) was_listed: bool,
@@ -239,7 +239,14 @@ mod tests {
                 8,
                 false,
             ),
-            case("damage", 7, vec![mismatch(), records(9..=9, 2)], true, 7, true),
+            case(
+                "corruption",
+                7,
+                vec![mismatch(), records(9..=9, 2)],
+                true,
+                7,
+                true,
+            ),
             case(
                 "other entry of the base's term",
                 3,

@@ -10,7 +10,7 @@ use raftlog_raft::log::Base;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::Manifest;
 
-use crate::api::Place;
+use crate::api::OperationPosition;
 
 /// Version of the metadata and of the data that they describe.
 const CONTENTS_VERSION: u8 = 1;
@@ -30,7 +30,7 @@ pub(crate) struct Origin {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Contents {
     /// The last operation in the snapshot.
-    pub(crate) place: Place,
+    pub(crate) place: OperationPosition,
     /// Length of the replicator's state. The rest of the data is the replicated state.
     pub(crate) state_bytes: u64,
     pub(crate) origin: Origin,
@@ -55,7 +55,7 @@ impl Contents {
         if from.len() != CONTENTS_BYTES || from.get_u8() != CONTENTS_VERSION {
             return Err("its metadata are of another version".to_owned());
         }
-        let place = Place {
+        let place = OperationPosition {
             index: from.get_u64_le(),
             term: from.get_u64_le(),
             running_hash: from.get_u64_le(),
@@ -105,7 +105,7 @@ pub(crate) fn position(manifest: &Manifest) -> LogPosition {
 
 /// The base of a log that is compacted up to a snapshot.
 pub(crate) fn base(manifest: &Manifest) -> Result<Base, String> {
-    let Place {
+    let OperationPosition {
         index, running_hash, ..
     } = Contents::of(manifest)?.place;
     Ok(Base {
@@ -139,7 +139,7 @@ pub(super) mod tests {
 
     fn contents() -> Contents {
         Contents {
-            place: Place {
+            place: OperationPosition {
                 index: 7,
                 term: 2,
                 running_hash: 11,
@@ -158,7 +158,7 @@ pub(super) mod tests {
             ("state longer than the snapshot", valid, 3, false),
             (
                 "no operation",
-                with(Place {
+                with(OperationPosition {
                     index: 0,
                     ..valid.place
                 }),
@@ -167,7 +167,7 @@ pub(super) mod tests {
             ),
             (
                 "more operations than entries",
-                with(Place {
+                with(OperationPosition {
                     index: 10,
                     ..valid.place
                 }),
@@ -176,7 +176,7 @@ pub(super) mod tests {
             ),
             (
                 "later term than the last entry",
-                with(Place {
+                with(OperationPosition {
                     term: 4,
                     ..valid.place
                 }),

@@ -275,7 +275,9 @@ impl SnapshotReceiver {
                 }
                 None
             }
-            SnapshotEvent::Damaged { id, damage } if *id == own_read => Some(Step::Stop(damage.to_string())),
+            SnapshotEvent::Corrupt { id, corruption } if *id == own_read => {
+                Some(Step::Stop(corruption.to_string()))
+            }
             _ => None,
         }
     }
@@ -314,7 +316,7 @@ impl SnapshotReceiver {
                 let Incoming { from, manifest, .. } = self.incoming.take()?;
                 Some(Step::Install(from, manifest, Box::new(replicated_state)))
             }
-            Err(ReplicatedStateError::Damaged(why)) => Some(unusable(snapshots, manifest, &why)),
+            Err(ReplicatedStateError::Corrupt(why)) => Some(unusable(snapshots, manifest, &why)),
             Err(ReplicatedStateError::Unsupported(why)) => Some(Step::Stop(why)),
         }
     }

@@ -11,21 +11,21 @@ use super::contents::Contents;
 /// Why the replicated state of a snapshot cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ReplicatedStateError {
-    /// It is damaged, or belongs to another snapshot.
-    Damaged(String),
+    /// It is corrupt, or belongs to another snapshot.
+    Corrupt(String),
     /// This version does not support its feature level. The text says what to do.
     Unsupported(String),
 }
 
 impl From<String> for ReplicatedStateError {
     fn from(problem: String) -> Self {
-        Self::Damaged(problem)
+        Self::Corrupt(problem)
     }
 }
 
-/// The error of a folder whose feature level is not supported.
-pub(crate) fn unsupported(folder: &str, why: &str) -> OpenError {
-    OpenError::Identity(format!("cannot use data folder {folder}: {why}"))
+/// The error of a directory whose feature level is not supported.
+pub(crate) fn unsupported(directory: &str, why: &str) -> OpenError {
+    OpenError::Identity(format!("cannot use data directory {directory}: {why}"))
 }
 
 /// The replicated state of a snapshot. `decoder` has received all its data after the replicator's state.
@@ -42,7 +42,7 @@ pub(crate) fn decoded(
             if let DecodeError::FeatureLevel(level) = error {
                 check_level(level)?;
             }
-            return Err(ReplicatedStateError::Damaged(format!(
+            return Err(ReplicatedStateError::Corrupt(format!(
                 "its replicated state is {error}"
             )));
         }
@@ -50,7 +50,7 @@ pub(crate) fn decoded(
     check_level(replicated_state.feature_level)?;
     if (replicated_state.operation_index, replicated_state.running_hash) != (place.index, place.running_hash)
     {
-        return Err(ReplicatedStateError::Damaged(format!(
+        return Err(ReplicatedStateError::Corrupt(format!(
             "its replicated state ends with operation {} and running hash {:016x}, its metadata name operation {} and {:016x}",
             replicated_state.operation_index, replicated_state.running_hash, place.index, place.running_hash
         )));
@@ -82,8 +82,8 @@ pub(crate) fn read(
         decoder.push(data);
     }
     decoded(manifest, decoder, supports).map_err(|error| match error {
-        ReplicatedStateError::Damaged(problem) => corrupt(problem),
-        ReplicatedStateError::Unsupported(why) => unsupported(&disk.folder(), &why),
+        ReplicatedStateError::Corrupt(problem) => corrupt(problem),
+        ReplicatedStateError::Unsupported(why) => unsupported(&disk.directory(), &why),
     })
 }
 
@@ -92,7 +92,7 @@ mod tests {
     use raftlog_raft::membership::Configuration;
 
     use super::*;
-    use crate::api::Place;
+    use crate::api::OperationPosition;
     use crate::snapshot::contents::tests::{manifest, origin};
 
     #[test]
@@ -105,7 +105,7 @@ mod tests {
         let mut bytes = Vec::new();
         replicated_state.encode(&mut bytes);
         for (index, accepted) in [(7, true), (6, false)] {
-            let place = Place {
+            let place = OperationPosition {
                 index,
                 term: 2,
                 running_hash: 11,

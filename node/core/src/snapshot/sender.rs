@@ -233,7 +233,7 @@ impl SnapshotSender {
         }
     }
 
-    /// Takes the data of a read, `None` if the snapshot was removed or is damaged. Returns the message to send; `None` if the read is not
+    /// Takes the data of a read, `None` if the snapshot was removed or is corrupt. Returns the message to send; `None` if the read is not
     /// the sender's, or its transfer has ended.
     pub(crate) fn read_done(&mut self, read: u64, data: Option<Bytes>) -> Option<(MemberId, SnapshotPart)> {
         let (member, id, offset) = self.reads.remove(&read)?;

@@ -1,4 +1,4 @@
-//! Folders and clusters of another version. The later version supports [`FeatureLevel::REHEARSED`], which no program does.
+//! Directories and clusters of another version. The later version supports [`FeatureLevel::REHEARSED`], which no program does.
 
 use std::time::Duration;
 
@@ -43,7 +43,7 @@ fn later_version_raises_the_feature_level_permanently() {
     let refused = start(&later.disk, Supports::default()).err().unwrap().to_string();
     assert_eq!(
         refused,
-        format!("cannot use data folder {}: {REFUSAL}", later.disk.folder())
+        format!("cannot use data directory {}: {REFUSAL}", later.disk.directory())
     );
     let again = start(&later.disk, Supports::REHEARSAL).unwrap();
     assert_eq!(level(&again), Some(FeatureLevel::REHEARSED));

@@ -11,7 +11,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::follower::{Follower, others};
-use super::node::{TestNode, damage_end_of_log, empty_disk};
+use super::node::{TestNode, corrupt_end_of_log, empty_disk};
 use crate::{Input, OfflineMember, Proposal, Proposed, Role, Status};
 
 /// The disk of a member of three, with three operations. It knows the first to be committed.
@@ -134,9 +134,9 @@ fn interrupted_recovery_leaves_the_old_or_the_new_member() {
 }
 
 #[test]
-fn recovery_gives_up_the_damaged_end_of_the_log() {
+fn recovery_gives_up_the_corrupt_end_of_the_log() {
     let mut disk = follower_disk();
-    damage_end_of_log(&mut disk);
+    corrupt_end_of_log(&mut disk);
     let member = OfflineMember::open(&mut disk).unwrap();
     assert!(member.suspect);
     member.force_new_cluster(&mut disk, &mut random()).unwrap();
@@ -146,7 +146,7 @@ fn recovery_gives_up_the_damaged_end_of_the_log() {
 }
 
 #[test]
-fn folders_without_a_member_are_refused() {
+fn directories_without_a_member_are_refused() {
     let refused = |mut disk: MemoryDisk| OfflineMember::open(&mut disk).unwrap_err().to_string();
     assert!(refused(empty_disk()).contains("no identity file"));
     let unformed = TestNode::waiting(empty_disk());

@@ -18,9 +18,9 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::open::own_member;
 use crate::{
-    Bounds, Committed, FromReplicator, Input, Node, NodeConfig, Output, Place, Position, Progress, Proposal,
-    Proposed, QueryRefusal, QueryResult, Refusal, ReplicatorEvent, RequestId, SnapshotPolicy,
-    SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator,
+    Bounds, Committed, FromReplicator, Input, Node, NodeConfig, OperationPosition, Output, Position,
+    Progress, Proposal, Proposed, QueryRefusal, QueryResult, Refusal, ReplicatorEvent, RequestId,
+    SnapshotPolicy, SnapshotRefusal, Status, StreamEnd, TakenSnapshot, ToReplicator,
 };
 
 pub(super) struct TestNode {
@@ -207,9 +207,9 @@ fn empty_position(on_leader: bool) -> Position {
         cluster_id: None,
         member_id: None,
         first_index: 0,
-        last: Place::default(),
-        commit: Place::default(),
-        executed: Place::default(),
+        last: OperationPosition::default(),
+        commit: OperationPosition::default(),
+        executed: OperationPosition::default(),
         needs_state: false,
         on_leader,
         client_port: 0,
@@ -227,8 +227,8 @@ pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Progres
     }
 }
 
-/// Damages the last batch of the log.
-pub(super) fn damage_end_of_log(disk: &mut MemoryDisk) {
+/// Corrupts the last batch of the log.
+pub(super) fn corrupt_end_of_log(disk: &mut MemoryDisk) {
     let mut names = disk.names().into_iter();
     let log = names.find(|name| name.to_string().starts_with("log-")).unwrap();
     let content = disk.content(log).unwrap();

@@ -22,7 +22,8 @@ use crate::cluster_member::ClusterMember;
 use crate::snapshot::contents::{self, Contents, Origin};
 use crate::store::Store;
 use crate::{
-    Change, Input, MembershipChange, NodeConfig, Output, Place, SnapshotPart, SnapshotPolicy, State,
+    Change, Input, MembershipChange, NodeConfig, OperationPosition, Output, SnapshotPart, SnapshotPolicy,
+    State,
 };
 
 /// Size of the replicator's state: several chunks of the store and several windows of a transfer.
@@ -92,7 +93,7 @@ pub(super) fn manifest(
     whole: Whole,
 ) -> Manifest {
     let contents = Contents {
-        place: Place {
+        place: OperationPosition {
             index: replicated_state.operation_index,
             term: last.term,
             running_hash: replicated_state.running_hash,

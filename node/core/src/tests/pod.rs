@@ -11,7 +11,7 @@ use replicate_log::Operation as ReplicatedOperation;
 
 use super::node::{TestNode, config, empty_disk, executed_through};
 use crate::{
-    Committed, FromReplicator, Input, NodeConfig, Place, Position, Proposal, Proposed, Refusal,
+    Committed, FromReplicator, Input, NodeConfig, OperationPosition, Position, Proposal, Proposed, Refusal,
     ReplicatorEvent, RequestId, SnapshotChunk, SnapshotPolicy, StartAction, StateSnapshot, Status, StreamEnd,
     ToReplicator,
 };
@@ -19,10 +19,10 @@ use crate::{
 /// A replicator that follows the protocol. Tests can make it misbehave.
 #[derive(Debug, Default)]
 pub(super) struct TestReplicator {
-    pub(super) last: Place,
-    pub(super) executed: Place,
+    pub(super) last: OperationPosition,
+    pub(super) executed: OperationPosition,
     /// Operations that are received and not executed.
-    waiting: Vec<Place>,
+    waiting: Vec<OperationPosition>,
     /// Executes nothing.
     pub(super) is_stuck: bool,
     pub(super) state_bytes: usize,
@@ -49,7 +49,7 @@ impl TestReplicator {
     }
 
     /// Holds and has executed the operations up to this place.
-    pub(super) fn at(place: Place) -> Self {
+    pub(super) fn at(place: OperationPosition) -> Self {
         Self {
             last: place,
             executed: place,
@@ -124,7 +124,7 @@ impl TestReplicator {
         assert_eq!(index, self.last.index + 1, "operations are consecutive");
         let hash = running_hash(self.last.running_hash, index, term, &operation.data);
         assert_eq!(hash, operation.running_hash);
-        self.last = Place {
+        self.last = OperationPosition {
             index,
             term,
             running_hash: hash,
@@ -329,8 +329,8 @@ impl Pod {
             .collect()
     }
 
-    /// Damages the last sector of a file that holds data.
-    pub(super) fn damage_end(&mut self, file: FileName) {
+    /// Corrupts the last sector of a file that holds data.
+    pub(super) fn corrupt_end(&mut self, file: FileName) {
         let content = self.node.disk.content(file).unwrap();
         let at = content.iter().rposition(|&byte| byte != 0).unwrap();
         assert!(self.node.disk.rot(file, at));

@@ -1,11 +1,11 @@
-//! Members that start with a damaged log.
+//! Members that start with a corrupt log.
 
 use std::time::Duration;
 
 use raftlog_raft::entry::Payload;
 
 use super::follower::Follower;
-use super::node::damage_end_of_log;
+use super::node::corrupt_end_of_log;
 
 #[test]
 fn repaired_member_is_not_suspect_after_its_next_start() {
@@ -13,7 +13,7 @@ fn repaired_member_is_not_suspect_after_its_next_start() {
     follower.append(Payload::Noop, 1);
     follower.node.run(Duration::from_millis(100));
     let mut disk = follower.node.disk.clone();
-    damage_end_of_log(&mut disk);
+    corrupt_end_of_log(&mut disk);
     follower.restart(disk);
     assert!(follower.status().waiting_for.is_some());
     follower.resend_first();

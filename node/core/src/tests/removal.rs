@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::follower::{Follower, others};
-use super::node::{TestNode, damage_end_of_log};
+use super::node::{TestNode, corrupt_end_of_log};
 use crate::{Input, Status};
 
 #[test]
@@ -35,7 +35,7 @@ fn removed_member_keeps_its_identity_while_the_end_of_its_log_is_in_doubt() {
     assert_eq!(restarted.node.removed_by(), Some(2));
     follower.configure(all);
     let mut disk = follower.node.disk;
-    damage_end_of_log(&mut disk);
+    corrupt_end_of_log(&mut disk);
     let restarted = TestNode::waiting(disk);
     let raft = restarted.node.raft().unwrap();
     assert!(raft.is_suspect());

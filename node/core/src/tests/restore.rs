@@ -3,7 +3,7 @@
 use raftlog_storage::snapshots::CHUNK_BYTES;
 
 use super::pod::{Pod, TestReplicator};
-use crate::Place;
+use crate::OperationPosition;
 
 #[test]
 fn empty_replicator_is_restored_from_the_snapshot_and_then_fed() {
@@ -23,7 +23,7 @@ fn empty_replicator_is_restored_from_the_snapshot_and_then_fed() {
 #[test]
 fn replicator_at_the_base_of_the_log_is_compared_and_fed_without_a_restore() {
     let mut pod = Pod::new(10, 0);
-    let mut places = vec![Place::default()];
+    let mut places = vec![OperationPosition::default()];
     for _ in 0..50 {
         pod.submit_many(1);
         places.push(pod.replicator.executed);
@@ -39,7 +39,7 @@ fn replicator_at_the_base_of_the_log_is_compared_and_fed_without_a_restore() {
             "{index}"
         );
     }
-    pod.replicator = TestReplicator::at(Place {
+    pod.replicator = TestReplicator::at(OperationPosition {
         running_hash: 1,
         ..at(base)
     });
@@ -48,7 +48,7 @@ fn replicator_at_the_base_of_the_log_is_compared_and_fed_without_a_restore() {
 }
 
 #[test]
-fn restore_from_a_damaged_snapshot_starts_over_with_the_older_snapshot() {
+fn restore_from_a_corrupt_snapshot_starts_over_with_the_older_snapshot() {
     let state_bytes = 4 * CHUNK_BYTES;
     let mut pod = Pod::new(10, state_bytes);
     pod.submit_many(50);

@@ -1,4 +1,4 @@
-//! Snapshots that are requested, downloaded into a file, and restored as a data folder.
+//! Snapshots that are requested, downloaded into a file, and restored as a data directory.
 
 use std::path::Path;
 use std::time::Duration;
@@ -176,8 +176,8 @@ fn start_restored(disk: MemoryDisk, state_bytes: usize) -> Pod {
 
 #[test]
 fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("backup");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("backup");
     for state_bytes in [0, 10, 2 * CHUNK_BYTES + 5] {
         let mut pod = Pod::new(0, state_bytes);
         pod.submit(b"first".to_vec(), Some(stamp(1))).unwrap();
@@ -232,8 +232,8 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
 /// operation.
 #[test]
 fn first_snapshot_after_a_restore_belongs_to_the_new_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("backup");
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("backup");
     let mut pod = Pod::new(0, 10);
     pod.submit_many(3);
     pod.save(&path);
@@ -248,9 +248,9 @@ fn first_snapshot_after_a_restore_belongs_to_the_new_cluster() {
 }
 
 #[test]
-fn interrupted_restore_leaves_an_unusable_or_a_complete_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().join("backup");
+fn interrupted_restore_leaves_an_unusable_or_a_complete_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("backup");
     let mut pod = Pod::new(0, CHUNK_BYTES);
     pod.submit_many(3);
     pod.save(&path);

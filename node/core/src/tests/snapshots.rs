@@ -175,12 +175,12 @@ fn snapshot_is_given_up_if_the_replicator_does_not_wait_for_the_disk() {
 }
 
 #[test]
-fn older_snapshot_is_used_if_the_newer_snapshot_is_damaged() {
+fn older_snapshot_is_used_if_the_newer_snapshot_is_corrupt() {
     let mut pod = Pod::new(10, 10);
     pod.submit_many(50);
     let newest = pod.snapshot_files().pop().unwrap();
     let (first, hash) = (pod.status().kept.first_index, pod.status().running_hash);
-    pod.damage_end(newest);
+    pod.corrupt_end(newest);
     let mut pod = pod.restart().unwrap();
     assert_eq!(
         (pod.status().kept.first_index, pod.status().running_hash),
@@ -201,16 +201,16 @@ fn node_refuses_a_compacted_log_without_a_usable_snapshot() {
     pod.submit_many(50);
     let files = pod.snapshot_files();
     for &file in &files {
-        pod.damage_end(file);
+        pod.corrupt_end(file);
     }
-    let damaged = pod.restart().err().unwrap().to_string();
+    let corrupt = pod.restart().err().unwrap().to_string();
     assert!(
-        files.iter().any(|file| damaged.contains(&file.to_string())),
-        "{damaged}"
+        files.iter().any(|file| corrupt.contains(&file.to_string())),
+        "{corrupt}"
     );
     assert!(
-        damaged.contains("at offset") && damaged.contains("raftctl member replace"),
-        "{damaged}"
+        corrupt.contains("at offset") && corrupt.contains("raftctl member replace"),
+        "{corrupt}"
     );
 
     let mut pod = Pod::new(10, 10);
@@ -227,7 +227,7 @@ fn node_refuses_a_compacted_log_without_a_usable_snapshot() {
 
 /// The entry that raised the level was compacted, so only the snapshots record it.
 #[test]
-fn snapshot_of_an_unsupported_feature_level_does_not_count_as_damaged() {
+fn snapshot_of_an_unsupported_feature_level_does_not_count_as_corrupt() {
     let mut pod = Pod::new(10, 10);
     pod.submit_many(5);
     let mut pod = pod.restart_with(Supports::REHEARSAL).unwrap();

@@ -13,8 +13,8 @@ use super::pair::{
 };
 use crate::snapshot::contents::Contents;
 use crate::{
-    Bounds, FromReplicator, Input, InstallSnapshot, NodeConfig, Output, Place, SnapshotAnswer, SnapshotId,
-    SnapshotPart, SnapshotPolicy, ToReplicator,
+    Bounds, FromReplicator, Input, InstallSnapshot, NodeConfig, OperationPosition, Output, SnapshotAnswer,
+    SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
 };
 
 #[test]
@@ -131,7 +131,7 @@ fn follower_refuses_invalid_offers() {
     pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
     let term = raft(&pair.learner).term();
     let contents = Contents {
-        place: Place {
+        place: OperationPosition {
             index: 50,
             term: 1,
             running_hash: 0,

@@ -64,7 +64,7 @@ pub enum Notice {
         /// Whether the leader asked for it (TimeoutNow).
         transfer: bool,
     },
-    /// The entries of the leader contradict this member's log: one of the two is damaged.
+    /// The entries of the leader contradict this member's log: one of the two is corrupt.
     EntriesRejected {
         /// Its node number.
         node: NodeNumber,

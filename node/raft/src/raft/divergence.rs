@@ -1,5 +1,5 @@
-//! Detection of damaged members by comparing running hashes. If two members have different running hashes at the same
-//! entry, one of them is damaged, and neither can tell which. So the member that notices asks all voters for their hash
+//! Detection of corrupt members by comparing running hashes. If two members have different running hashes at the same
+//! entry, one of them is corrupt, and neither can tell which. So the member that notices asks all voters for their hash
 //! at that entry, and a quorum of equal hashes decides. A member that contradicts the quorum stops. No single member,
 //! not even the leader, can make another member stop, because each member counts the responses itself.
 //!
@@ -30,13 +30,13 @@ pub(super) struct DivergenceCheck {
 }
 
 impl Raft {
-    /// Why this member has to stop, once it is known to be damaged.
-    pub fn damaged(&self) -> Option<&str> {
-        self.damaged.as_deref()
+    /// Why this member has to stop, once it is known to be corrupt.
+    pub fn corrupt(&self) -> Option<&str> {
+        self.corrupt.as_deref()
     }
 
     /// Starts a comparison at `index`, up to which another member's log may differ. Contradictions repeat until the
-    /// damaged member stops, so one request per heartbeat interval is enough.
+    /// corrupt member stops, so one request per heartbeat interval is enough.
     pub(super) fn check_divergence(&mut self, now: Time, index: LogIndex) {
         let Some((term, running_hash)) = self.log.term_at(index).zip(self.log.running_hash_at(index)) else {
             return;
@@ -151,7 +151,7 @@ impl Raft {
                 .filter(|member| reports(member.id, hash))
                 .map(|member| member.node)
                 .collect();
-            self.damaged = Some(self.minority_error(check, hash, &nodes));
+            self.corrupt = Some(self.minority_error(check, hash, &nodes));
         }
     }
 
@@ -160,8 +160,8 @@ impl Raft {
         let operation = self.log.operation_index_at(index);
         let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         format!(
-            "Node {node} stops, as its log is damaged: up to index {operation} (log entry {index} of term {term}) its running hash \
-             is {:016x}, where a majority, Nodes {}, has {hash:016x}; move its data folder away, start it with an empty folder, and \
+            "Node {node} stops, as its log is corrupt: up to index {operation} (log entry {index} of term {term}) its running hash \
+             is {:016x}, where a majority, Nodes {}, has {hash:016x}; move its data directory away, start it with an empty directory, and \
              run 'raftctl member replace {node}'",
             check.running_hash,
             nodes.join(", ")
@@ -169,7 +169,7 @@ impl Raft {
     }
 
     /// Checks the next entry in memory. The other member has the same hash up to `own`, so it rejected the entry after
-    /// it: this member's copy may be damaged.
+    /// it: this member's copy may be corrupt.
     fn check_entry_after(&mut self, own: Comparison) {
         let index = own.position.index + 1;
         let Some(entry) = self.log.entry(index) else {
@@ -187,8 +187,8 @@ impl Raft {
             return;
         }
         let (node, Entry { operation_index, .. }) = (self.own_node(), entry);
-        self.damaged = Some(format!(
-            "Node {node} stops, as its memory is damaged: index {operation_index} (log entry {index}) does not match its \
+        self.corrupt = Some(format!(
+            "Node {node} stops, as its memory is corrupt: index {operation_index} (log entry {index}) does not match its \
              running hash {:016x}, and a node with the same earlier entries rejects it; restart the node, which then checks its \
              disk",
             entry.running_hash

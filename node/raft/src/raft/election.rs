@@ -27,7 +27,7 @@ impl Votes {
     ///
     /// A vote of a member that may have lost the end of its log (`GrantedIfAll`) counts only if all other voters grant
     /// theirs. Every entry that was committed with its acknowledgement is then also held by a voter with an intact log.
-    /// This fails if the damaged voters form a quorum by themselves, or if the configuration may not be the latest.
+    /// This fails if the corrupt voters form a quorum by themselves, or if the configuration may not be the latest.
     fn is_won(&self, voters: &Configuration, commit: LogIndex) -> bool {
         let says = |id, answer| self.answers.get(&id) == Some(&answer);
         if voters.is_quorum(|id| says(id, VoteAnswer::Granted)) {
@@ -303,7 +303,7 @@ mod tests {
             (3, &[Granted, GrantedIfAll], false),
             (3, &[Granted, GrantedIfAll, Refused], false),
             (3, &[Granted, GrantedIfAll, Granted], true),
-            // No intact log may hold an entry that only the two damaged voters acknowledged.
+            // No intact log may hold an entry that only the two corrupt voters acknowledged.
             (3, &[Granted, GrantedIfAll, GrantedIfAll], false),
             (2, &[Granted, GrantedIfAll], true),
             (4, &[Granted, GrantedIfAll, GrantedIfAll, Granted], true),

@@ -195,7 +195,7 @@ impl Raft {
     }
 
     /// Rejects the leader's entries. The leader repeats them, but the notice is logged only once. The logs may differ
-    /// up to `index`: the voters decide which member is damaged.
+    /// up to `index`: the voters decide which member is corrupt.
     fn reject_entries(&mut self, now: Time, from: MemberId, index: LogIndex, why: String) {
         self.check_divergence(now, index);
         if self.rejection.as_ref() != Some(&why) {
@@ -296,7 +296,7 @@ impl Raft {
 
     /// Clears the suspicion once no acknowledged entry can be missing. Every entry that was committed with this
     /// member's acknowledgement is in the log of a leader that has committed in its own term; this member has to hold
-    /// that log on disk again. Its own commit index is not enough: it may predate the damage, or follow the leader's in
+    /// that log on disk again. Its own commit index is not enough: it may predate the corruption, or follow the leader's in
     /// steps while entries are sent again.
     pub(super) fn clear_suspicion(&mut self) {
         if let Role::Follower(follower_state) = &self.role

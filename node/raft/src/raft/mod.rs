@@ -88,10 +88,10 @@ pub struct Raft {
     /// Why the leader's entries were rejected. Cleared once entries are accepted again or no committed entry is
     /// missing.
     rejection: Option<String>,
-    /// The running comparison of hashes, which finds out whether this member or another is damaged.
+    /// The running comparison of hashes, which finds out whether this member or another is corrupt.
     divergence_check: Option<DivergenceCheck>,
-    /// Set once this member is known to be damaged.
-    damaged: Option<String>,
+    /// Set once this member is known to be corrupt.
+    corrupt: Option<String>,
     /// A feature level in use by others that this member does not support.
     unsupported_feature_level: Option<FeatureLevel>,
     /// Streams of proposals: the term in which each began, or `None` once one of its proposals was rejected.
@@ -180,7 +180,7 @@ impl Raft {
             suspect: false,
             rejection: None,
             divergence_check: None,
-            damaged: None,
+            corrupt: None,
             unsupported_feature_level: None,
             streams: BTreeMap::new(),
             repeats: Repeats::default(),
@@ -434,7 +434,7 @@ impl Raft {
         self.full.log
     }
 
-    /// Reports that the end of the log was damaged and dropped, so that acknowledged entries may be missing. Until a
+    /// Reports that the end of the log was corrupt and dropped, so that acknowledged entries may be missing. Until a
     /// leader has sent all committed entries again, this member does not campaign, and its votes count only if all
     /// voters grant theirs.
     pub fn set_suspect(&mut self) {
@@ -446,7 +446,7 @@ impl Raft {
         self.suspect
     }
 
-    /// Why this member rejects its leader's entries: one of the two is damaged.
+    /// Why this member rejects its leader's entries: one of the two is corrupt.
     pub fn rejection(&self) -> Option<&str> {
         self.rejection.as_deref()
     }

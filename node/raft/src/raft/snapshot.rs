@@ -74,7 +74,7 @@ impl Raft {
     }
 
     /// Continues from a leader's snapshot that is on disk and ends at `position`, with `replicated_state` there. The
-    /// error states how the snapshot contradicts this member's log: one of the two is damaged. Hashes of entries that
+    /// error states how the snapshot contradicts this member's log: one of the two is corrupt. Hashes of entries that
     /// are no longer in memory are not compared.
     pub fn snapshot_installed(
         &mut self,

@@ -21,13 +21,13 @@ const BYTES_MAX: usize = 8 << 20;
 
 #[derive(Debug)]
 pub(crate) struct OlderAnswers {
-    by_id: BTreeMap<Arc<str>, Older>,
+    by_id: BTreeMap<Arc<str>, SessionHistory>,
     bytes: usize,
     bytes_max: usize,
 }
 
 #[derive(Debug)]
-struct Older {
+struct SessionHistory {
     last_use: LogIndex,
     /// Of the forgotten sequences from this sequence on, exactly those in `answers` were appended.
     complete_from: u64,
@@ -82,7 +82,7 @@ impl OlderAnswers {
             if change.remembers_from == forgotten_before {
                 return;
             }
-            let older = Older {
+            let older = SessionHistory {
                 last_use: at,
                 complete_from: forgotten_before,
                 answers: Answers::default(),
@@ -150,7 +150,7 @@ impl OlderAnswers {
     }
 }
 
-impl Older {
+impl SessionHistory {
     /// Approximate memory of the record for the session with that ID, in bytes.
     fn bytes(&self, id: &str) -> usize {
         SESSION_BYTES + id.len() + self.answers.bytes()

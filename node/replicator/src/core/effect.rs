@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_storage::{Op, OpId};
-use replicate_log::{Operation, Place, Position, Progress};
+use replicate_log::{Operation, OperationPosition, Position, Progress};
 use thiserror::Error;
 
 use super::event::{FetchId, ReadIndexId, StreamId};
@@ -51,7 +51,7 @@ pub enum Effect {
         /// Identifies the restore in later events and effects. Never reused.
         restore: u64,
         /// The last operation in the snapshot.
-        place: Place,
+        place: OperationPosition,
         /// The cluster that the snapshot belongs to.
         cluster: Option<ClusterId>,
         /// Size of the whole state.
@@ -69,7 +69,7 @@ pub enum Effect {
         /// The node's ID for the query.
         id: u64,
         /// The last executed operation. The answer must come from this state or a later state.
-        executed: Place,
+        executed: OperationPosition,
         /// The query, which only the executor interprets.
         query: Bytes,
     },
@@ -93,10 +93,10 @@ pub enum Effect {
     Notice(Notice),
     /// Print this reason and exit: the replicator must not continue. No effect follows.
     Fatal(String),
-    /// Mark the data folder for quarantine at the next start, print the reason and exit: the cluster was
+    /// Mark the data directory for quarantine at the next start, print the reason and exit: the cluster was
     /// recovered without some of the committed operations in it. No effect follows.
     Quarantine {
-        /// The cluster that the data folder belongs to.
+        /// The cluster that the data directory belongs to.
         cluster: ClusterId,
         /// The reason, for users.
         why: String,
@@ -125,7 +125,7 @@ pub enum Story {
 /// Why the replicator ended a node's stream. The log prints these texts.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
-    /// The node and the data folder belong to different clusters.
+    /// The node and the data directory belong to different clusters.
     #[error(
         "node {node} belongs to cluster {theirs}, this replicator's data folder to cluster {ours}: give the node its own \
          replicator, or this replicator an empty data folder"
@@ -135,10 +135,10 @@ pub enum Refusal {
         node: NodeNumber,
         /// Its cluster.
         theirs: ClusterId,
-        /// The data folder's cluster.
+        /// The data directory's cluster.
         ours: ClusterId,
     },
-    /// The node's cluster was recovered from the cluster of this data folder, but its log differs from the
+    /// The node's cluster was recovered from the cluster of this data directory, but its log differs from the
     /// operations that are committed here.
     #[error(
         "cluster {theirs} of node {node} was recovered from cluster {ours}, and this replicator holds a different history, \
@@ -150,7 +150,7 @@ pub enum Refusal {
         node: NodeNumber,
         /// Its cluster.
         theirs: ClusterId,
-        /// The data folder's cluster.
+        /// The data directory's cluster.
         ours: ClusterId,
         /// The commit index of this replicator.
         commit: OperationIndex,
@@ -206,7 +206,7 @@ pub struct Snapshot {
     /// The node's ID for the order.
     pub id: u64,
     /// The last operation in the snapshot.
-    pub place: Place,
+    pub place: OperationPosition,
     /// The executor's state after that operation.
     pub state: SnapshotState,
 }

@@ -62,5 +62,6 @@ pub use status::{Readiness, Status};
 
 pub use raftlog_raft::replicated_state::Parent;
 pub use replicate_log::{
-    Hello, Leading, Operation, Place, Position, Progress, StartAction, StateSnapshot, ToReplicator,
+    Hello, Leading, Operation, OperationPosition, Position, Progress, StartAction, StateSnapshot,
+    ToReplicator,
 };

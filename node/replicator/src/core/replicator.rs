@@ -7,7 +7,7 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::replicated_state::Parent;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{DiskError, OpId, Outcome, Wal, WalEvent};
-use replicate_log::{Operation, Place, Position, Progress, ToReplicator};
+use replicate_log::{Operation, OperationPosition, Position, Progress, ToReplicator};
 
 use super::config::Config;
 use super::effect::{Effect, Notice, Refusal, Story};
@@ -36,8 +36,8 @@ pub struct Replicator {
     pub(super) member: Option<MemberId>,
     /// The log may begin after this place. It is the place before the first operation unless the log was
     /// compacted.
-    pub(super) base: Place,
-    pub(super) commit: Place,
+    pub(super) base: OperationPosition,
+    pub(super) commit: OperationPosition,
     pub(super) execution: Execution,
     pub(super) leadership: Leadership,
     pub(super) attachment: Attachment,
@@ -273,7 +273,7 @@ impl Replicator {
 
     /// The executed place that would survive a crash. An executor with its own state may have less than the
     /// disk records.
-    pub(super) fn durable_executed(&self) -> Place {
+    pub(super) fn durable_executed(&self) -> OperationPosition {
         let (on_disk, executed) = (self.writing.durable_executed, self.execution.executed());
         if on_disk.index <= executed.index {
             on_disk

@@ -2,7 +2,7 @@
 
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::replicated_state::Parent;
-use replicate_log::Place;
+use replicate_log::OperationPosition;
 
 use super::replicator::Replicator;
 
@@ -23,7 +23,7 @@ pub struct Status {
     /// The log was compacted up to this index; 0 if it never was.
     pub compacted_through: OperationIndex,
     /// The place of the last compacted operation.
-    pub before_first: Place,
+    pub before_first: OperationPosition,
     /// Maximum size of the log on disk that is kept for clients that watch, in bytes.
     pub history_room_bytes: u64,
     /// The log is shorter than the retention limits allow, because the disk has no room for more.
@@ -31,11 +31,11 @@ pub struct Status {
     /// First index in the log; 0 if it is empty.
     pub first_index: OperationIndex,
     /// Last operation in the log.
-    pub last: Place,
+    pub last: OperationPosition,
     /// Last operation known to be committed.
-    pub commit: Place,
+    pub commit: OperationPosition,
     /// Last operation executed.
-    pub executed: Place,
+    pub executed: OperationPosition,
     /// Executed index that would survive a crash.
     pub durable_executed: OperationIndex,
     /// The execution mark, if only the leader's replicator executes.

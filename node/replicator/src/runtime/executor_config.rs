@@ -50,7 +50,7 @@ pub(super) struct HttpConfig {
     pub(super) headers: Option<PathBuf>,
     /// A file with a bearer token.
     pub(super) token_file: Option<PathBuf>,
-    /// A file with the authorities to trust, instead of those that the system trusts.
+    /// A file with the CAs to trust, instead of those that the system trusts.
     pub(super) ca: Option<PathBuf>,
 }
 

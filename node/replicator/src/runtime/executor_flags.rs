@@ -67,7 +67,7 @@ pub(super) struct ExecutorFlags {
     )]
     pub(super) http_token_file: Option<PathBuf>,
 
-    /// File with the certificate authorities to trust, in PEM format, with --executor http and an https:// URL.
+    /// File with the CAs to trust, in PEM format, with --executor http and an https:// URL.
     /// Read again when it changes [default: those that the system trusts]
     #[arg(long, env = "REPLICATOR_HTTP_CA", value_name = "FILE")]
     pub(super) http_ca: Option<PathBuf>,
@@ -104,7 +104,7 @@ pub(super) struct ExecutorFlags {
     #[arg(long, env = "REPLICATOR_ON_FAILURE", value_name = "ACTION")]
     pub(super) on_failure: Option<OnFailureFlag>,
 
-    /// Size limit of the records of skipped operations in the data folder, with --on-failure skip [default:
+    /// Size limit of the records of skipped operations in the data directory, with --on-failure skip [default:
     /// 16MiB]
     #[arg(long, env = "REPLICATOR_DEAD_LETTERS_MAX", value_name = "SIZE", value_parser = dead_letters_max)]
     pub(super) dead_letters_max: Option<u64>,
@@ -164,7 +164,7 @@ pub(super) enum KeyFormat {
 pub(super) enum OnFailureFlag {
     /// Stops executing until the replicator is restarted
     Stop,
-    /// Records the operation in the data folder, and continues with the next
+    /// Records the operation in the data directory, and continues with the next
     Skip,
 }
 

@@ -50,8 +50,8 @@ pub(super) struct Flags {
     )]
     pub(super) replicate_listen: Option<ListenAddress>,
 
-    /// Folder for all data that must survive a restart [default: ./data/q4nodeN for --id N]
-    #[arg(long, env = "REPLICATOR_DATA_DIR", value_name = "FOLDER")]
+    /// Directory for all data that must survive a restart [default: ./data/q4nodeN for --id N]
+    #[arg(long, env = "REPLICATOR_DATA_DIR", value_name = "DIRECTORY")]
     pub(super) data_dir: Option<PathBuf>,
 
     /// Settings of the executor

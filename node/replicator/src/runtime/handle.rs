@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use replicate_log::{Hello, Operation, Place, Progress, ToReplicator};
+use replicate_log::{Hello, Operation, OperationPosition, Progress, ToReplicator};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -84,7 +84,7 @@ pub(super) struct Handle {
     feed: mpsc::Sender<FromNode>,
     commit: watch::Receiver<OperationIndex>,
     cluster: watch::Receiver<Option<ClusterId>>,
-    dropped: watch::Receiver<Place>,
+    dropped: watch::Receiver<OperationPosition>,
     disconnected: watch::Receiver<Option<Instant>>,
     status: Arc<Mutex<Status>>,
     streams: Arc<AtomicU64>,
@@ -99,7 +99,7 @@ pub(super) struct Inbox {
     pub(super) feed: mpsc::Receiver<FromNode>,
     pub(super) commit: watch::Sender<OperationIndex>,
     pub(super) cluster: watch::Sender<Option<ClusterId>>,
-    pub(super) dropped: watch::Sender<Place>,
+    pub(super) dropped: watch::Sender<OperationPosition>,
     /// Since when there is no node; `None` while it is connected.
     pub(super) disconnected: watch::Sender<Option<Instant>>,
     pub(super) status: Arc<Mutex<Status>>,
@@ -200,7 +200,7 @@ impl Handle {
     }
 
     /// The last operation that was compacted, and its changes.
-    pub(super) fn dropped(&self) -> watch::Receiver<Place> {
+    pub(super) fn dropped(&self) -> watch::Receiver<OperationPosition> {
         self.dropped.clone()
     }
 

@@ -78,7 +78,7 @@ pub(super) async fn bind(flag: &str, address: &ListenAddress) -> Result<Listener
         ListenAddress::Unix(path) => {
             let failed = |error: io::Error| {
                 format!(
-                    "cannot listen on {address} ({flag}): {error}; give a path in a folder that this user can write"
+                    "cannot listen on {address} ({flag}): {error}; give a path in a directory that this user can write"
                 )
             };
             remove_stale(path).await.map_err(failed)?;
@@ -137,8 +137,8 @@ mod tests {
 
     #[tokio::test]
     async fn stale_sockets_are_replaced_and_sockets_in_use_are_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("r.sock");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("r.sock");
         // Dropping this listener leaves the file, as a kill does.
         drop(std::os::unix::net::UnixListener::bind(&path).unwrap());
         let address = ListenAddress::Unix(path.clone());

@@ -34,7 +34,7 @@ use flags::Flags;
 use telemetry::story;
 
 const PROGRAM: &str = "raft-replicator";
-/// Maximum number of threads for everything except the disk and stdout. Otherwise half of the processors,
+/// Maximum number of threads for everything except the disk and stdout. Otherwise half of the CPUs,
 /// like the node beside it.
 const WORKERS_MAX: usize = 2;
 /// Maximum time that the exit waits for connections.

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_proto::v1::ReplicateLogResponse;
-use replicate_log::{FromReplicator, Place, QueryRefused, WhyRefused};
+use replicate_log::{FromReplicator, OperationPosition, QueryRefused, WhyRefused};
 use tokio::sync::mpsc;
 
 /// A query for the executor.
@@ -10,7 +10,7 @@ use tokio::sync::mpsc;
 pub(super) struct Query {
     /// The last operation that was executed when the query arrived. The answer must come from this state or a
     /// later state.
-    pub(super) executed: Place,
+    pub(super) executed: OperationPosition,
     /// At most [`raftlog_proto::QUERY_BYTES_MAX`].
     pub(super) text: Bytes,
     pub(super) asker: Asker,
@@ -28,7 +28,7 @@ pub(super) struct Asker {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Answer {
     /// The last operation in the state that the answer comes from.
-    pub(super) executed: Place,
+    pub(super) executed: OperationPosition,
     /// At most [`raftlog_proto::RESULT_BYTES_MAX`].
     pub(super) result: Result<Bytes, Refused>,
 }

@@ -22,7 +22,7 @@ const UNKNOWN: u64 = 0;
 /// Clones share the same hashes.
 #[derive(Debug, Clone, Default)]
 pub(in crate::runtime) struct ResultHashes {
-    kept: Arc<Mutex<Kept>>,
+    kept: Arc<Mutex<RecentHashes>>,
     changed: Counter,
     may_differ: Gauge,
 }
@@ -48,7 +48,7 @@ pub(in crate::runtime) struct Attached {
 }
 
 #[derive(Debug, Default)]
-struct Kept {
+struct RecentHashes {
     /// The cluster of the operations.
     cluster: Option<ClusterId>,
     may_differ: bool,
@@ -61,7 +61,7 @@ struct Kept {
     hashes: VecDeque<u64>,
 }
 
-impl Kept {
+impl RecentHashes {
     fn attach(&mut self, attached: Attached) {
         if attached.is_foreign || self.cluster != Some(attached.cluster) {
             self.hashes.clear();
@@ -138,7 +138,7 @@ impl Kept {
 }
 
 impl ResultHashes {
-    fn kept(&self) -> MutexGuard<'_, Kept> {
+    fn kept(&self) -> MutexGuard<'_, RecentHashes> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -150,7 +150,7 @@ impl ResultHashes {
 
     /// Another state replaces that of the state machine.
     pub(in crate::runtime) fn clear(&self) {
-        *self.kept() = Kept::default();
+        *self.kept() = RecentHashes::default();
     }
 
     /// Adds the results of the operations up to `applied`: a result for each operation since the previous
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn the_last_operations_are_remembered() {
         let max = OPERATIONS_MAX as u64;
-        let mut kept = Kept::default();
+        let mut kept = RecentHashes::default();
         kept.attach(attached(0));
         let mut last = 0;
         for count in [1, max - 1, 1, 77, max, 3 * max, 5] {

@@ -27,7 +27,8 @@ use super::config::Config;
 use super::driver::disk_thread::DiskThread;
 use super::driver::{Driver, Stories};
 use super::executor::{
-    self, ByLines, CallMetrics, DeadLetters, Executor, Http, Means, OnFailure, PerOperation, StateMachine,
+    self, ByLines, CallMetrics, CallingSetup, DeadLetters, Executor, Http, OnFailure, PerOperation,
+    StateMachine,
 };
 use super::executor_config::{CallingConfig, ExecutorConfig};
 use super::executor_flags::ExecMode;
@@ -40,7 +41,7 @@ use super::telemetry::metrics::Metrics;
 use super::telemetry::probe::ReplicatorProbe;
 use crate::core::{self, Replicator};
 
-/// The file in the data folder with the latest keys for tokens of clients.
+/// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";
 /// Maximum time for servers to end after their calls.
 const SERVERS_END_MAX: Duration = Duration::from_secs(1);
@@ -48,8 +49,8 @@ const SERVERS_END_MAX: Duration = Duration::from_secs(1);
 /// Runs until a signal or an error. The error is one line.
 pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String> {
     let guard = open_guard(&config)?;
-    // Signals end the process directly until it has locked the folder.
-    let mut disk = open_folder(&config).await?;
+    // Signals end the process directly until it has locked the directory.
+    let mut disk = open_directory(&config).await?;
     // Another process may wait for this lock, and needs the ports and sockets as well. So it is released
     // last.
     let _lock = disk.lock();
@@ -178,27 +179,27 @@ fn open_guard(config: &Config) -> Result<Guard, String> {
     Guard::open(security, files)
 }
 
-/// Opens the data folder. Another process that uses it may be about to end, so this waits.
-async fn open_folder(config: &Config) -> Result<FileDisk, String> {
-    let (node, folder) = (config.node, config.data_dir.clone());
+/// Opens the data directory. Another process that uses it may be about to end, so this waits.
+async fn open_directory(config: &Config) -> Result<FileDisk, String> {
+    let (node, directory) = (config.node, config.data_dir.clone());
     let waits = move |error: &OpenError| {
         let seconds = IN_USE_MAX.as_secs();
         info!("Node {node}: its replicator waits {seconds} s at most: {error}");
     };
-    let opening = tokio::task::spawn_blocking(move || FileDisk::open_within(&folder, IN_USE_MAX, waits));
+    let opening = tokio::task::spawn_blocking(move || FileDisk::open_within(&directory, IN_USE_MAX, waits));
     let opened = opening
         .await
-        .map_err(|error| format!("opening the data folder failed: {error}"))?;
+        .map_err(|error| format!("opening the data directory failed: {error}"))?;
     opened
         .map(|disk| disk.allocating().releasing_pages())
         .map_err(|error| error.to_string())
 }
 
-/// Completes a quarantine that the previous process began, before anything else reads the folder.
+/// Completes a quarantine that the previous process began, before anything else reads the directory.
 fn resume_quarantine(config: &Config) -> Result<(), String> {
-    let folder = config.data_dir.display();
+    let directory = config.data_dir.display();
     let moved = quarantine::resume(&config.data_dir).map_err(|error| {
-        format!("cannot move data aside in {folder}: {error}; move them away by hand and start it again")
+        format!("cannot move data aside in {directory}: {error}; move them away by hand and start it again")
     })?;
     if let Some(place) = moved {
         info!(
@@ -302,8 +303,8 @@ fn start_executor(
             }
         }
         ExecutorConfig::StateMachine { url } => {
-            let (url, folder) = (url.clone(), config.data_dir.clone());
-            let (task, machine) = StateMachine::new(link, url, folder, runs_max);
+            let (url, directory) = (url.clone(), config.data_dir.clone());
+            let (task, machine) = StateMachine::new(link, url, directory, runs_max);
             executor.machine = Some(machine);
             tokio::spawn(task.run());
         }
@@ -312,12 +313,12 @@ fn start_executor(
 }
 
 /// The settings and state that an executor needs for its calls.
-fn means(config: &Config, calling: &CallingConfig, handle: &Handle, registry: &mut Registry) -> Means {
-    let folder = &config.data_dir;
+fn means(config: &Config, calling: &CallingConfig, handle: &Handle, registry: &mut Registry) -> CallingSetup {
+    let directory = &config.data_dir;
     let dead_letters = match calling.policy.on_failure {
         OnFailure::Stop => None,
         OnFailure::Skip => {
-            let letters = DeadLetters::open(folder, calling.dead_letters_bytes_max);
+            let letters = DeadLetters::open(directory, calling.dead_letters_bytes_max);
             // The replicator starts nevertheless: it can serve its operations until a dead letter has to be
             // recorded.
             letters
@@ -326,7 +327,7 @@ fn means(config: &Config, calling: &CallingConfig, handle: &Handle, registry: &m
                         "Node {}: cannot open the dead letters in {}: {error}; make them writable, or move them away, before a \
                          dead letter has to be recorded",
                         config.node,
-                        folder.display()
+                        directory.display()
                     );
                 })
                 .ok()
@@ -334,11 +335,11 @@ fn means(config: &Config, calling: &CallingConfig, handle: &Handle, registry: &m
     };
     let metrics = CallMetrics::default();
     metrics.register(registry);
-    Means {
+    CallingSetup {
         attempt_timeout: calling.attempt_timeout,
         policy: calling.policy,
         dead_letters,
-        dead_letters_at: (folder.clone(), calling.dead_letters_bytes_max),
+        dead_letters_at: (directory.clone(), calling.dead_letters_bytes_max),
         metrics,
         random: Box::new(StdRng::from_rng(&mut rand::rng())),
         stop: handle.stopping.clone(),

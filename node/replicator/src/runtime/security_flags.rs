@@ -20,7 +20,7 @@ pub(super) struct SecurityFlags {
     #[arg(long, env = "REPLICATOR_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 
-    /// Certificate for clients; repeated or comma-separated. Clients get the first that can be used, or that of an authority which they name
+    /// Certificate for clients; repeated or comma-separated. Clients get the first that can be used, or that of a CA which they name
     /// [default: that of --tls-cert]
     #[arg(
         long,
@@ -40,7 +40,7 @@ pub(super) struct SecurityFlags {
     )]
     serving_key: Vec<PathBuf>,
 
-    /// Authority of the certificates by which clients show their identity
+    /// CA of the certificates by which clients show their identity
     #[arg(long, env = "REPLICATOR_CLIENT_CA", value_name = "FILE")]
     client_ca: Option<PathBuf>,
 

@@ -58,12 +58,12 @@ fn wrong_usage_prints_one_line_and_exits_with_2() {
 }
 
 #[test_support::test]
-fn folders_ports_and_sockets_in_use_are_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+fn directories_ports_and_sockets_in_use_are_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     refused(
-        "the folder",
-        &output(command(folder.path())),
+        "the directory",
+        &output(command(directory.path())),
         1,
         "in use by process",
     );
@@ -100,16 +100,16 @@ fn folders_ports_and_sockets_in_use_are_reported() {
 }
 
 #[test_support::test]
-async fn an_unusable_folder_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+async fn an_unusable_directory_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("file");
     fs::write(&file, "x").unwrap();
     refused("a file", &output(command(&file)), 1, file.to_str().unwrap());
 
-    let used = folder.path().join("used");
+    let used = directory.path().join("used");
     let program = Program::start(&used);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    // Each operation is written separately, so that damage to the first is not a torn end.
+    // Each operation is written separately, so that corruption to the first is not a torn end.
     for operation in &Log::numbered(3).0 {
         node.feed(std::slice::from_ref(operation), operation.index).await;
         node.progress(|progress| progress.durable_executed_index == operation.index)
@@ -133,9 +133,9 @@ async fn an_unusable_folder_is_reported() {
     let log = segment(&used);
     let whole = fs::read(&log).unwrap();
     for (what, at) in [("the segment's head", 12), ("the first batch", 600)] {
-        let mut damaged = whole.clone();
-        damaged[at] ^= 0xff;
-        fs::write(&log, damaged).unwrap();
+        let mut corrupt = whole.clone();
+        corrupt[at] ^= 0xff;
+        fs::write(&log, corrupt).unwrap();
         refused(what, &output(command(&used)), 1, used.to_str().unwrap());
     }
     fs::write(&log, &whole).unwrap();
@@ -145,9 +145,9 @@ async fn an_unusable_folder_is_reported() {
 
 /// With an empty log, the replicator would execute all operations again.
 #[test_support::test]
-async fn a_folder_without_its_log_is_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let used = folder.path().join("used");
+async fn a_directory_without_its_log_is_refused() {
+    let directory = tempfile::tempdir().unwrap();
+    let used = directory.path().join("used");
     for life in 0..2 {
         let mut program = Program::start(&used);
         let (mut node, _) = MockNode::start(program.clients, 0).await;
@@ -162,7 +162,8 @@ async fn a_folder_without_its_log_is_refused() {
     let kept = fs::read(&log).unwrap();
     fs::remove_file(&log).unwrap();
     for _ in 0..2 {
-        let expected = "empty the folder so that the replicator receives and executes all operations again";
+        let expected =
+            "empty the directory so that the replicator receives and executes all operations again";
         refused("no log", &output(command(&used)), 1, expected);
     }
     fs::write(&log, kept).unwrap();
@@ -171,8 +172,10 @@ async fn a_folder_without_its_log_is_refused() {
     assert_eq!(position.executed.unwrap().index, 3);
 }
 
-fn segment(folder: &Path) -> std::path::PathBuf {
-    let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+fn segment(directory: &Path) -> std::path::PathBuf {
+    let names = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
     names
         .into_iter()
         .find(|path| path.file_name().unwrap().to_string_lossy().starts_with("log-"))
@@ -181,8 +184,8 @@ fn segment(folder: &Path) -> std::path::PathBuf {
 
 #[test_support::test]
 fn garbage_on_a_port_does_not_affect_the_replicator() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     for address in [program.clients, program.http] {
         for garbage in [
             &b"\0\x01\x02garbage\r\n\r\n"[..],
@@ -201,8 +204,8 @@ fn garbage_on_a_port_does_not_affect_the_replicator() {
 
 #[test_support::test]
 async fn an_invalid_feed_ends_only_its_stream() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let hash = |index: u64, data: &[u8]| raftlog_raft::replicated_state::running_hash(0, index, 1, data);
     let operation = |index: u64, data: Vec<u8>| ReplicatedOperation {
         index,
@@ -236,8 +239,8 @@ async fn an_invalid_feed_ends_only_its_stream() {
 
 #[test_support::test]
 async fn special_bytes_are_escaped_on_one_line() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let (node, _) = MockNode::start(program.clients, 0).await;
     let odd: [&[u8]; 4] = [
         b"a\nNode 1 executes op=fake at index=9",
@@ -267,20 +270,20 @@ async fn special_bytes_are_escaped_on_one_line() {
 }
 
 #[test_support::test]
-fn a_port_in_use_leaves_the_folder_unchanged() {
-    let folder = tempfile::tempdir().unwrap();
+fn a_port_in_use_leaves_the_directory_unchanged() {
+    let directory = tempfile::tempdir().unwrap();
     let holder = TcpListener::bind("127.0.0.1:0").unwrap();
     let taken = holder.local_addr().unwrap().to_string();
     let refused_start = || {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raft-replicator"));
         command
             .args(["--id", "1", "--listen", &taken, "--data-dir"])
-            .arg(folder.path());
+            .arg(directory.path());
         refused("a port", &output(command), 1, &taken);
     };
     // The lock is taken before the ports, because the previous process may still hold both.
     let files = || -> BTreeMap<_, _> {
-        let entries = fs::read_dir(folder.path()).unwrap().map(Result::unwrap);
+        let entries = fs::read_dir(directory.path()).unwrap().map(Result::unwrap);
         let data = entries.filter(|entry| entry.file_name() != "LOCK");
         data.map(|entry| (entry.file_name(), fs::read(entry.path()).unwrap()))
             .collect()
@@ -288,7 +291,7 @@ fn a_port_in_use_leaves_the_folder_unchanged() {
     refused_start();
     assert_eq!(files().into_keys().next(), None);
 
-    drop(Program::start(folder.path()));
+    drop(Program::start(directory.path()));
     let before = files();
     assert!(!before.is_empty());
     refused_start();

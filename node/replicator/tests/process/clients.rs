@@ -65,14 +65,14 @@ fn stale(from_index: u64, to_index: u64) -> ReadRequest {
 
 #[test_support::test]
 async fn operations_are_read_byte_for_byte_also_after_a_kill() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // Small operations, all byte values, 1 MiB, and more operations than are kept in memory.
     let mut data: Vec<Vec<u8>> = vec![vec![0], (0..=255).collect(), vec![b'\n'; 3], vec![7; 1 << 20]];
     data.extend((0..200_u32).map(|index| index.to_le_bytes().repeat(20_000)));
     let log = Log::of(data.clone());
     let end = data.len() as u64;
     for life in 0..2 {
-        let program = Program::start(folder.path());
+        let program = Program::start(directory.path());
         let (mut node, _) = MockNode::start(program.clients, end).await;
         if life == 0 {
             for operation in &log.0 {
@@ -111,8 +111,8 @@ async fn operations_are_read_byte_for_byte_also_after_a_kill() {
 
 #[test_support::test]
 async fn a_watch_returns_committed_operations_as_they_arrive() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let mut client = program.operation_log().await;
     let mut early = client.watch(WatchRequest::default()).await.unwrap().into_inner();
     let later = WatchRequest {
@@ -138,8 +138,8 @@ async fn a_watch_returns_committed_operations_as_they_arrive() {
 
 #[test_support::test]
 async fn a_read_waits_for_the_commit_index_of_the_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let mut client = program.operation_log().await;
     let all = ReadRequest::default();
     let status = client.read(all).await.unwrap_err();
@@ -192,8 +192,8 @@ async fn a_read_waits_for_the_commit_index_of_the_cluster() {
 
 #[test_support::test]
 async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let mut client = program.operation_log().await;
     let now = WatchRequest {
         until_current: true,
@@ -223,8 +223,8 @@ async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
 
 #[test_support::test]
 async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let log = Log::of((0..64).map(|_| vec![1; 256 << 10]));
     let end = log.0.len() as u64;
@@ -269,8 +269,8 @@ async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
 
 #[test_support::test]
 async fn clients_cannot_take_all_connections_from_the_node() {
-    let folder = tempfile::tempdir().unwrap();
-    let unlimited = command(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let unlimited = command(directory.path());
     let mut limited = Command::new("sh");
     limited
         .args(["-c", "ulimit -n 128 && exec \"$0\" \"$@\""])
@@ -297,8 +297,8 @@ async fn clients_cannot_take_all_connections_from_the_node() {
 
 #[test_support::test]
 async fn the_grpc_health_equals_the_readiness() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let channel = tonic::transport::Endpoint::from_shared(format!("http://{}", program.clients))
         .unwrap()
         .connect()

@@ -20,21 +20,21 @@ use crate::mock_node::{Log, MockNode};
 use crate::program::{LONG, Program, command};
 use crate::runs::{self, Run};
 
-/// A replicator, with a folder for scripts and the files that they write.
+/// A replicator, with a directory for scripts and the files that they write.
 struct Pod {
-    folder: TempDir,
+    directory: TempDir,
     program: Option<Program>,
     more: Vec<String>,
 }
 
 impl Pod {
-    /// Starts a replicator that runs `script` by `sh` in the folder.
+    /// Starts a replicator that runs `script` by `sh` in the directory.
     fn start(script: &str, more: &[&str]) -> Self {
-        let folder = TempDir::new().unwrap();
-        let script = format!("cd {}\n{script}", folder.path().display());
-        fs::write(folder.path().join("script"), script).unwrap();
+        let directory = TempDir::new().unwrap();
+        let script = format!("cd {}\n{script}", directory.path().display());
+        fs::write(directory.path().join("script"), script).unwrap();
         let mut pod = Self {
-            folder,
+            directory,
             program: None,
             more: more.iter().map(|&word| word.to_owned()).collect(),
         };
@@ -56,7 +56,7 @@ impl Pod {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     fn program(&mut self) -> &mut Program {
@@ -162,9 +162,9 @@ async fn the_exit_code_decides_about_retries_and_the_last_line_is_reported() {
 
 #[test_support::test]
 async fn a_missing_command_is_reported_and_retried() {
-    let folder = TempDir::new().unwrap();
-    let missing = folder.path().join("missing");
-    let mut command = command(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let missing = directory.path().join("missing");
+    let mut command = command(&directory.path().join("data"));
     command.args(["--executor", "exec", "--retry-backoff", "1ms..20ms", "--"]);
     command.arg(&missing);
     let program = Program::spawn(command);
@@ -244,8 +244,8 @@ async fn processes_of_a_command_end_with_the_replicator() {
 #[test_support::test]
 async fn a_replicator_that_is_process_1_leaves_no_zombies() {
     requirements::root("create a PID namespace");
-    let folder = TempDir::new().unwrap();
-    let inner = command(&folder.path().join("data"));
+    let directory = TempDir::new().unwrap();
+    let inner = command(&directory.path().join("data"));
     let mut outer = Command::new("unshare");
     outer.args(["--pid", "--fork", "--kill-child", "--mount-proc"]);
     outer.arg(inner.get_program()).args(inner.get_args());

@@ -14,8 +14,8 @@ use crate::program::{Program, command, executed};
 
 #[test_support::test]
 async fn an_operation_prints_its_lines_in_order() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let log = Log::of(["operation-1"]);
     node.feed(&log.0, 0).await;
@@ -44,12 +44,12 @@ async fn an_operation_prints_its_lines_in_order() {
 #[test_support::test]
 async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations() {
     const BATCH: usize = 500;
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let log = Log::numbered(20_000);
     let mut history = Vec::new();
     let mut durable = 0;
     for life in 0..5 {
-        let program = Program::start(folder.path());
+        let program = Program::start(directory.path());
         let (mut node, position) = MockNode::start(program.clients, log.0.len() as u64).await;
         let (last, commit, at) = (
             position.last.unwrap(),
@@ -72,7 +72,7 @@ async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations(
             .durable_executed_index;
         history.last_mut().unwrap().1 = executed(&program.kill());
     }
-    let program = Program::start(folder.path());
+    let program = Program::start(directory.path());
     let (mut node, position) = MockNode::start(program.clients, log.0.len() as u64).await;
     let had = usize::try_from(position.last.unwrap().index).unwrap();
     for batch in log.0[had..].chunks(BATCH) {
@@ -102,8 +102,8 @@ async fn a_killed_replicator_keeps_its_log_and_repeats_only_the_last_operations(
 
 #[test_support::test]
 async fn a_stopped_replicator_repeats_no_operation() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let log = Log::numbered(3_000);
     node.feed(&log.0, 2_999).await;
@@ -114,7 +114,7 @@ async fn a_stopped_replicator_repeats_no_operation() {
     assert_eq!(reason_of(&stopped).as_deref(), Some(reason::STOPPING));
     let printed = executed(&program.lines.all());
     drop(program);
-    let program = Program::start(folder.path());
+    let program = Program::start(directory.path());
     let (_node, position) = MockNode::start(program.clients, 0).await;
     assert_eq!(position.last.unwrap().index, 3_000);
     assert_eq!(position.executed.unwrap().index, printed.len() as u64);
@@ -126,8 +126,8 @@ async fn a_stopped_replicator_repeats_no_operation() {
 
 #[test_support::test]
 async fn another_cluster_and_another_node_are_refused() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     assert_eq!(
         program.get("/readyz"),
         (503, "waiting for node 1 to connect; executor log\n".to_owned())
@@ -191,8 +191,8 @@ async fn another_cluster_and_another_node_are_refused() {
 
 #[test_support::test]
 async fn a_new_stream_replaces_the_previous_stream() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let (mut old, _) = MockNode::start(program.clients, 0).await;
     let (mut new, _) = MockNode::start(program.clients, 0).await;
     let status = old.ended().await;
@@ -203,9 +203,9 @@ async fn a_new_stream_replaces_the_previous_stream() {
 
 #[test_support::test]
 async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     for wrong in [true, false] {
-        let mut command = command(folder.path());
+        let mut command = command(directory.path());
         let errors = tempfile::NamedTempFile::new().unwrap();
         command.stderr(Stdio::from(errors.reopen().unwrap()));
         let mut program = Program::spawn(command);
@@ -236,8 +236,8 @@ async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
 
 #[test_support::test]
 async fn a_blocked_stdout_delays_only_execution() {
-    let folder = tempfile::tempdir().unwrap();
-    let (program, held_up) = Program::start_held_up(command(folder.path()));
+    let directory = tempfile::tempdir().unwrap();
+    let (program, held_up) = Program::start_held_up(command(directory.path()));
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     // More lines than fit into the pipe, the queues and the executor.
     let log = Log::of((0..30_000).map(|index| format!("{index:0>200}")));
@@ -268,9 +268,9 @@ async fn a_blocked_stdout_delays_only_execution() {
 
 #[test_support::test]
 async fn a_node_can_connect_over_a_unix_socket() {
-    let folder = tempfile::tempdir().unwrap();
-    let socket = folder.path().join("r.sock");
-    let mut command = command(&folder.path().join("data"));
+    let directory = tempfile::tempdir().unwrap();
+    let socket = directory.path().join("r.sock");
+    let mut command = command(&directory.path().join("data"));
     command
         .arg("--replicate-listen")
         .arg(format!("unix://{}", socket.display()));

@@ -15,8 +15,8 @@ use crate::program::{LONG, Program, command};
 const MIB: usize = 1 << 20;
 
 /// Starts a replicator with additional flags.
-fn start(folder: &Path, flags: &[&str]) -> Program {
-    let mut command = command(folder);
+fn start(directory: &Path, flags: &[&str]) -> Program {
+    let mut command = command(directory);
     command.args(flags);
     Program::spawn(command)
 }
@@ -106,9 +106,9 @@ fn metric(program: &Program, name: &str) -> u64 {
 async fn operations_are_dropped_at_the_retention_limits_and_not_before() {
     // These operations need more than three segments, which have at most 64 MiB.
     const OPERATIONS: usize = 200;
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let program = start(
-        folder.path(),
+        directory.path(),
         &["--retain-age", "1h", "--retain-operations", "1000000"],
     );
     let (mut node, _) = MockNode::start(program.clients, 0).await;
@@ -124,7 +124,7 @@ async fn operations_are_dropped_at_the_retention_limits_and_not_before() {
         (&["--retain-bytes", "1GiB"], true),
         (&["--retain-age", "1s"], false),
     ] {
-        let program = start(folder.path(), flags);
+        let program = start(directory.path(), flags);
         let (mut node, _) = MockNode::start(program.clients, last).await;
         node.say(Message::SnapshotKept(SnapshotKept { index: last }))
             .await;
@@ -141,8 +141,8 @@ async fn operations_are_dropped_at_the_retention_limits_and_not_before() {
 
 #[test_support::test]
 async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = start(folder.path(), &["--retain-operations", "1"]);
+    let directory = tempfile::tempdir().unwrap();
+    let program = start(directory.path(), &["--retain-operations", "1"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let mut stalled = watch(&program, from(1)).await.unwrap();
     let mut others = Vec::new();
@@ -210,8 +210,10 @@ async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
 #[test_support::test]
 async fn a_watch_resumes_after_its_token_at_any_replicator() {
     let log = Log::numbered(40);
-    let folders = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-    let programs = folders.each_ref().map(|folder| Program::start(folder.path()));
+    let directories = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
+    let programs = directories
+        .each_ref()
+        .map(|directory| Program::start(directory.path()));
     let [one, other] = &programs;
     let (node, _) = MockNode::start(one.clients, 0).await;
     node.feed(&log.0, 20).await;
@@ -246,9 +248,9 @@ async fn a_token_of_a_different_history_is_refused() {
         Log::numbered(20),
         Log::of((0..20).map(|index| format!("other-{index}"))),
     );
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let token = {
-        let program = Program::start(folder.path());
+        let program = Program::start(directory.path());
         let (node, _) = MockNode::start(program.clients, 0).await;
         node.feed(&ours.0, 20).await;
         let mut stream = watch(&program, from(1)).await.unwrap();
@@ -279,8 +281,8 @@ async fn a_token_of_a_different_history_is_refused() {
             (Code::FailedPrecondition, reason::OTHER_PAST),
         ),
     ] {
-        let folder = tempfile::tempdir().unwrap();
-        let program = Program::start(folder.path());
+        let directory = tempfile::tempdir().unwrap();
+        let program = Program::start(directory.path());
         let (node, _) = MockNode::start_as(program.clients, identity, 0).await;
         node.feed(&log.0, held).await;
         read_to(&mut watch(&program, from(1)).await.unwrap(), held).await;
@@ -288,7 +290,7 @@ async fn a_token_of_a_different_history_is_refused() {
         let (refused, ()) = tokio::join!(refused, node.feed(&[], 20));
         assert_eq!(refused, (expected.0, expected.1.to_owned()), "{held}");
     }
-    let program = Program::start(folder.path());
+    let program = Program::start(directory.path());
     let invalid = (Code::InvalidArgument, reason::INVALID_REQUEST.to_owned());
     for request in [
         behind("x"),
@@ -305,8 +307,8 @@ async fn a_token_of_a_different_history_is_refused() {
 
 #[test_support::test]
 async fn a_token_before_a_dropped_operation_is_refused_with_the_first_held_index() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = start(folder.path(), &["--retain-operations", "1"]);
+    let directory = tempfile::tempdir().unwrap();
+    let program = start(directory.path(), &["--retain-operations", "1"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let mut log = Log::default();
     let mut stream = watch(&program, from(1)).await.unwrap();

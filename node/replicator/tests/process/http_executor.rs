@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::{Leading, Place, QueryRefusal, ResultsWanted};
+use raftlog_proto::v1::{Leading, OperationPosition, QueryRefusal, ResultsWanted};
 use rand::{Rng, RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -27,8 +27,8 @@ use crate::program::{Program, command};
 use crate::runs::{self, Run};
 
 /// Starts a replicator with short waits between attempts.
-fn start(folder: &Path, url: &str, more: &[&str]) -> Program {
-    let mut command = command(folder);
+fn start(directory: &Path, url: &str, more: &[&str]) -> Program {
+    let mut command = command(directory);
     command.args(["--executor", "http", "--http-url", url]);
     if !more.contains(&"--retry-backoff") {
         command.args(["--retry-backoff", "1ms..20ms"]);
@@ -43,7 +43,7 @@ fn is_done(_: u64, _: usize) -> Act {
 
 /// An endpoint, and the replicator that calls it.
 struct Pod {
-    folder: TempDir,
+    directory: TempDir,
     endpoint: Endpoint,
     serving: Option<Serving>,
     url: String,
@@ -52,13 +52,13 @@ struct Pod {
 
 impl Pod {
     fn start(script: impl FnMut(u64, usize) -> Act + Send + 'static, more: &[&str]) -> Self {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         let endpoint = Endpoint::new(script);
         let serving = endpoint.serve(None);
         let url = serving.url();
-        let program = start(folder.path(), &url, more);
+        let program = start(directory.path(), &url, more);
         Self {
-            folder,
+            directory,
             endpoint,
             serving: Some(serving),
             url,
@@ -253,7 +253,7 @@ async fn a_permanent_failure_stops_execution_until_a_restart() {
     // Execution stays stopped, and the replicator exits normally.
     assert!(pod.program.terminate().success());
     pod.endpoint.follow(is_done);
-    pod.program = start(pod.folder.path(), &pod.url, &[]);
+    pod.program = start(pod.directory.path(), &pod.url, &[]);
     let mut node = pod.node(&log).await;
     node.progress(|progress| progress.executed_index == 5).await;
     assert_eq!(pod.endpoint.indexes(), [1, 2, 3, 3, 4, 5]);
@@ -281,7 +281,7 @@ async fn a_skipped_operation_is_recorded_before_the_next_is_executed() {
     let mut node = pod.node(&Log::numbered(5)).await;
     node.progress(|progress| progress.executed_index == 5).await;
     assert_eq!(pod.endpoint.indexes(), [1, 2, 3, 4, 4, 4, 5]);
-    let text = std::fs::read_to_string(pod.folder.path().join("dead-letters.jsonl")).unwrap();
+    let text = std::fs::read_to_string(pod.directory.path().join("dead-letters.jsonl")).unwrap();
     let letters: Vec<Value> = text
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
@@ -441,9 +441,9 @@ async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
 #[test_support::test]
 async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
     let endpoint = Endpoint::new(|_, _| Act::Answer(403, "", b"no access to /?key=correct-horse".to_vec()));
-    let (serving, folder) = (endpoint.serve(None), TempDir::new().unwrap());
+    let (serving, directory) = (endpoint.serve(None), TempDir::new().unwrap());
     let program = start(
-        folder.path(),
+        directory.path(),
         &format!("{}?key=correct-horse", serving.url()),
         &[],
     );
@@ -458,10 +458,10 @@ async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
 #[test_support::test]
 async fn the_replicator_uses_no_proxy() {
     let endpoint = Endpoint::new(is_done);
-    let (serving, folder) = (endpoint.serve(None), TempDir::new().unwrap());
+    let (serving, directory) = (endpoint.serve(None), TempDir::new().unwrap());
     let proxy = TcpListener::bind("127.0.0.1:0").unwrap();
     let proxy_url = format!("http://{}", proxy.local_addr().unwrap());
-    let mut command = command(folder.path());
+    let mut command = command(directory.path());
     command.args(["--executor", "http", "--http-url", &serving.url()]);
     for variable in ["http_proxy", "HTTP_PROXY", "all_proxy", "ALL_PROXY"] {
         command.env(variable, &proxy_url);
@@ -473,15 +473,15 @@ async fn the_replicator_uses_no_proxy() {
     assert_unused(&proxy);
 }
 
-/// The certificate is that of a private authority, as within a company.
+/// The certificate is that of a private CA, as within a company.
 #[test_support::test]
 async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
     let endpoint = Endpoint::new(is_done);
     let (tls, authority) = certified("127.0.0.1");
-    let (serving, folder) = (endpoint.serve_tls(tls), TempDir::new().unwrap());
+    let (serving, directory) = (endpoint.serve_tls(tls), TempDir::new().unwrap());
     let log = Log::numbered(3);
     {
-        let unknown = start(&folder.path().join("first"), &serving.url(), &[]);
+        let unknown = start(&directory.path().join("first"), &serving.url(), &[]);
         let (mut node, _) = MockNode::start(unknown.clients, 3).await;
         node.feed(&log.0, 3).await;
         let status = node.executor(|status| status.failure.is_some()).await;
@@ -492,9 +492,9 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
             "an untrusted endpoint is not called"
         );
     }
-    let file = folder.path().join("authority.pem");
+    let file = directory.path().join("authority.pem");
     std::fs::write(&file, &authority).unwrap();
-    let data = folder.path().join("second");
+    let data = directory.path().join("second");
     let mut command = command(&data);
     command.args(["--executor", "http", "--http-url", &serving.url()]);
     command.env("SSL_CERT_FILE", &file);
@@ -504,9 +504,9 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
     node.progress(|progress| progress.executed_index == 3).await;
     assert_eq!(endpoint.indexes(), [1, 2, 3]);
 
-    // The file is replaced while the replicator runs, as the authority is renewed.
+    // The file is replaced while the replicator runs, as the CA is renewed.
     std::fs::write(&file, certified("127.0.0.1").1).unwrap();
-    let data = folder.path().join("third");
+    let data = directory.path().join("third");
     let renewed = start(&data, &serving.url(), &["--http-ca", file.to_str().unwrap()]);
     let (mut node, _) = MockNode::start(renewed.clients, 3).await;
     node.feed(&log.0, 3).await;
@@ -517,7 +517,7 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
     node.progress(|progress| progress.executed_index == 3).await;
 }
 
-/// Returns an acceptor with a certificate for a name, and the certificate of its authority.
+/// Returns an acceptor with a certificate for a name, and the certificate of its CA.
 fn certified(name: &str) -> (TlsAcceptor, String) {
     let (authority_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let mut params = CertificateParams::default();
@@ -560,7 +560,7 @@ async fn an_endpoint_that_hangs_affects_neither_memory_nor_readiness_nor_the_exi
     assert_eq!(pod.endpoint.indexes(), [1, 2]);
     // The progress was recorded before the exit.
     pod.endpoint.follow(is_done);
-    pod.program = start(pod.folder.path(), &pod.url, &[]);
+    pod.program = start(pod.directory.path(), &pod.url, &[]);
     let mut node = pod.node(&log).await;
     node.progress(|progress| progress.executed_index == 96).await;
     assert_eq!(pod.endpoint.state().done, (1..=96).collect::<Vec<_>>());
@@ -579,15 +579,15 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
         (_, 3) => Act::HalfBody,
         _ => Act::status(200),
     };
-    let (folder, endpoint) = (TempDir::new().unwrap(), Endpoint::new(script));
+    let (directory, endpoint) = (TempDir::new().unwrap(), Endpoint::new(script));
     let serving = endpoint.serve(None);
     let log = Log::numbered(6_000);
     let (mut executed_before, mut recorded_before) = (Vec::new(), vec![0]);
     loop {
         let run = executed_before.len();
-        let program = start(folder.path(), &format!("{}?run={run}", serving.url()), &[]);
+        let program = start(directory.path(), &format!("{}?run={run}", serving.url()), &[]);
         let (mut node, position) = MockNode::start(program.clients, 6_000).await;
-        let at = |place: Option<Place>| place.unwrap_or_default().index;
+        let at = |place: Option<OperationPosition>| place.unwrap_or_default().index;
         executed_before.push(at(position.executed));
         let feeding = async {
             for batch in log.missing_at(&position).chunks(50) {

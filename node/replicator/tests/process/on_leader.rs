@@ -16,8 +16,8 @@ fn leading(leads: bool, term: u64, execute_after: u64) -> Message {
 
 #[test_support::test]
 async fn a_replicator_executes_after_the_mark_only_while_its_node_leads() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut on_leader = command(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut on_leader = command(directory.path());
     on_leader.args(["--execute-on", "leader"]);
     let program = Program::spawn(on_leader);
     let (mut node, position) = MockNode::start(program.clients, 0).await;
@@ -55,8 +55,8 @@ async fn a_replicator_executes_after_the_mark_only_while_its_node_leads() {
 
 #[test_support::test]
 fn a_state_machine_cannot_execute_only_on_the_leader() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut wrong = command(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut wrong = command(directory.path());
     wrong.args(["--execute-on", "leader", "--executor", "state-machine"]);
     let output = output(wrong);
     assert_eq!(output.status.code(), Some(2));

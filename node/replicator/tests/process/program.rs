@@ -56,7 +56,7 @@ pub(crate) struct Program {
     pub(crate) http: SocketAddr,
 }
 
-pub(crate) fn command(folder: &Path) -> Command {
+pub(crate) fn command(directory: &Path) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_raft-replicator"));
     command.args([
         "--id",
@@ -67,7 +67,7 @@ pub(crate) fn command(folder: &Path) -> Command {
         "127.0.0.1:0",
         "--data-dir",
     ]);
-    command.arg(folder).stdin(Stdio::null()).stdout(Stdio::piped());
+    command.arg(directory).stdin(Stdio::null()).stdout(Stdio::piped());
     command
 }
 
@@ -77,8 +77,8 @@ pub(crate) fn output(mut command: Command) -> Output {
 }
 
 impl Program {
-    pub(crate) fn start(folder: &Path) -> Self {
-        Self::spawn(command(folder))
+    pub(crate) fn start(directory: &Path) -> Self {
+        Self::spawn(command(directory))
     }
 
     pub(crate) fn spawn(command: Command) -> Self {

@@ -16,8 +16,8 @@ fn refusal(answer: &QueryAnswer) -> Option<(QueryRefusal, &str)> {
 
 #[test_support::test]
 async fn the_log_executor_answers_queries_for_executed_operations() {
-    let folder = TempDir::new().unwrap();
-    let program = Program::start(folder.path());
+    let directory = TempDir::new().unwrap();
+    let program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let nothing = node.query(1, "last").await;
     assert_eq!(
@@ -61,8 +61,8 @@ async fn the_log_executor_answers_queries_for_executed_operations() {
 
 #[test_support::test]
 async fn a_query_that_is_too_long_ends_the_stream() {
-    let folder = TempDir::new().unwrap();
-    let program = Program::start(folder.path());
+    let directory = TempDir::new().unwrap();
+    let program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let query = vec![b'1'; QUERY_BYTES_MAX + 1].into();
     node.say(Message::Query(Query { id: 1, query })).await;

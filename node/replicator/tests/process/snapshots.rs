@@ -3,7 +3,9 @@
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::{Place, ReadRequest, Snapshot, SnapshotChunk, SnapshotKept, WatchRequest};
+use raftlog_proto::v1::{
+    OperationPosition, ReadRequest, Snapshot, SnapshotChunk, SnapshotKept, WatchRequest,
+};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -12,8 +14,8 @@ use crate::program::{LONG, Program, command, executed};
 
 /// Returns the snapshot of a replicator that has executed this log.
 async fn snapshot_of(log: &Log) -> SnapshotChunk {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let end = log.0.len() as u64;
     node.feed(&log.0, end).await;
@@ -21,7 +23,7 @@ async fn snapshot_of(log: &Log) -> SnapshotChunk {
         .await;
     let chunk = node.take_snapshot(7).await;
     let last = log.0.last().unwrap();
-    let expected = Place {
+    let expected = OperationPosition {
         index: end,
         term: last.term,
         running_hash: last.running_hash,
@@ -61,9 +63,9 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     let log = Log::numbered(110);
     let chunk = snapshot_of(&Log(log.0[..100].to_vec())).await;
     let (snapshot, state) = (chunk.snapshot.unwrap(), chunk.data);
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     // The replicator has some of the operations. A snapshot without its last byte is ignored.
-    let program = Program::start(folder.path());
+    let program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     node.feed(&log.0[..10], 10).await;
     node.progress(|progress| progress.durable_executed_index == 10)
@@ -74,7 +76,7 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
     assert_eq!(executed(&program.kill()), (1..=10).collect::<Vec<_>>());
     // After a kill, the replicator has either its previous log or the snapshot.
     for life in 0.. {
-        let program = Program::start(folder.path());
+        let program = Program::start(directory.path());
         let mut node = MockNode::open(program.clients, NODE_1).await;
         let position = node.position().await;
         let (last, executed) = (position.last.unwrap(), position.executed.unwrap());
@@ -92,7 +94,7 @@ async fn a_replicator_starts_from_the_snapshot_of_another_also_after_kills() {
         }
         program.kill();
     }
-    let program = Program::start(folder.path());
+    let program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 100).await;
     node.feed(&log.0[100..], 110).await;
     node.progress(|progress| progress.durable_executed_index == 110)
@@ -123,8 +125,8 @@ async fn a_restored_replicator_reports_it_and_continues_at_once() {
     let log = Log::numbered(60);
     let chunk = snapshot_of(&Log(log.0[..50].to_vec())).await;
     let snapshot = chunk.snapshot.unwrap();
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     // A watch from the beginning, whose next operations are dropped by the snapshot.
     let mut client = program.operation_log().await;
     let mut watch = client.watch(WatchRequest::default()).await.unwrap().into_inner();
@@ -150,15 +152,15 @@ async fn a_restored_replicator_reports_it_and_continues_at_once() {
 
 #[test_support::test]
 async fn an_invalid_snapshot_ends_only_its_stream() {
-    let folder = tempfile::tempdir().unwrap();
-    let program = Program::start(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     node.feed(&Log::numbered(3).0, 3).await;
     node.progress(|progress| progress.durable_executed_index == 3)
         .await;
-    let place = |index| Place {
+    let place = |index| OperationPosition {
         index,
-        ..Place::default()
+        ..OperationPosition::default()
     };
     for (place, size, state) in [
         (Some(place(3)), 2, &b""[..]),
@@ -181,8 +183,8 @@ async fn an_invalid_snapshot_ends_only_its_stream() {
 
 #[test_support::test]
 async fn early_operations_are_dropped_once_the_node_holds_snapshots() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut little = command(folder.path());
+    let directory = tempfile::tempdir().unwrap();
+    let mut little = command(directory.path());
     little.args(["--retain-bytes", "1"]);
     let program = Program::spawn(little);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
@@ -206,7 +208,7 @@ async fn early_operations_are_dropped_once_the_node_holds_snapshots() {
     }
     let last = log.0.len() as u64;
     program.kill();
-    let program = Program::start(folder.path());
+    let program = Program::start(directory.path());
     let (_node, position) = MockNode::start(program.clients, last).await;
     let first = position.first_index;
     assert!(dropped.is_some_and(|dropped| dropped <= first));

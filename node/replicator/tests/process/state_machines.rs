@@ -15,9 +15,9 @@ use crate::mock_machine::{Machine, Serving};
 use crate::mock_node::{Log, MockNode, NODE_1};
 use crate::program::{LONG, Program, command};
 
-/// A replicator with a state machine at a socket in the same folder.
+/// A replicator with a state machine at a socket in the same directory.
 struct Pod {
-    folder: TempDir,
+    directory: TempDir,
     machine: Machine,
     serving: Option<Serving>,
     program: Option<Program>,
@@ -26,7 +26,7 @@ struct Pod {
 impl Pod {
     fn start() -> Self {
         let mut pod = Self {
-            folder: TempDir::new().unwrap(),
+            directory: TempDir::new().unwrap(),
             machine: Machine::default(),
             serving: None,
             program: None,
@@ -37,12 +37,12 @@ impl Pod {
     }
 
     fn serve(&mut self) {
-        self.serving = Some(self.machine.serve(&self.folder.path().join("socket")));
+        self.serving = Some(self.machine.serve(&self.directory.path().join("socket")));
     }
 
     fn start_replicator(&mut self) {
-        let mut command = command(&self.folder.path().join("data"));
-        let url = format!("unix://{}", self.folder.path().join("socket").display());
+        let mut command = command(&self.directory.path().join("data"));
+        let url = format!("unix://{}", self.directory.path().join("socket").display());
         command.args(["--executor", "state-machine", "--state-machine", &url]);
         command.args(["--retain-bytes", "1"]);
         self.program = Some(Program::spawn(command));

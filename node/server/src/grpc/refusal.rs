@@ -264,7 +264,7 @@ pub(crate) fn snapshot_removed() -> Status {
     error::status(
         Code::NotFound,
         reason::SNAPSHOT_GONE,
-        "the snapshot was removed after newer snapshots were taken, or it is damaged; take a new snapshot",
+        "the snapshot was removed after newer snapshots were taken, or it is corrupt; take a new snapshot",
     )
 }
 

@@ -37,8 +37,8 @@ impl Dialer {
         self.settings().to_members().is_some()
     }
 
-    /// Returns once an authority is not trusted any more that was trusted under `settings`. Connections from that time may lead to a server
-    /// with a certificate of that authority, and have to be made again.
+    /// Returns once a CA is not trusted any more that was trusted under `settings`. Connections from that time may lead to a server
+    /// with a certificate of that CA, and have to be made again.
     pub(crate) async fn distrusts(&self, mut settings: Arc<Settings>) {
         loop {
             settings.replaced().await;

@@ -259,12 +259,12 @@ impl Metrics {
             ("disk_full", "1 while this node's disk is full", &self.disk_full),
             (
                 "disk_bytes",
-                "Size of the volume with the data folder",
+                "Size of the volume with the data directory",
                 &self.volume_bytes,
             ),
             (
                 "disk_free_bytes",
-                "Bytes on the volume with the data folder that programs can still use",
+                "Bytes on the volume with the data directory that programs can still use",
                 &self.volume_free_bytes,
             ),
             (
@@ -486,7 +486,7 @@ impl Metrics {
         );
     }
 
-    /// Sets the gauges of the volume with the data folder.
+    /// Sets the gauges of the volume with the data directory.
     pub(crate) fn observe_space(&self, space: VolumeSpace) {
         self.volume_bytes.set(space.bytes);
         self.volume_free_bytes.set(space.free_bytes);

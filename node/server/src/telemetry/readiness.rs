@@ -198,7 +198,7 @@ pub(crate) mod tests {
             },
             elected_by: None,
             disks: raftlog_core::Disks::default(),
-            kept: raftlog_core::Kept::default(),
+            kept: raftlog_core::RetainedLog::default(),
             snapshot_failure: None,
             waiting_for: None,
             was_removed: false,

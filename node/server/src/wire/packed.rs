@@ -207,9 +207,9 @@ mod tests {
             (45, 1, "length"),
             (46, 0xff, "client_id"),
         ] {
-            let mut damaged = packed.to_vec();
-            damaged[at] = byte;
-            let Malformed(why) = decode(&damaged.into(), 1, &mut Vec::new()).unwrap_err();
+            let mut corrupt = packed.to_vec();
+            corrupt[at] = byte;
+            let Malformed(why) = decode(&corrupt.into(), 1, &mut Vec::new()).unwrap_err();
             assert_eq!(why, format!("operation: {field}"));
         }
         assert!(decode(&packed, LogIndex::MAX, &mut Vec::new()).is_err());

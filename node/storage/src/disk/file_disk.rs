@@ -1,4 +1,4 @@
-//! A disk that keeps its files in a folder of the file system.
+//! A disk that keeps its files in a directory of the file system.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::folder_lock::FolderLock;
+use super::directory_lock::DirectoryLock;
 use super::in_place;
 use super::page_cache::{self, PageCache};
 use super::reserve::Reserve;
@@ -24,10 +24,10 @@ const COPY_BYTES: usize = 256 * 1024;
 /// Maximum number of buffers in a vectored write (`IOV_MAX` is 1024).
 const SLICES_MAX: usize = 1024;
 
-/// A data folder, which stays locked until this value is dropped. A single I/O thread should own it.
+/// A data directory, which stays locked until this value is dropped. A single I/O thread should own it.
 #[derive(Debug)]
 pub struct FileDisk {
-    folder: PathBuf,
+    directory: PathBuf,
     handle: File,
     files: BTreeMap<FileName, File>,
     zeros: Zeros,
@@ -36,41 +36,41 @@ pub struct FileDisk {
     /// Files are only overwritten in place with an attribute.
     needs_attribute: bool,
     reserve: Reserve,
-    lock: FolderLock,
+    lock: DirectoryLock,
 }
 
 impl FileDisk {
-    /// Opens and locks the folder, and creates it if necessary. Ignores files of other programs, such as `lost+found`.
-    pub fn open(folder: &Path) -> Result<Self, OpenError> {
-        Self::open_within(folder, Duration::ZERO, |_| {})
+    /// Opens and locks the directory, and creates it if necessary. Ignores files of other programs, such as `lost+found`.
+    pub fn open(directory: &Path) -> Result<Self, OpenError> {
+        Self::open_within(directory, Duration::ZERO, |_| {})
     }
 
-    /// Like [`FileDisk::open`], but waits up to `patience` if another process has locked the folder, because that
+    /// Like [`FileDisk::open`], but waits up to `patience` if another process has locked the directory, because that
     /// process may be about to stop. Calls `waits` once if it has to wait.
     ///
     /// # Errors
     ///
-    /// If the folder is still locked after `patience`, or cannot be used.
+    /// If the directory is still locked after `patience`, or cannot be used.
     pub fn open_within(
-        folder: &Path,
+        directory: &Path,
         patience: Duration,
         waits: impl FnOnce(&OpenError),
     ) -> Result<Self, OpenError> {
-        let cannot = |problem: &io::Error| OpenError::Folder {
-            folder: folder.display().to_string(),
+        let cannot = |problem: &io::Error| OpenError::Directory {
+            directory: directory.display().to_string(),
             problem: problem.to_string(),
         };
-        create_folder(folder).map_err(|e| cannot(&e))?;
-        let handle = File::open(folder).map_err(|e| cannot(&e))?;
-        let lock = FolderLock::take(folder, patience, waits)?;
+        create_directory(directory).map_err(|e| cannot(&e))?;
+        let handle = File::open(directory).map_err(|e| cannot(&e))?;
+        let lock = DirectoryLock::take(directory, patience, waits)?;
         Ok(Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             needs_attribute: in_place::needs_attribute(&handle),
             handle,
             files: BTreeMap::new(),
             zeros: Zeros::written(),
             page_cache: None,
-            reserve: Reserve::of(folder),
+            reserve: Reserve::of(directory),
             lock,
         })
     }
@@ -92,14 +92,14 @@ impl FileDisk {
         self
     }
 
-    /// The lock of the folder, for a caller that holds other resources which the next process needs, such as ports, and
+    /// The lock of the directory, for a caller that holds other resources which the next process needs, such as ports, and
     /// that releases them later than this disk.
-    pub fn lock(&self) -> FolderLock {
+    pub fn lock(&self) -> DirectoryLock {
         self.lock.clone()
     }
 
     fn path(&self, file: FileName) -> PathBuf {
-        self.folder.join(file.to_string())
+        self.directory.join(file.to_string())
     }
 
     /// Creates a file, or truncates an existing file, so that it will be overwritten in place.
@@ -214,7 +214,7 @@ impl FileDisk {
         write: impl FnOnce(&mut File) -> io::Result<()>,
     ) -> Result<(), Failure> {
         let path = self.path(name);
-        let aside = self.folder.join(format!("{name}.new"));
+        let aside = self.directory.join(format!("{name}.new"));
         self.files.remove(&name);
         let written = self.empty_file(&aside).and_then(|mut file| {
             write(&mut file)?;
@@ -270,7 +270,7 @@ impl FileDisk {
 
     fn list(&self) -> io::Result<Vec<FileInfo>> {
         let mut files = Vec::new();
-        for entry in fs::read_dir(&self.folder)? {
+        for entry in fs::read_dir(&self.directory)? {
             let entry = entry?;
             let metadata = entry.metadata()?;
             if let (true, Ok(name)) = (metadata.is_file(), entry.file_name().into_string()) {
@@ -289,21 +289,25 @@ impl FileDisk {
     }
 
     fn error(&self, op: &Op, failure: &Failure) -> DiskError {
-        let folder = self.folder.display();
+        let directory = self.directory.display();
         let what = match op {
             Op::Write { file, offset, data } => {
                 let bytes: usize = data.iter().map(Bytes::len).sum();
                 let verb = if failure.in_sync { "sync" } else { "write" };
-                format!("cannot {verb} {bytes} bytes at offset {offset} of {folder}/{file}")
+                format!("cannot {verb} {bytes} bytes at offset {offset} of {directory}/{file}")
             }
-            Op::Create { file, length, .. } => format!("cannot create {folder}/{file} with {length} bytes"),
-            Op::Fill { file, from, to } => format!("cannot fill {folder}/{file} from offset {from} to {to}"),
-            Op::Read { file, offset, .. } => format!("cannot read {folder}/{file} at offset {offset}"),
-            Op::Replace { file, .. } => format!("cannot replace {folder}/{file}"),
-            Op::Rename { file, to, .. } => format!("cannot rename {folder}/{file} to {folder}/{to}"),
-            Op::Remove { file } => format!("cannot remove {folder}/{file}"),
-            Op::List => format!("cannot list {folder}"),
-            Op::Volume => format!("cannot determine the size of the volume of {folder}"),
+            Op::Create { file, length, .. } => {
+                format!("cannot create {directory}/{file} with {length} bytes")
+            }
+            Op::Fill { file, from, to } => {
+                format!("cannot fill {directory}/{file} from offset {from} to {to}")
+            }
+            Op::Read { file, offset, .. } => format!("cannot read {directory}/{file} at offset {offset}"),
+            Op::Replace { file, .. } => format!("cannot replace {directory}/{file}"),
+            Op::Rename { file, to, .. } => format!("cannot rename {directory}/{file} to {directory}/{to}"),
+            Op::Remove { file } => format!("cannot remove {directory}/{file}"),
+            Op::List => format!("cannot list {directory}"),
+            Op::Volume => format!("cannot determine the size of the volume of {directory}"),
         };
         DiskError {
             kind: failure.kind(),
@@ -329,8 +333,8 @@ impl Disk for FileDisk {
         result.map_err(|failure| self.error(op, &failure))
     }
 
-    fn folder(&self) -> String {
-        self.folder.display().to_string()
+    fn directory(&self) -> String {
+        self.directory.display().to_string()
     }
 
     fn is_overwritten_in_place(&mut self, file: FileName) -> bool {
@@ -343,7 +347,11 @@ impl Disk for FileDisk {
         }
         self.copy(file).map_err(|failure| DiskError {
             kind: failure.kind(),
-            message: format!("cannot copy {}/{file}: {}", self.folder.display(), failure.error),
+            message: format!(
+                "cannot copy {}/{file}: {}",
+                self.directory.display(),
+                failure.error
+            ),
         })
     }
 }
@@ -376,13 +384,13 @@ impl Failure {
     }
 }
 
-/// Creates the folder and its parents, and syncs the parent so that the folder survives a crash.
-fn create_folder(folder: &Path) -> io::Result<()> {
-    if folder.is_dir() {
+/// Creates the directory and its parents, and syncs the parent so that the directory survives a crash.
+fn create_directory(directory: &Path) -> io::Result<()> {
+    if directory.is_dir() {
         return Ok(());
     }
-    fs::create_dir_all(folder)?;
-    match folder.parent().filter(|parent| !parent.as_os_str().is_empty()) {
+    fs::create_dir_all(directory)?;
+    match directory.parent().filter(|parent| !parent.as_os_str().is_empty()) {
         Some(parent) => File::open(parent)?.sync_all(),
         None => File::open(".")?.sync_all(),
     }

@@ -1,8 +1,8 @@
-//! Names of files in the data folder.
+//! Names of files in the data directory.
 
 use std::fmt;
 
-/// The name of a file in the data folder. It is made only from numbers and constants of the program, never from input.
+/// The name of a file in the data directory. It is made only from numbers and constants of the program, never from input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileName(Name);
 

@@ -12,9 +12,9 @@ use rustix::fs::{IFlags, fstatfs, ioctl_getflags, ioctl_setflags};
 /// `f_type` of btrfs.
 const BTRFS: u64 = 0x9123_683e;
 
-/// Whether files in this folder are only overwritten in place with the attribute.
-pub(super) fn needs_attribute(folder: &File) -> bool {
-    fstatfs(folder).is_ok_and(|volume| u64::try_from(volume.f_type) == Ok(BTRFS))
+/// Whether files in this directory are only overwritten in place with the attribute.
+pub(super) fn needs_attribute(directory: &File) -> bool {
+    fstatfs(directory).is_ok_and(|volume| u64::try_from(volume.f_type) == Ok(BTRFS))
 }
 
 /// Sets the attribute of an empty file. Without it, the file can be used as well until the volume is full.

@@ -1,8 +1,8 @@
 //! The interface between the log and a disk: operations as plain data, and the trait that executes them.
 
+mod directory_lock;
 mod file_disk;
 mod file_name;
-mod folder_lock;
 mod in_place;
 mod page_cache;
 mod reserve;
@@ -13,9 +13,9 @@ mod zeros;
 use bytes::Bytes;
 use thiserror::Error;
 
+pub use directory_lock::{DirectoryLock, IN_USE_MAX, LOCK_FILE};
 pub use file_disk::FileDisk;
 pub use file_name::FileName;
-pub use folder_lock::{FolderLock, IN_USE_MAX, LOCK_FILE};
 
 /// The size of a sector in bytes. A disk writes a sector completely or not at all.
 pub(crate) const SECTOR: usize = 512;
@@ -35,7 +35,7 @@ pub enum Op {
         data: Vec<Bytes>,
     },
     /// Creates a file, or truncates an existing file. Writes `head`, then zeros up to `length`, and syncs the file
-    /// and the folder.
+    /// and the directory.
     Create {
         /// The file.
         file: FileName,
@@ -63,7 +63,7 @@ pub enum Op {
         length: usize,
     },
     /// Creates a small file or replaces it as a whole: writes and syncs a temporary file, renames it, and syncs the
-    /// folder.
+    /// directory.
     Replace {
         /// The file.
         file: FileName,
@@ -71,7 +71,7 @@ pub enum Op {
         data: Bytes,
     },
     /// Overwrites the first bytes of an existing file with `head` and syncs it with its length. Then renames it to
-    /// `to`, which replaces an existing file of that name, and syncs the folder.
+    /// `to`, which replaces an existing file of that name, and syncs the directory.
     Rename {
         /// The file.
         file: FileName,
@@ -80,12 +80,12 @@ pub enum Op {
         /// Its new name.
         to: FileName,
     },
-    /// Removes a file if it exists, and syncs the folder.
+    /// Removes a file if it exists, and syncs the directory.
     Remove {
         /// The file.
         file: FileName,
     },
-    /// Lists the regular files of the folder.
+    /// Lists the regular files of the directory.
     List,
     /// Returns the size of the volume.
     Volume,
@@ -107,7 +107,7 @@ pub enum Outcome {
 /// A listed file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileInfo {
-    /// Its name in the folder.
+    /// Its name in the directory.
     pub name: String,
     /// Its length in bytes.
     pub bytes: u64,
@@ -139,9 +139,9 @@ pub trait Disk {
     /// Executes the operation, and returns when its changes are durable.
     fn execute(&mut self, op: &Op) -> Result<Outcome, DiskError>;
 
-    /// The name of the folder in messages.
-    fn folder(&self) -> String {
-        "data folder".to_owned()
+    /// The name of the directory in messages.
+    fn directory(&self) -> String {
+        "data directory".to_owned()
     }
 
     /// Whether a file keeps its blocks when it is overwritten, so that this needs no space. It does on most file

@@ -12,7 +12,7 @@ const FILE: &str = "reserve";
 /// Its length: more than the longest `log-start`.
 const BYTES: usize = 128 << 10;
 
-/// The reserve of a folder.
+/// The reserve of a directory.
 #[derive(Debug)]
 pub(super) struct Reserve {
     file: PathBuf,
@@ -20,9 +20,9 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
-    /// Finds the reserve of a folder, which may not have one yet.
-    pub(super) fn of(folder: &Path) -> Self {
-        let file = folder.join(FILE);
+    /// Finds the reserve of a directory, which may not have one yet.
+    pub(super) fn of(directory: &Path) -> Self {
+        let file = directory.join(FILE);
         let is_full = file.metadata().is_ok_and(|found| found.len() >= BYTES as u64);
         Self { file, is_full }
     }

@@ -1,4 +1,4 @@
-//! The identity of a data folder: a short text in the file `identity`, which is replaced as a whole and synced at every
+//! The identity of a data directory: a short text in the file `identity`, which is replaced as a whole and synced at every
 //! change.
 
 mod text;
@@ -13,14 +13,14 @@ use crate::disk::{Disk, DiskErrorKind, FileName, Op, Outcome};
 use crate::error::OpenError;
 use crate::wal::Recovery;
 
-/// The version of the folder as a whole: which files it contains and their meaning.
-pub const FOLDER_VERSION: u32 = 1;
+/// The version of the directory as a whole: which files it contains and their meaning.
+pub const DIRECTORY_VERSION: u32 = 1;
 
 const FILE: FileName = FileName::named("identity");
 /// Longer than any valid identity.
 const FILE_BYTES_MAX: usize = 64 << 10;
 
-/// The program that created a folder.
+/// The program that created a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Program {
     /// `raft-node`.
@@ -38,7 +38,7 @@ impl fmt::Display for Program {
     }
 }
 
-/// The owner of a data folder.
+/// The owner of a data directory.
 ///
 /// A node forms in an order that distinguishes a lost log from an empty log. First the log gets its first batch, for
 /// example a state. Only when that is persisted, `formed` is stored, and this happens before the first vote, the first
@@ -48,11 +48,11 @@ impl fmt::Display for Program {
 /// from the node, and the log also contains whether the replicator was paired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The program that created the folder.
+    /// The program that created the directory.
     pub program: Program,
     /// The node number from `--id`.
     pub node: NodeNumber,
-    /// The member ID, created when the folder was first used. It owns the log.
+    /// The member ID, created when the directory was first used. It owns the log.
     pub member: MemberId,
     /// The cluster to which it belongs, if any.
     pub cluster: Option<ClusterId>,
@@ -75,7 +75,7 @@ pub struct Identity {
 pub struct RecoveredFrom {
     /// The previous cluster.
     pub cluster: ClusterId,
-    /// The owner of the log: the member that first used the folder.
+    /// The owner of the log: the member that first used the directory.
     pub log_owner: MemberId,
     /// The index of the last record of the previous cluster. The next record starts the new cluster, and must be
     /// appended if it does not exist yet.
@@ -83,7 +83,7 @@ pub struct RecoveredFrom {
 }
 
 impl Identity {
-    /// The identity of a new folder.
+    /// The identity of a new directory.
     pub fn new(program: Program, node: NodeNumber, member: MemberId) -> Self {
         Self {
             program,
@@ -98,12 +98,12 @@ impl Identity {
         }
     }
 
-    /// The owner of the log in this folder.
+    /// The owner of the log in this directory.
     pub fn log_owner(&self) -> MemberId {
         self.recovered.map_or(self.member, |from| from.log_owner)
     }
 
-    /// Reads the identity; `None` if the folder has none.
+    /// Reads the identity; `None` if the directory has none.
     pub fn load(disk: &mut dyn Disk) -> Result<Option<Self>, OpenError> {
         let data = match disk.execute(&Op::Read {
             file: FILE,
@@ -115,13 +115,13 @@ impl Identity {
             Err(error) if error.kind == DiskErrorKind::Missing => return Ok(None),
             Err(error) => return Err(error.into()),
         };
-        let file = format!("{}/{FILE}", disk.folder());
+        let file = format!("{}/{FILE}", disk.directory());
         match text::parse(&data) {
             Ok(identity) => Ok(Some(identity)),
             Err(text::Problem::Version(found)) => Err(OpenError::Version {
                 file,
                 found,
-                expected: FOLDER_VERSION,
+                expected: DIRECTORY_VERSION,
             }),
             Err(text::Problem::Bad { offset, problem }) => Err(OpenError::Corrupt {
                 file,
@@ -139,27 +139,27 @@ impl Identity {
         }
     }
 
-    /// Returns an error if the folder belongs to another program or node.
-    pub fn check(&self, program: Program, node: NodeNumber, folder: &str) -> Result<(), OpenError> {
+    /// Returns an error if the directory belongs to another program or node.
+    pub fn check(&self, program: Program, node: NodeNumber, directory: &str) -> Result<(), OpenError> {
         if self.program != program {
             return Err(OpenError::Identity(format!(
-                "data folder {folder} belongs to {}, not to {program}: give each program its own --data-dir",
+                "data directory {directory} belongs to {}, not to {program}: give each program its own --data-dir",
                 self.program
             )));
         }
         if self.node != node {
             return Err(OpenError::Identity(format!(
-                "data folder {folder} belongs to node {}, not to node {node}: start it with --id {}, or choose another --data-dir",
+                "data directory {directory} belongs to node {}, not to node {node}: start it with --id {}, or choose another --data-dir",
                 self.node, self.node
             )));
         }
         Ok(())
     }
 
-    /// Returns an error if the log does not match the identity. `identity` is `None` if the folder has none.
-    pub fn check_log(identity: Option<&Self>, recovery: &Recovery, folder: &str) -> Result<(), OpenError> {
+    /// Returns an error if the log does not match the identity. `identity` is `None` if the directory has none.
+    pub fn check_log(identity: Option<&Self>, recovery: &Recovery, directory: &str) -> Result<(), OpenError> {
         const NODE_ADVICE: &str =
-            "restore the missing file, or move the folder away and start empty, as a new member";
+            "restore the missing file, or move the directory away and start empty, as a new member";
         let is = |program| identity.is_some_and(|of| of.program == program);
         let belongs = identity.is_some_and(Self::belongs);
         let (problem, advice) = match identity {
@@ -173,12 +173,12 @@ impl Identity {
             ),
             Some(_) if is(Program::Replicator) && belongs && recovery.batches == 0 => (
                 "the identity of a replicator that has executed but no log",
-                "restore the log, or empty the folder so that the replicator receives and executes all operations again",
+                "restore the log, or empty the directory so that the replicator receives and executes all operations again",
             ),
             _ => return Ok(()),
         };
         Err(OpenError::Identity(format!(
-            "data folder {folder} is corrupt: it has {problem}: {advice}"
+            "data directory {directory} is corrupt: it has {problem}: {advice}"
         )))
     }
 
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn folder_of_another_program_or_node_is_refused() {
+    fn directory_of_another_program_or_node_is_refused() {
         let identity = formed();
         assert_eq!(identity.check(Program::Node, 1, "/d"), Ok(()));
         for (program, node, names) in [

@@ -5,13 +5,13 @@ use std::str::FromStr;
 
 use raftlog_raft::membership::Member;
 
-use super::{FOLDER_VERSION, Identity, Program, RecoveredFrom};
+use super::{DIRECTORY_VERSION, Identity, Program, RecoveredFrom};
 
 /// The text of the file, including its CRC.
 impl fmt::Display for Identity {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut text = String::new();
-        writeln!(text, "format = {FOLDER_VERSION}")?;
+        writeln!(text, "format = {DIRECTORY_VERSION}")?;
         writeln!(text, "program = {}", self.program)?;
         writeln!(text, "node = {}", self.node)?;
         writeln!(text, "member = {}", self.member)?;
@@ -89,7 +89,7 @@ pub(super) fn parse(data: &[u8]) -> Result<Identity, Problem> {
     let text = std::str::from_utf8(data).map_err(|e| bad(e.valid_up_to(), "it is not UTF-8 text"))?;
     let mut lines = Lines { text, offset: 0 };
     let version = lines.value("format")?;
-    if version != FOLDER_VERSION {
+    if version != DIRECTORY_VERSION {
         return Err(Problem::Version(version));
     }
     let identity = Identity {
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_or_truncated_text_is_refused() {
+    fn corrupt_or_truncated_text_is_refused() {
         let text = recovered().to_string();
         for at in 0..text.len() {
             let mut bytes = text.clone().into_bytes();

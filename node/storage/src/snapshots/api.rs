@@ -56,12 +56,12 @@ pub enum Refused {
     Missing,
 }
 
-/// A damaged snapshot.
+/// A corrupt snapshot.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     /// The index of the snapshot.
     pub index: u64,
-    /// The file, including its folder.
+    /// The file, including its directory.
     pub file: String,
     /// The offset in bytes.
     pub offset: u64,
@@ -69,7 +69,7 @@ pub struct Damage {
     pub problem: String,
 }
 
-impl std::fmt::Display for Damage {
+impl std::fmt::Display for Corruption {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let Self {
             file,
@@ -104,12 +104,12 @@ pub enum SnapshotEvent {
         /// The ID from the request.
         id: u64,
     },
-    /// The snapshot is damaged, and no longer used.
-    Damaged {
+    /// The snapshot is corrupt, and no longer used.
+    Corrupt {
         /// The ID from the request.
         id: u64,
-        /// The damage.
-        damage: Damage,
+        /// The corruption.
+        corruption: Corruption,
     },
     /// The disk is full: the incoming snapshot waits until [`Snapshots::retry`](super::Snapshots::retry) leads to
     /// `Full(false)`.

@@ -1,4 +1,4 @@
-//! A snapshot in a separate file with any name: a copy that was saved, or a file from a data folder.
+//! A snapshot in a separate file with any name: a copy that was saved, or a file from a data directory.
 
 use std::fs::File;
 use std::io;

@@ -25,7 +25,7 @@ pub(super) enum DecodedStart {
     Good(Manifest, Option<Whole>),
     /// A file of this program in another version of the format.
     Version(u32),
-    /// Damaged at this offset.
+    /// Corrupt at this offset.
     Bad(u64, &'static str),
 }
 
@@ -153,7 +153,7 @@ pub(super) fn encode_frame(chunk_id: ChunkId, running: u32, data: &[u8]) -> Byte
     out.into()
 }
 
-/// The data of a chunk with `length` bytes, and the CRC of all data up to its end; `None` if the chunk is damaged.
+/// The data of a chunk with `length` bytes, and the CRC of all data up to its end; `None` if the chunk is corrupt.
 pub(super) fn decode_frame(chunk_id: ChunkId, length: usize, from: &Bytes) -> Option<(Bytes, u32)> {
     let mut head = from.get(..FRAME_HEADER_BYTES)?;
     let (number, found) = (head.get_u64_le(), head.get_u32_le());
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn encoded_header_is_decoded_and_damage_is_detected() {
+    fn encoded_header_is_decoded_and_corruption_is_detected() {
         let manifest = manifest();
         for whole in [None, Some(manifest.whole)] {
             let bytes = encode_start(&manifest, whole);
@@ -211,10 +211,10 @@ mod tests {
             };
             assert_eq!(decode_start(&bytes), DecodedStart::Good(found, whole));
             for at in (0..COVERED + 4).chain(SECTOR..SECTOR + 600) {
-                let mut damaged = bytes.to_vec();
-                damaged[at] ^= 4;
+                let mut corrupt = bytes.to_vec();
+                corrupt[at] ^= 4;
                 assert!(
-                    !matches!(decode_start(&damaged.into()), DecodedStart::Good(..)),
+                    !matches!(decode_start(&corrupt.into()), DecodedStart::Good(..)),
                     "byte {at}"
                 );
                 let cut = bytes.slice(..at);
@@ -268,9 +268,9 @@ mod tests {
             assert_eq!(decode_frame(other, 1000, &bytes), None);
         }
         for at in (0..20).chain(FRAME_HEADER_BYTES..bytes.len()) {
-            let mut damaged = bytes.to_vec();
-            damaged[at] ^= 1;
-            assert_eq!(decode_frame(chunk_id, 1000, &damaged.into()), None, "byte {at}");
+            let mut corrupt = bytes.to_vec();
+            corrupt[at] ^= 1;
+            assert_eq!(decode_frame(chunk_id, 1000, &corrupt.into()), None, "byte {at}");
         }
     }
 }

@@ -3,14 +3,14 @@
 //! One snapshot at a time can be written, whether it was taken here or is received from another member:
 //! [`Snapshots::begin`], then [`Snapshots::receive`] in order, then [`Snapshots::finish`]. Its chunks are written to a
 //! temporary file, and each is synced. When the snapshot is complete, its header is written and synced, the file is
-//! renamed, and the folder is synced. Only then is the snapshot valid ([`SnapshotEvent::Saved`]). At most
+//! renamed, and the directory is synced. Only then is the snapshot valid ([`SnapshotEvent::Saved`]). At most
 //! [`SNAPSHOTS_MAX`] snapshots are kept, so the oldest may be removed then.
 //!
 //! If the length and CRC of a snapshot are announced at its beginning, as for a received snapshot, an incomplete
 //! snapshot survives a restart. Only its last visible chunk is written again, because it may not have been synced.
 //! Other incomplete snapshots are removed by the next start.
 //!
-//! A copy outside of a data folder is a file of the same format: [`Saving`] writes such a copy, and [`SnapshotFile`]
+//! A copy outside of a data directory is a file of the same format: [`Saving`] writes such a copy, and [`SnapshotFile`]
 //! reads it.
 //!
 //! # Format
@@ -52,7 +52,7 @@ use bytes::Bytes;
 use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
 use crate::error::{Fatal, OpenError};
 use crate::wal::OpId;
-pub use api::{Damage, Manifest, Refused, SnapshotEvent, Whole};
+pub use api::{Corruption, Manifest, Refused, SnapshotEvent, Whole};
 use chunk::{data_of, read_op};
 pub use file::SnapshotFile;
 pub use format::CHUNK_BYTES;
@@ -60,7 +60,7 @@ use incoming::{Incoming, Step};
 pub use saving::Saving;
 
 /// Maximum number of snapshots: the newest, and the previous snapshot in case the newest turns out to be
-/// damaged.
+/// corrupt.
 pub const SNAPSHOTS_MAX: usize = 2;
 /// Maximum length of the metadata in bytes.
 pub const METADATA_BYTES_MAX: usize = 64 << 10;
@@ -97,9 +97,9 @@ enum Purpose {
 /// The snapshots of a member. See the documentation of the module.
 #[derive(Debug)]
 pub struct Snapshots {
-    folder: String,
+    directory: String,
     kept: BTreeMap<u64, Manifest>,
-    damaged: BTreeSet<u64>,
+    corrupt: BTreeSet<u64>,
     incoming: Option<Incoming>,
     /// Number of snapshots begun since the start. It identifies operations that belong to an earlier snapshot.
     begun: u64,
@@ -115,15 +115,19 @@ pub struct Snapshots {
 
 impl Snapshots {
     /// Finds the existing snapshots, removes files that are no longer needed, and makes the newest snapshot durable
-    /// again. Returns the snapshots whose header, metadata or last chunk are damaged. Their files remain unless a newer
-    /// snapshot is valid, because only the caller knows whether it needs them. Other damage is found when the data are
+    /// again. Returns the snapshots whose header, metadata or last chunk are corrupt. Their files remain unless a newer
+    /// snapshot is valid, because only the caller knows whether it needs them. Other corruption is found when the data are
     /// read.
-    pub fn open(disk: &mut dyn Disk) -> Result<(Self, Vec<Damage>), OpenError> {
+    pub fn open(disk: &mut dyn Disk) -> Result<(Self, Vec<Corruption>), OpenError> {
         let opened = opening::open(disk)?;
         let snapshots = Self {
-            folder: disk.folder(),
+            directory: disk.directory(),
             kept: opened.kept,
-            damaged: opened.damages.iter().map(|damage| damage.index).collect(),
+            corrupt: opened
+                .corruptions
+                .iter()
+                .map(|corruption| corruption.index)
+                .collect(),
             incoming: opened.incoming,
             begun: 0,
             removals: VecDeque::new(),
@@ -134,7 +138,7 @@ impl Snapshots {
             trying: false,
             last_op: 0,
         };
-        Ok((snapshots, opened.damages))
+        Ok((snapshots, opened.corruptions))
     }
 
     /// Whether an operation belongs to the snapshots, and not to a log on the same disk.
@@ -144,7 +148,7 @@ impl Snapshots {
 
     /// The path of the snapshot at this index.
     pub fn file(&self, index: u64) -> String {
-        format!("{}/{}", self.folder, FileName::snapshot(index))
+        format!("{}/{}", self.directory, FileName::snapshot(index))
     }
 
     /// The newest complete snapshot.
@@ -238,10 +242,10 @@ impl Snapshots {
             other => unreachable!("expected data, not {other:?}"),
         };
         self.data_of(manifest, offset, &data)
-            .map_err(|damage| OpenError::Corrupt {
-                file: damage.file,
-                offset: damage.offset,
-                problem: damage.problem,
+            .map_err(|corruption| OpenError::Corrupt {
+                file: corruption.file,
+                offset: corruption.offset,
+                problem: corruption.problem,
             })
     }
 
@@ -339,10 +343,10 @@ impl Snapshots {
 
     fn save(&mut self, manifest: Manifest) {
         let index = manifest.index;
-        self.damaged.remove(&index);
+        self.corrupt.remove(&index);
         self.kept.insert(index, manifest);
-        let damaged = self.damaged.split_off(&index);
-        let old = std::mem::replace(&mut self.damaged, damaged);
+        let corrupt = self.corrupt.split_off(&index);
+        let old = std::mem::replace(&mut self.corrupt, corrupt);
         self.removals.extend(old.into_iter().map(FileName::snapshot));
         while self.kept.len() > SNAPSHOTS_MAX {
             let oldest = self.kept.pop_first();
@@ -385,17 +389,17 @@ impl Snapshots {
         };
         match self.data_of(manifest, reading.offset, &data) {
             Ok(data) => SnapshotEvent::Read { id, data },
-            Err(damage) => {
-                self.kept.remove(&damage.index);
-                self.damaged.insert(damage.index);
-                SnapshotEvent::Damaged { id, damage }
+            Err(corruption) => {
+                self.kept.remove(&corruption.index);
+                self.corrupt.insert(corruption.index);
+                SnapshotEvent::Corrupt { id, corruption }
             }
         }
     }
 
     /// The data from this offset on in a chunk that was read.
-    fn data_of(&self, manifest: &Manifest, offset: u64, chunk: &Bytes) -> Result<Bytes, Damage> {
-        data_of(manifest, offset, chunk).map_err(|(at, problem)| Damage {
+    fn data_of(&self, manifest: &Manifest, offset: u64, chunk: &Bytes) -> Result<Bytes, Corruption> {
+        data_of(manifest, offset, chunk).map_err(|(at, problem)| Corruption {
             index: manifest.index,
             file: self.file(manifest.index),
             offset: at,

@@ -1,4 +1,4 @@
-//! Finds the snapshots in a folder at a start: complete and damaged snapshots, an incomplete snapshot to continue, and
+//! Finds the snapshots in a directory at a start: complete and corrupt snapshots, an incomplete snapshot to continue, and
 //! files to remove.
 
 use std::collections::BTreeMap;
@@ -8,27 +8,27 @@ use bytes::Bytes;
 use super::chunk::chunk_id;
 use super::format::{self, CHUNK_BYTES, DecodedStart, FRAME_BYTES, SNAPSHOT_VERSION, START_BYTES_MAX};
 use super::incoming::Incoming;
-use super::{Damage, INCOMING, Manifest, SNAPSHOTS_MAX, Whole};
+use super::{Corruption, INCOMING, Manifest, SNAPSHOTS_MAX, Whole};
 use crate::disk::{Disk, DiskErrorKind, FileName, Op, Outcome};
 use crate::error::OpenError;
 
 /// The snapshots that a start finds.
 pub(super) struct Opened {
     pub(super) kept: BTreeMap<u64, Manifest>,
-    pub(super) damages: Vec<Damage>,
+    pub(super) corruptions: Vec<Corruption>,
     pub(super) incoming: Option<Incoming>,
 }
 
 pub(super) fn open(disk: &mut dyn Disk) -> Result<Opened, OpenError> {
     let mut files = Files {
-        folder: disk.folder(),
+        directory: disk.directory(),
         disk,
     };
     let (found, incoming) = files.list()?;
     let mut kept = BTreeMap::new();
-    let mut damages = Vec::new();
+    let mut corruptions = Vec::new();
     for (&index, &bytes) in found.iter().rev() {
-        // Snapshots older than those to keep are removed, damaged or not.
+        // Snapshots older than those to keep are removed, corrupt or not.
         if kept.len() == SNAPSHOTS_MAX {
             files.remove(FileName::snapshot(index))?;
             continue;
@@ -39,7 +39,7 @@ pub(super) fn open(disk: &mut dyn Disk) -> Result<Opened, OpenError> {
                 kept.insert(index, manifest);
             }
             Err(_) if !kept.is_empty() => files.remove(FileName::snapshot(index))?,
-            Err(damage) => damages.push(damage),
+            Err(corruption) => corruptions.push(corruption),
         }
     }
     let newest = kept.keys().next_back().copied().unwrap_or(0);
@@ -49,14 +49,14 @@ pub(super) fn open(disk: &mut dyn Disk) -> Result<Opened, OpenError> {
     };
     Ok(Opened {
         kept,
-        damages,
+        corruptions,
         incoming,
     })
 }
 
 struct Files<'a> {
     disk: &'a mut dyn Disk,
-    folder: String,
+    directory: String,
 }
 
 impl Files<'_> {
@@ -96,7 +96,7 @@ impl Files<'_> {
     fn read_start(&mut self, file: FileName) -> Result<DecodedStart, OpenError> {
         match format::decode_start(&self.read(file, 0, START_BYTES_MAX)?) {
             DecodedStart::Version(found) => Err(OpenError::Version {
-                file: format!("{}/{file}", self.folder),
+                file: format!("{}/{file}", self.directory),
                 found,
                 expected: SNAPSHOT_VERSION,
             }),
@@ -105,11 +105,11 @@ impl Files<'_> {
     }
 
     /// Checks header, metadata, length and last chunk.
-    fn check_snapshot(&mut self, index: u64, bytes: u64) -> Result<Result<Manifest, Damage>, OpenError> {
+    fn check_snapshot(&mut self, index: u64, bytes: u64) -> Result<Result<Manifest, Corruption>, OpenError> {
         let file = FileName::snapshot(index);
-        let name = format!("{}/{file}", self.folder);
-        let damage = |offset, problem: &str| {
-            Ok(Err(Damage {
+        let name = format!("{}/{file}", self.directory);
+        let corruption = |offset, problem: &str| {
+            Ok(Err(Corruption {
                 index,
                 file: name.clone(),
                 offset,
@@ -118,25 +118,25 @@ impl Files<'_> {
         };
         let manifest = match self.read_start(file)? {
             DecodedStart::Good(manifest, Some(_)) if manifest.index == index => manifest,
-            DecodedStart::Bad(offset, problem) => return damage(offset, problem),
-            _ => return damage(0, "its head is that of another file"),
+            DecodedStart::Bad(offset, problem) => return corruption(offset, problem),
+            _ => return corruption(0, "its head is that of another file"),
         };
         let (metadata, whole) = (manifest.metadata.len(), manifest.whole);
         if bytes < format::file_bytes(metadata, whole.bytes) {
-            return damage(bytes, "the file is cut short");
+            return corruption(bytes, "the file is cut short");
         }
         if whole.bytes > 0 {
             let last = (whole.bytes - 1) / CHUNK_BYTES as u64;
             let offset = format::frame_offset(metadata, last);
             if self.chunk(file, &manifest, last, whole.bytes)? != Some(whole.crc) {
-                return damage(offset, "the last chunk does not match its CRC");
+                return corruption(offset, "the last chunk does not match its CRC");
             }
         }
         Ok(Ok(manifest))
     }
 
     /// The CRC of all data up to the end of a chunk, in a snapshot with `bytes` bytes of data; `None` if the chunk is
-    /// damaged.
+    /// corrupt.
     fn chunk(
         &mut self,
         file: FileName,
@@ -150,7 +150,7 @@ impl Files<'_> {
         Ok(format::decode_frame(chunk_id(manifest, number), length, &data).map(|(_, running)| running))
     }
 
-    /// Makes the name of the file durable: it may have been renamed without a sync of the folder. The content was synced
+    /// Makes the name of the file durable: it may have been renamed without a sync of the directory. The content was synced
     /// before, and is not written again, because that may need space.
     fn make_durable(&mut self, manifest: &Manifest) -> Result<(), OpenError> {
         let file = FileName::snapshot(manifest.index);

@@ -1,4 +1,4 @@
-//! Saves a snapshot to a separate file. The data are written to a temporary folder like an incoming snapshot, and
+//! Saves a snapshot to a separate file. The data are written to a temporary directory like an incoming snapshot, and
 //! checked. When the snapshot is complete and on disk, it gets its final name. Until then, an existing file of that
 //! name remains.
 
@@ -9,7 +9,7 @@ use super::{INCOMING, Manifest, Snapshots};
 use crate::disk::{Disk as _, FileDisk, FileName, LOCK_FILE, Op, Outcome};
 use crate::error::OpenError;
 
-/// The suffix of the temporary folder beside the file.
+/// The suffix of the temporary directory beside the file.
 const TEMPORARY_SUFFIX: &str = "part";
 
 /// A snapshot that is being saved. If it is dropped before the end, it leaves no files. Each error is one line: the
@@ -27,14 +27,16 @@ impl Saving {
     /// Begins to save a snapshot, or continues after a process that was killed. Returns the offset from which data are
     /// needed.
     pub fn begin(path: &Path, manifest: &Manifest) -> Result<(Self, u64), String> {
-        let temporary = temporary_folder(path)?;
+        let temporary = temporary_directory(path)?;
         let name = path.display();
         let mut disk = FileDisk::open(&temporary).map_err(|error| match error {
             OpenError::InUse { holder, .. } => {
                 format!("{name} is being saved by {holder}: wait for it, or choose another name")
             }
-            OpenError::Folder { folder, problem } => {
-                format!("cannot save {name}: {folder}: {problem}; choose a folder that this user can write")
+            OpenError::Directory { directory, problem } => {
+                format!(
+                    "cannot save {name}: {directory}: {problem}; choose a directory that this user can write"
+                )
             }
             other => cannot_save(path, &other),
         })?;
@@ -71,8 +73,11 @@ impl Saving {
         whole.map_err(|refused| cannot_save(&self.path, &refused))?;
         self.write()?;
         let named = fs::rename(self.snapshots.file(self.index), &self.path).and_then(|()| {
-            let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
-            File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
+            let directory = self
+                .path
+                .parent()
+                .filter(|directory| !directory.as_os_str().is_empty());
+            File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
         });
         named.map_err(|error| cannot_save(&self.path, &error))
     }
@@ -93,18 +98,20 @@ fn cannot_save(path: &Path, error: &impl std::fmt::Display) -> String {
     format!("cannot save {}: {error}; nothing was saved", path.display())
 }
 
-/// The temporary folder for a file.
-fn temporary_folder(path: &Path) -> Result<PathBuf, String> {
+/// The temporary directory for a file.
+fn temporary_directory(path: &Path) -> Result<PathBuf, String> {
     let name = path.file_name().filter(|_| !path.is_dir());
     let Some(name) = name else {
-        return Err(format!("{} is a folder: name a file in it", path.display()));
+        return Err(format!("{} is a directory: name a file in it", path.display()));
     };
-    let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-    if let Some(folder) = folder.filter(|folder| !folder.is_dir()) {
+    let directory = path
+        .parent()
+        .filter(|directory| !directory.as_os_str().is_empty());
+    if let Some(directory) = directory.filter(|directory| !directory.is_dir()) {
         return Err(format!(
-            "cannot save {}: there is no folder {}; make it first",
+            "cannot save {}: there is no directory {}; make it first",
             path.display(),
-            folder.display()
+            directory.display()
         ));
     }
     let mut temporary = name.to_owned();
@@ -135,7 +142,7 @@ fn finished(disk: &mut FileDisk) -> Vec<u64> {
     names.filter_map(FileName::parse_snapshot).collect()
 }
 
-/// Removes the temporary files, and no other files in the folder. A file that cannot be removed only takes disk space.
+/// Removes the temporary files, and no other files in the directory. A file that cannot be removed only takes disk space.
 fn remove(disk: &mut FileDisk, temporary: &Path) {
     let left = finished(disk)
         .into_iter()
@@ -181,8 +188,8 @@ mod tests {
         }
     }
 
-    fn names(folder: &Path) -> Vec<String> {
-        let entries = fs::read_dir(folder).unwrap();
+    fn names(directory: &Path) -> Vec<String> {
+        let entries = fs::read_dir(directory).unwrap();
         let mut names: Vec<String> = entries
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .collect();
@@ -192,8 +199,8 @@ mod tests {
 
     #[test]
     fn complete_file_replaces_the_previous_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("backup");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
         fs::write(&path, "the previous file").unwrap();
         let (mut saving, offset) = Saving::begin(&path, &manifest()).unwrap();
         assert_eq!(offset, 0);
@@ -202,7 +209,7 @@ mod tests {
         receive(&mut saving, 0, 700_000);
         assert_eq!(fs::read(&path).unwrap(), b"the previous file");
         saving.finish().unwrap();
-        assert_eq!(names(folder.path()), ["backup"]);
+        assert_eq!(names(directory.path()), ["backup"]);
         let file = SnapshotFile::open(&path).unwrap();
         assert_eq!(file.manifest(), &manifest());
         let mut seen = 0;
@@ -213,8 +220,8 @@ mod tests {
 
     #[test]
     fn incomplete_snapshot_leaves_no_files() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("backup");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
         let (mut saving, _) = Saving::begin(&path, &manifest()).unwrap();
         receive(&mut saving, 0, 600_000);
         let why = saving.finish().unwrap_err();
@@ -224,10 +231,13 @@ mod tests {
         saving.receive(600_000, &vec![0; 100_000]).unwrap();
         let why = saving.finish().unwrap_err();
         assert!(why.contains("do not match"), "{why}");
-        assert_eq!(names(folder.path()), [""; 0]);
+        assert_eq!(names(directory.path()), [""; 0]);
         for (path, part) in [
-            (folder.path().to_owned(), "is a folder"),
-            (folder.path().join("none").join("backup"), "there is no folder"),
+            (directory.path().to_owned(), "is a directory"),
+            (
+                directory.path().join("none").join("backup"),
+                "there is no directory",
+            ),
         ] {
             let why = Saving::begin(&path, &manifest()).unwrap_err();
             assert!(why.contains(part), "{why}");
@@ -236,26 +246,26 @@ mod tests {
 
     #[test]
     fn saving_continues_after_a_killed_process() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("backup");
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
         let (mut saving, _) = Saving::begin(&path, &manifest()).unwrap();
         receive(&mut saving, 0, 600_000);
-        let left = folder.path().join("left");
+        let left = directory.path().join("left");
         fs::rename(&saving.temporary, &left).unwrap();
         drop(saving);
-        fs::rename(left, temporary_folder(&path).unwrap()).unwrap();
+        fs::rename(left, temporary_directory(&path).unwrap()).unwrap();
         let (mut saving, offset) = Saving::begin(&path, &manifest()).unwrap();
         assert_eq!(offset, crate::snapshots::CHUNK_BYTES as u64);
         receive(&mut saving, offset, 700_000);
         saving.finish().unwrap();
         SnapshotFile::open(&path).unwrap().check(&mut |_| {}).unwrap();
-        assert_eq!(names(folder.path()), ["backup"]);
+        assert_eq!(names(directory.path()), ["backup"]);
     }
 
     #[test]
-    fn damage_anywhere_is_reported_in_one_line() {
-        let folder = tempfile::tempdir().unwrap();
-        let path = folder.path().join("backup");
+    fn corruption_anywhere_is_reported_in_one_line() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("backup");
         let (mut saving, _) = Saving::begin(&path, &manifest()).unwrap();
         receive(&mut saving, 0, 700_000);
         saving.finish().unwrap();
@@ -268,18 +278,18 @@ mod tests {
             why
         };
         for at in [0, 9, 20, 30, 45, 514, 1_100, 300_000, whole.len() - 1] {
-            let mut damaged = whole.clone();
-            damaged[at] ^= 1;
-            problem(&damaged);
+            let mut corrupt = whole.clone();
+            corrupt[at] ^= 1;
+            problem(&corrupt);
         }
         for length in [0, 8, 100, 512, 1_024, 1_100, 500_000, whole.len() - 1] {
             problem(&whole[..length]);
         }
         assert!(problem(b"#!/bin/sh").contains("is not a snapshot"));
         assert!(problem(&whole[..500_000]).contains("is cut short"));
-        let none = SnapshotFile::open(&folder.path().join("none")).unwrap_err();
+        let none = SnapshotFile::open(&directory.path().join("none")).unwrap_err();
         assert!(none.contains("cannot read"), "{none}");
-        let folder = SnapshotFile::open(folder.path()).unwrap_err();
-        assert!(folder.contains("is not a regular file"), "{folder}");
+        let directory = SnapshotFile::open(directory.path()).unwrap_err();
+        assert!(directory.contains("is not a regular file"), "{directory}");
     }
 }

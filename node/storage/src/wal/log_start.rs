@@ -26,7 +26,7 @@ pub(crate) struct LogStart {
     pub(crate) segment: u64,
     /// The last batch before that segment.
     pub(crate) link: Link,
-    /// The sequence of a batch that was durable when this file was written. A log that ends before it is damaged.
+    /// The sequence of a batch that was durable when this file was written. A log that ends before it is corrupt.
     pub(crate) synced: u64,
     /// The last state before the first segment.
     pub(crate) state: Option<Bytes>,
@@ -67,7 +67,7 @@ impl LogStart {
             Err(error) if error.kind == DiskErrorKind::Missing => return Ok(Self::default()),
             Err(error) => return Err(error.into()),
         };
-        let file = format!("{}/{FILE}", disk.folder());
+        let file = format!("{}/{FILE}", disk.directory());
         Self::decode(&data, owner).map_err(|problem| match problem {
             Problem::Version(found) => OpenError::Version {
                 file,
@@ -196,13 +196,13 @@ mod tests {
     }
 
     #[test]
-    fn damage_anywhere_is_detected() {
+    fn corruption_anywhere_is_detected() {
         let bytes = log_start(Some("a vote")).encode(7);
         for at in 0..bytes.len() {
             assert!(LogStart::decode(&bytes.slice(..at), 7).is_err(), "cut at {at}");
-            let mut damaged = bytes.to_vec();
-            damaged[at] ^= 1;
-            assert!(LogStart::decode(&damaged.into(), 7).is_err(), "byte {at}");
+            let mut corrupt = bytes.to_vec();
+            corrupt[at] ^= 1;
+            assert!(LogStart::decode(&corrupt.into(), 7).is_err(), "byte {at}");
         }
     }
 }

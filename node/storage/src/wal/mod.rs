@@ -59,7 +59,7 @@ enum DiskSpace {
 #[derive(Debug)]
 pub struct Wal<R> {
     owner: u64,
-    folder: String,
+    directory: String,
     sizes: Sizes,
     link: Link,
     allocator: SegmentAllocator,
@@ -83,7 +83,7 @@ pub struct Wal<R> {
 
 impl<R: Record> Wal<R> {
     /// Reads the whole log, passes its content to `visit`, and makes it durable again. Writes nothing to an empty
-    /// folder.
+    /// directory.
     ///
     /// `visit` may return an error. Like a record that cannot be decoded, it counts as corruption.
     pub fn open(
@@ -110,7 +110,7 @@ impl<R: Record> Wal<R> {
         allocator.never_reuse(not_reusable);
         let wal = Self {
             owner: options.owner,
-            folder: disk.folder(),
+            directory: disk.directory(),
             sizes,
             link,
             allocator,
@@ -419,7 +419,7 @@ impl<R: Record> Wal<R> {
             Ok(Progress::Done(records)) => Ok(vec![WalEvent::Read { id, records }]),
             Err(bad) => Err(Fatal(format!(
                 "{}/{} is corrupt at offset {}: {}: check the disk and start again",
-                self.folder, bad.file, bad.offset, bad.problem
+                self.directory, bad.file, bad.offset, bad.problem
             ))),
         }
     }

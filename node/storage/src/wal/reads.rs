@@ -33,7 +33,7 @@ pub(crate) enum Progress<R> {
 
 /// The data on disk differ from the data that were written.
 #[derive(Debug)]
-pub(crate) struct Damage {
+pub(crate) struct Corruption {
     pub(crate) file: FileName,
     pub(crate) offset: u64,
     pub(crate) problem: String,
@@ -182,7 +182,7 @@ impl<R: Record> Reads<R> {
         owner: u64,
         view: &LogView<'_>,
         first_pending: Option<u64>,
-    ) -> Result<Progress<R>, Damage> {
+    ) -> Result<Progress<R>, Corruption> {
         let reading = self.readings.get_mut(&id).expect("a read in flight is known");
         let requested = reading.requested.take().expect("an operation was in flight");
         if std::mem::take(&mut reading.stale) && !reading.is_done(first_pending) {
@@ -196,7 +196,7 @@ impl<R: Record> Reads<R> {
                 owner,
                 sequence: at.segment,
             };
-            let damage = |problem: String| Damage {
+            let corruption = |problem: String| Corruption {
                 file: FileName::segment(at.segment),
                 offset: at.offset,
                 problem,
@@ -204,7 +204,7 @@ impl<R: Record> Reads<R> {
             if data.is_empty() && requested > 0 {
                 return Ok(Progress::More);
             }
-            let head = decode_header(segment_id, at, reading.previous_crc, data).map_err(damage)?;
+            let head = decode_header(segment_id, at, reading.previous_crc, data).map_err(corruption)?;
             let bytes = head.encoded_bytes();
             if data.len() < bytes && (requested < bytes || !begins) {
                 reading.needed = bytes;
@@ -212,15 +212,17 @@ impl<R: Record> Reads<R> {
             }
             let payload = match format::decode_batch(segment_id, &head, data) {
                 DecodedBatch::Good(payload) => payload,
-                DecodedBatch::Unstamped => return Err(damage("a sector of a batch is missing".to_owned())),
-                DecodedBatch::Bad => return Err(damage("a batch does not match its CRC".to_owned())),
+                DecodedBatch::Unstamped => {
+                    return Err(corruption("a sector of a batch is missing".to_owned()));
+                }
+                DecodedBatch::Bad => return Err(corruption("a batch does not match its CRC".to_owned())),
             };
             // The records that replace truncated records may not be in a batch yet, and so not in the index either.
             let bound = view
                 .sparse_index
                 .bound(reading.next)
                 .min(first_pending.unwrap_or(u64::MAX));
-            take_records(reading, payload, bound).map_err(damage)?;
+            take_records(reading, payload, bound).map_err(corruption)?;
             data = data.get(bytes..).unwrap_or_default();
             begins = false;
             reading.needed = SECTOR;

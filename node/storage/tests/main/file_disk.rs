@@ -1,4 +1,4 @@
-//! Real files and folders without a log.
+//! Real files and directories without a log.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -14,26 +14,26 @@ use raftlog_storage::{Disk, DiskErrorKind, FileDisk, FileName, Op, OpenError, Ou
 pub(crate) const FILE: FileName = FileName::named("some-file");
 
 #[test_support::test]
-fn error_names_the_process_that_uses_the_folder() {
-    let folder = tempfile::tempdir().unwrap();
-    let first = FileDisk::open(folder.path()).unwrap();
-    let line = FileDisk::open(folder.path()).unwrap_err().to_string();
+fn error_names_the_process_that_uses_the_directory() {
+    let directory = tempfile::tempdir().unwrap();
+    let first = FileDisk::open(directory.path()).unwrap();
+    let line = FileDisk::open(directory.path()).unwrap_err().to_string();
     assert!(
         line.contains(&format!("in use by process {}", std::process::id())),
         "{line}"
     );
     drop(first);
-    FileDisk::open(folder.path()).unwrap();
+    FileDisk::open(directory.path()).unwrap();
 }
 
 /// Regression: a pod that was deleted by force runs beside its successor for a while, and the successor failed again
 /// and again.
 #[test_support::test]
-fn open_waits_for_a_folder_in_use() {
-    let folder = tempfile::tempdir().unwrap();
-    let first = FileDisk::open(folder.path()).unwrap();
+fn open_waits_for_a_directory_in_use() {
+    let directory = tempfile::tempdir().unwrap();
+    let first = FileDisk::open(directory.path()).unwrap();
     let (told, heard) = mpsc::channel();
-    let path = folder.path().to_owned();
+    let path = directory.path().to_owned();
     let second = thread::spawn(move || {
         let waits = |error: &OpenError| told.send(error.to_string()).unwrap();
         FileDisk::open_within(&path, Duration::from_mins(5), waits).map(drop)
@@ -45,34 +45,34 @@ fn open_waits_for_a_folder_in_use() {
 }
 
 #[test_support::test]
-fn unusable_folder_is_reported() {
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("file");
+fn unusable_directory_is_reported() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("file");
     fs::write(&file, "").unwrap();
     for path in [file.clone(), file.join("below")] {
         let line = FileDisk::open(&path).unwrap_err().to_string();
         assert!(
-            line.starts_with(&format!("cannot use data folder {}: ", path.display())),
+            line.starts_with(&format!("cannot use data directory {}: ", path.display())),
             "{line}"
         );
     }
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o555)).unwrap();
+    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o555)).unwrap();
     let open_without_privileges = || {
         // Root may write anywhere. On Linux, each thread has a user of its own.
         if test_support::requirements::is_root() {
             rustix::thread::set_thread_uid(rustix::thread::Uid::from_raw(65_534)).unwrap();
         }
-        FileDisk::open(folder.path()).unwrap_err().to_string()
+        FileDisk::open(directory.path()).unwrap_err().to_string()
     };
     let line = std::thread::scope(|scope| scope.spawn(open_without_privileges).join().unwrap());
-    fs::set_permissions(folder.path(), fs::Permissions::from_mode(0o700)).unwrap();
+    fs::set_permissions(directory.path(), fs::Permissions::from_mode(0o700)).unwrap();
     assert!(line.contains("ermission denied"), "{line}");
 }
 
 #[test_support::test]
 fn files_are_written_filled_read_replaced_and_removed() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut disk = FileDisk::open(&folder.path().join("new/folder")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    let mut disk = FileDisk::open(&directory.path().join("new/directory")).unwrap();
     let head = Bytes::from_static(b"head");
     let mut done = |op: Op| disk.execute(&op).unwrap();
     done(Op::Create {
@@ -135,14 +135,14 @@ fn files_are_written_filled_read_replaced_and_removed() {
 }
 
 #[test_support::test]
-fn identity_is_stored_as_text_and_damage_is_detected() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut disk = FileDisk::open(folder.path()).unwrap();
+fn identity_is_stored_as_text_and_corruption_is_detected() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut disk = FileDisk::open(directory.path()).unwrap();
     assert_eq!(Identity::load(&mut disk).unwrap(), None);
     let identity = Identity::new(Program::Node, 1, MemberId::new(7).unwrap());
     disk.execute(&identity.store()).unwrap();
     assert_eq!(Identity::load(&mut disk).unwrap(), Some(identity));
-    let file = folder.path().join("identity");
+    let file = directory.path().join("identity");
     let text = fs::read_to_string(&file).unwrap();
     assert!(text.contains("\nnode = 1\nmember = 0000000000000007\n"), "{text}");
     fs::write(&file, text.replace("node = 1", "node = 2")).unwrap();

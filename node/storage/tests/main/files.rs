@@ -36,8 +36,8 @@ fn entry(log_index: u64) -> Entry {
 
 type Opened = (FileDisk, Wal<Entry>, Recovery, Vec<Visit<Entry>>);
 
-fn open(folder: &Path) -> Result<Opened, OpenError> {
-    let mut disk = FileDisk::open(folder)?;
+fn open(directory: &Path) -> Result<Opened, OpenError> {
+    let mut disk = FileDisk::open(directory)?;
     let mut visits = Vec::new();
     let (wal, recovery) = Wal::open(&mut disk, options(), &mut |visit| {
         visits.push(visit);
@@ -55,10 +55,10 @@ fn drive(wal: &mut Wal<Entry>, disk: &mut FileDisk) -> Vec<WalEvent<Entry>> {
     events
 }
 
-/// A folder with a log of this many entries, each in its own batch.
+/// A directory with a log of this many entries, each in its own batch.
 fn with_log(entries: u64) -> TempDir {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (mut disk, mut wal, ..) = open(folder.path()).expect("it opens");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (mut disk, mut wal, ..) = open(directory.path()).expect("it opens");
     for index in 1..=entries {
         let ticket = wal.append(Append {
             records: vec![entry(index)],
@@ -66,11 +66,11 @@ fn with_log(entries: u64) -> TempDir {
         });
         assert!(drive(&mut wal, &mut disk).contains(&WalEvent::Persisted(ticket)));
     }
-    folder
+    directory
 }
 
-fn segment(folder: &Path, sequence: u64) -> PathBuf {
-    folder.join(format!("log-{sequence:016x}"))
+fn segment(directory: &Path, sequence: u64) -> PathBuf {
+    directory.join(format!("log-{sequence:016x}"))
 }
 
 fn overwrite(file: &Path, offset: u64, data: &[u8]) {
@@ -79,10 +79,10 @@ fn overwrite(file: &Path, offset: u64, data: &[u8]) {
 }
 
 /// The error of opening the log, which must be a single line.
-fn refusal(folder: &Path) -> String {
-    let line = open(folder).expect_err("it is refused").to_string();
+fn refusal(directory: &Path) -> String {
+    let line = open(directory).expect_err("it is refused").to_string();
     assert!(
-        !line.contains('\n') && line.contains(&folder.display().to_string()),
+        !line.contains('\n') && line.contains(&directory.display().to_string()),
         "{line}"
     );
     line
@@ -98,10 +98,10 @@ fn records(visits: &[Visit<Entry>]) -> Vec<u64> {
 
 #[test_support::test]
 fn log_survives_restarts_and_spans_segments() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut expected = Vec::new();
     for start in 0..3 {
-        let (mut disk, mut wal, recovery, visits) = open(folder.path()).unwrap();
+        let (mut disk, mut wal, recovery, visits) = open(directory.path()).unwrap();
         assert_eq!(
             (recovery.last_index, &records(&visits)),
             (start * 1500, &expected)
@@ -117,7 +117,7 @@ fn log_survives_restarts_and_spans_segments() {
             }
         }
     }
-    let (mut disk, mut wal, recovery, _) = open(folder.path()).unwrap();
+    let (mut disk, mut wal, recovery, _) = open(directory.path()).unwrap();
     assert!(recovery.segments >= 3, "{recovery:?}");
     assert_eq!(wal.read(1, 1400, 1600, usize::MAX), None);
     let events = drive(&mut wal, &mut disk);
@@ -130,9 +130,9 @@ fn log_survives_restarts_and_spans_segments() {
 
 #[test_support::test]
 fn files_of_other_programs_remain() {
-    let folder = with_log(3);
-    fs::create_dir(folder.path().join("lost+found")).unwrap();
-    fs::create_dir(folder.path().join("log-0000000000000009")).unwrap();
+    let directory = with_log(3);
+    fs::create_dir(directory.path().join("lost+found")).unwrap();
+    fs::create_dir(directory.path().join("log-0000000000000009")).unwrap();
     for name in [
         "log-1",
         "log-00000000000000zz",
@@ -140,24 +140,28 @@ fn files_of_other_programs_remain() {
         "identity.new",
         ".hidden",
     ] {
-        fs::write(folder.path().join(name), "garbage").unwrap();
+        fs::write(directory.path().join(name), "garbage").unwrap();
     }
     fs::write(
-        folder.path().join(std::ffi::OsStr::from_bytes(b"log-\xff")),
+        directory.path().join(std::ffi::OsStr::from_bytes(b"log-\xff")),
         "garbage",
     )
     .unwrap();
-    let (_, _, recovery, visits) = open(folder.path()).unwrap();
+    let (_, _, recovery, visits) = open(directory.path()).unwrap();
     assert_eq!((recovery.last_index, records(&visits)), (3, vec![1, 2, 3]));
-    assert!(folder.path().join("log-1").exists() && folder.path().join("lost+found").exists());
+    assert!(directory.path().join("log-1").exists() && directory.path().join("lost+found").exists());
 }
 
 #[test_support::test]
-fn damage_in_the_middle_is_reported_with_file_and_offset() {
-    let folder = with_log(10);
+fn corruption_in_the_middle_is_reported_with_file_and_offset() {
+    let directory = with_log(10);
     // A batch with a single entry takes 3 sectors. The third batch follows the header and two batches.
-    overwrite(&segment(folder.path(), 1), 512 + 2 * 3 * 512 + 100, b"damage");
-    let line = refusal(folder.path());
+    overwrite(
+        &segment(directory.path(), 1),
+        512 + 2 * 3 * 512 + 100,
+        b"corruption",
+    );
+    let line = refusal(directory.path());
     assert!(
         line.contains("log-0000000000000001 is corrupt at offset 3584"),
         "{line}"
@@ -165,15 +169,19 @@ fn damage_in_the_middle_is_reported_with_file_and_offset() {
 }
 
 #[test_support::test]
-fn damage_at_the_end_is_remembered() {
-    let folder = with_log(3);
-    overwrite(&segment(folder.path(), 1), 512 + 2 * 3 * 512 + 100, b"damage");
+fn corruption_at_the_end_is_remembered() {
+    let directory = with_log(3);
+    overwrite(
+        &segment(directory.path(), 1),
+        512 + 2 * 3 * 512 + 100,
+        b"corruption",
+    );
     for _ in 0..2 {
-        let (_, _, recovery, visits) = open(folder.path()).unwrap();
+        let (_, _, recovery, visits) = open(directory.path()).unwrap();
         assert!(recovery.suspect_tail);
         assert_eq!(records(&visits), [1, 2]);
     }
-    let mark = fs::read_to_string(folder.path().join("suspect-tail")).unwrap();
+    let mark = fs::read_to_string(directory.path().join("suspect-tail")).unwrap();
     assert!(
         mark.starts_with("batch 3 at offset 3584 of log-0000000000000001"),
         "{mark}"
@@ -184,13 +192,13 @@ fn damage_at_the_end_is_remembered() {
 fn truncated_segment_is_refused() {
     // In the middle of the last batch, and between two batches.
     for length in [512 + 3 * 3 * 512 - 700, 512 + 2 * 3 * 512] {
-        let folder = with_log(3);
+        let directory = with_log(3);
         let file = OpenOptions::new()
             .write(true)
-            .open(segment(folder.path(), 1))
+            .open(segment(directory.path(), 1))
             .unwrap();
         file.set_len(length).unwrap();
-        let line = refusal(folder.path());
+        let line = refusal(directory.path());
         assert!(
             line.contains(&format!(
                 "log-0000000000000001 is corrupt at offset {length}: it ends here"
@@ -199,21 +207,21 @@ fn truncated_segment_is_refused() {
         );
     }
 
-    let folder = with_log(2000);
+    let directory = with_log(2000);
     let file = OpenOptions::new()
         .write(true)
-        .open(segment(folder.path(), 1))
+        .open(segment(directory.path(), 1))
         .unwrap();
     file.set_len(100 * 512).unwrap();
-    assert!(refusal(folder.path()).contains("log-0000000000000001 is corrupt at offset"));
-    fs::remove_file(segment(folder.path(), 1)).unwrap();
-    assert!(refusal(folder.path()).contains("log-0000000000000001 is corrupt at offset 0: it is missing"));
+    assert!(refusal(directory.path()).contains("log-0000000000000001 is corrupt at offset"));
+    fs::remove_file(segment(directory.path(), 1)).unwrap();
+    assert!(refusal(directory.path()).contains("log-0000000000000001 is corrupt at offset 0: it is missing"));
 }
 
 #[test_support::test]
 fn other_versions_and_owners_are_refused() {
-    let folder = with_log(1);
-    let mut disk = FileDisk::open(folder.path()).unwrap();
+    let directory = with_log(1);
+    let mut disk = FileDisk::open(directory.path()).unwrap();
     let other = WalOptions {
         owner: 8,
         ..options()
@@ -227,22 +235,22 @@ fn other_versions_and_owners_are_refused() {
     );
     drop(disk);
     let other = raftlog_storage::FORMAT_VERSION + 1;
-    overwrite(&segment(folder.path(), 1), 8, &other.to_le_bytes());
-    let line = refusal(folder.path());
+    overwrite(&segment(directory.path(), 1), 8, &other.to_le_bytes());
+    let line = refusal(directory.path());
     assert!(
         line.contains(&format!("has format version {other}, this program reads version")),
         "{line}"
     );
     assert!(
-        segment(folder.path(), 1).exists(),
+        segment(directory.path(), 1).exists(),
         "refused files remain unchanged"
     );
 }
 
 #[test_support::test]
 fn error_of_the_visitor_is_reported_with_the_position() {
-    let folder = with_log(3);
-    let mut disk = FileDisk::open(folder.path()).unwrap();
+    let directory = with_log(3);
+    let mut disk = FileDisk::open(directory.path()).unwrap();
     let refused = Wal::<Entry>::open(&mut disk, options(), &mut |visit| match visit {
         Visit::Record(entry) if entry.log_index == 2 => Err("its hash is wrong".to_owned()),
         _ => Ok(()),
@@ -257,11 +265,11 @@ fn error_of_the_visitor_is_reported_with_the_position() {
 /// Needs a file system that can be filled: a small tmpfs, which only root may mount.
 #[test_support::test]
 fn appends_wait_for_a_full_disk_and_none_is_lost() {
-    let folder = tempfile::tempdir().unwrap();
-    let _mounted = Tmpfs::mount(folder.path(), "size=4m");
-    let hog = folder.path().join("hog");
+    let directory = tempfile::tempdir().unwrap();
+    let _mounted = Tmpfs::mount(directory.path(), "size=4m");
+    let hog = directory.path().join("hog");
     fs::write(&hog, vec![1; 3 << 20]).unwrap();
-    let (mut disk, mut wal, ..) = open(folder.path()).unwrap();
+    let (mut disk, mut wal, ..) = open(directory.path()).unwrap();
     let mut full = false;
     for index in 1..=2000 {
         wal.append(Append {
@@ -277,7 +285,7 @@ fn appends_wait_for_a_full_disk_and_none_is_lost() {
     });
     assert_eq!(replace.unwrap_err().kind, DiskErrorKind::Full);
     assert!(
-        !folder.path().join("some-file.new").exists(),
+        !directory.path().join("some-file.new").exists(),
         "the temporary file is removed"
     );
     fs::remove_file(hog).unwrap();
@@ -286,7 +294,7 @@ fn appends_wait_for_a_full_disk_and_none_is_lost() {
     assert!(events.contains(&WalEvent::Full(false)), "{events:?}");
     assert!(wal.is_pending() || events.contains(&WalEvent::Persisted(2000)));
     drop(disk);
-    let (.., visits) = open(folder.path()).unwrap();
+    let (.., visits) = open(directory.path()).unwrap();
     let records = records(&visits);
     assert!(records.len() > 500 && records.iter().copied().eq(1..=records.len() as u64));
 }
@@ -295,14 +303,16 @@ fn appends_wait_for_a_full_disk_and_none_is_lost() {
 struct Tmpfs(PathBuf);
 
 impl Tmpfs {
-    fn mount(folder: &Path, options: &str) -> Self {
+    fn mount(directory: &Path, options: &str) -> Self {
         test_support::requirements::root("mount a file system");
         let mut command = std::process::Command::new("mount");
-        command.args(["-t", "tmpfs", "-o", options, "tmpfs"]).arg(folder);
+        command
+            .args(["-t", "tmpfs", "-o", options, "tmpfs"])
+            .arg(directory);
         if !command.status().is_ok_and(|status| status.success()) {
             test_support::requirements::skip("a tmpfs cannot be mounted");
         }
-        Self(folder.to_owned())
+        Self(directory.to_owned())
     }
 }
 
@@ -319,10 +329,10 @@ impl Drop for Tmpfs {
 /// Dropped segments in real files are reused, also after restarts.
 #[test_support::test]
 fn size_of_a_compacted_log_in_real_files_is_limited() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
+    let directory = tempfile::tempdir().expect("a temporary directory");
     let mut index = 0;
     for _ in 0..3 {
-        let (mut disk, mut wal, recovery, visits) = open(folder.path()).expect("it opens");
+        let (mut disk, mut wal, recovery, visits) = open(directory.path()).expect("it opens");
         assert_eq!(recovery.last_index, index);
         assert_eq!(visits.len() as u64, index - recovery.compacted_through);
         for _ in 0..20 {
@@ -343,8 +353,8 @@ fn size_of_a_compacted_log_in_real_files_is_limited() {
             [WalEvent::Read { id: 1, records: read }]
         );
     }
-    let segments: Vec<String> = fs::read_dir(folder.path())
-        .expect("a folder")
+    let segments: Vec<String> = fs::read_dir(directory.path())
+        .expect("a directory")
         .map(|file| file.expect("a file").file_name().into_string().expect("a name"))
         .filter(|name| name.starts_with("log-0"))
         .collect();
@@ -353,5 +363,5 @@ fn size_of_a_compacted_log_in_real_files_is_limited() {
         segments.iter().all(|name| name.as_str() > "log-0000000000000003"),
         "{segments:?}"
     );
-    assert!(folder.path().join("log-start").exists());
+    assert!(directory.path().join("log-start").exists());
 }

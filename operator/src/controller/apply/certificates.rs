@@ -28,9 +28,9 @@ use crate::resources::{names, tls};
 const READ_EVERY: Duration = Duration::from_mins(5);
 /// Between two checks under the same circumstances: signatures take time.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
-/// Clients get a new authority this long before it signs: the operator cannot know when they trust it.
+/// Clients get a new CA this long before it signs: the operator cannot know when they trust it.
 const NOTICE: Seconds = 30 * DAY;
-/// The age at which the authority for clients is replaced, which costs them an update.
+/// The age at which the CA for clients is replaced, which costs them an update.
 const SERVING_AUTHORITY_FOR: Seconds = 9 * YEAR;
 
 /// Everything that certificates depend on, except for the Secrets.
@@ -51,9 +51,9 @@ pub struct Inputs {
     pub generation: Option<i64>,
     /// Older certificates are renewed.
     pub renew_before: Option<Seconds>,
-    /// The published authorities of peers.
+    /// The published CAs of peers.
     pub peer_authorities: Vec<String>,
-    /// The published authorities for clients.
+    /// The published CAs for clients.
     pub authorities: Vec<String>,
     /// The nodes with their reports.
     pub members: Vec<Member>,
@@ -62,7 +62,7 @@ pub struct Inputs {
 }
 
 impl Circumstances<'_> {
-    /// Without TLS between nodes, none depends on the authority of another.
+    /// Without TLS between nodes, none depends on the CA of another.
     fn nodes_confirm(&self, confirms: impl Fn(&Reported) -> bool, since: Seconds) -> bool {
         let waited = self.now.saturating_sub(since);
         self.facts.mode == Some(Mode::Off) || suffices(&self.facts.members, confirms, waited)
@@ -262,7 +262,7 @@ impl CertificateKeeper {
         }
     }
 
-    /// Writes the changed objects; returns whether there were any. An authority is stored before anything that it has signed.
+    /// Writes the changed objects; returns whether there were any. A CA is stored before anything that it has signed.
     async fn store(
         &mut self,
         cluster: &RaftCluster,
@@ -360,7 +360,7 @@ impl CertificateKeeper {
     }
 }
 
-/// The Secrets with authority and certificate, for peers and for clients.
+/// The Secrets with CA and certificate, for peers and for clients.
 fn secrets_of(cluster: &RaftCluster) -> [[String; 2]; 2] {
     let name = cluster.name_any();
     [
@@ -403,7 +403,7 @@ fn texts(certified: &Certified, part: &str) -> [(String, String); 2] {
     ]
 }
 
-/// Nothing if a part is missing or damaged: it is then replaced as if it was lost.
+/// Nothing if a part is missing or corrupt: it is then replaced as if it was lost.
 fn parse(data: &BTreeMap<String, String>, part: &str) -> Option<Certified> {
     let text = |key: &str| data.get(&format!("{part}.{key}")).cloned();
     let pair = Pair {
@@ -445,7 +445,7 @@ mod tests {
         let mut data: BTreeMap<String, String> = texts(&written, NEXT).into();
         assert_eq!(parse(&data, NEXT), Some(written));
         assert_eq!(parse(&data, CURRENT), None);
-        data.insert("next.key".into(), "damaged".into());
+        data.insert("next.key".into(), "corrupt".into());
         assert_eq!(parse(&data, NEXT), None);
     }
 

@@ -48,11 +48,11 @@ impl Refusal {
     }
 
     /// The ConfigMap with the cluster's record cannot be parsed.
-    pub fn record_damaged(config_map: &str, error: &str) -> Self {
+    pub fn record_corrupt(config_map: &str, error: &str) -> Self {
         Self {
-            reason: "RecordDamaged",
+            reason: "RecordCorrupt",
             message: format!(
-                "ConfigMap {config_map} is damaged: {error}; restore it, or delete it if all nodes are formed"
+                "ConfigMap {config_map} is corrupt: {error}; restore it, or delete it if all nodes are formed"
             ),
         }
     }

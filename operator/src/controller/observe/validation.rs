@@ -61,8 +61,12 @@ fn validate_archive(spec: &ArchiveSpec) -> Result<(), String> {
             return Err(format!("spec.archive.{field} is {text}: give at most 8784h"));
         }
     }
-    if spec.url.split('/').any(|folder| folder == "." || folder == "..") {
-        return Err("spec.archive.url has a folder . or ..: remove it".into());
+    if spec
+        .url
+        .split('/')
+        .any(|directory| directory == "." || directory == "..")
+    {
+        return Err("spec.archive.url has a directory . or ..: remove it".into());
     }
     Ok(())
 }

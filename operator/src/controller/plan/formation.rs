@@ -147,7 +147,7 @@ fn bootstrap(desired: &Desired<'_>, formation: &Formation, observed: &Observed, 
         (Some((node, status)), _) => match request(desired, formation, status) {
             Some(request) => Verdict::Do(Step::Bootstrap { node, request }),
             None => {
-                Verdict::Wait("waits until the damaged record of the cluster's formation is restored".into())
+                Verdict::Wait("waits until the corrupt record of the cluster's formation is restored".into())
             }
         },
         (None, None) => Verdict::Wait(waits_for(desired, observed, desired.replicas())),

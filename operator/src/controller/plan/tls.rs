@@ -7,29 +7,29 @@ use crate::authority::mode;
 use crate::controller::view::Observed;
 use crate::controller::view::raft::Raft;
 use crate::controller::view::tls::{members, needs_certificates, target};
-use crate::resources::pod::{self, Kept, revision};
+use crate::resources::pod::{self, PinnedSettings, revision};
 use crate::resources::tls::has_certificates;
 use crate::resources::{Resource, tls};
 
 /// The properties that the cluster's template has to keep. It never loses certificates: a pod without them could not join the others. It gets
 /// them once they exist, as a node without its access file does not start.
-pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> Kept {
+pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
     let kept = present(desired, observed);
     let may_change = observed.stateful_set.is_none() || is_ready(desired, observed);
-    Kept {
+    PinnedSettings {
         certificates: kept.certificates || (may_change && has_tls(desired, observed)),
         ..kept
     }
 }
 
 /// The properties of the template in use, or else of the last that worked, or else those of a new cluster.
-fn present(desired: &Desired<'_>, observed: &Observed) -> Kept {
-    let in_use = observed.stateful_set.as_ref().map(|set| Kept {
+fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
+    let in_use = observed.stateful_set.as_ref().map(|set| PinnedSettings {
         latest_defaults: set.has_latest_defaults,
         certificates: set.has_certificates,
     });
-    let recorded = || observed.record.good_template.as_ref().map(Kept::of);
-    in_use.or_else(recorded).unwrap_or(Kept {
+    let recorded = || observed.record.good_template.as_ref().map(PinnedSettings::of);
+    in_use.or_else(recorded).unwrap_or(PinnedSettings {
         latest_defaults: true,
         certificates: desired.certificates_by_default,
     })
@@ -104,7 +104,7 @@ fn first_mode(observed: &Observed, target: Mode) -> Option<Mode> {
     modes.min()
 }
 
-/// The ConfigMaps with authorities and access rules. `mode` is the recorded mode.
+/// The ConfigMaps with CAs and access rules. `mode` is the recorded mode.
 pub(super) fn objects(desired: &Desired<'_>, observed: &Observed, mode: Option<Mode>) -> Vec<Resource> {
     let cluster = desired.cluster;
     let certificates = observed.certificates.iter();

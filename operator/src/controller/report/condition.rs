@@ -139,7 +139,7 @@ mod tests {
     fn a_refused_cluster_has_all_conditions() {
         for (reason, ready) in [
             ("InvalidSpec", Some(false)),
-            ("RecordDamaged", Some(false)),
+            ("RecordCorrupt", Some(false)),
             (CANNOT_WATCH, None),
         ] {
             let refused = refused(reason, "message");

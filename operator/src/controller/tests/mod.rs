@@ -202,7 +202,7 @@ async fn an_invalid_spec_is_reported_in_the_status_and_by_an_event() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_damaged_record_is_reported_and_nothing_is_changed() {
+async fn a_corrupt_record_is_reported_and_nothing_is_changed() {
     let server = server(&json!({"replicas": 3}));
     server.put(
         "configmaps",
@@ -212,7 +212,7 @@ async fn a_damaged_record_is_reported_and_nothing_is_changed() {
         }),
     );
     let controller = Controller::start(server);
-    let event = controller.writes(event("RecordDamaged")).await;
+    let event = controller.writes(event("RecordCorrupt")).await;
     assert!(
         event["note"]
             .as_str()

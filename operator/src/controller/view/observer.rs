@@ -222,7 +222,7 @@ impl Observer {
     fn record(&self) -> Result<Record, Refusal> {
         let name = names::record(&self.key.name);
         match self.own_object(Kind::ConfigMap, &name) {
-            Some(record) => Record::parse(&record).map_err(|error| Refusal::record_damaged(&name, &error)),
+            Some(record) => Record::parse(&record).map_err(|error| Refusal::record_corrupt(&name, &error)),
             None => Ok(Record::default()),
         }
     }

@@ -22,9 +22,9 @@ pub fn reported(status: &NodeStatus) -> Option<Reported> {
 /// The certificates of a cluster, without private keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Certificates {
-    /// Authorities that nodes trust as signers of peer certificates.
+    /// CAs that nodes trust as signers of peer certificates.
     pub peer_authorities: Vec<String>,
-    /// Authorities that clients have to trust.
+    /// CAs that clients have to trust.
     pub authorities: Vec<String>,
     /// The end of the peer certificate's validity.
     pub peer_expires: Option<Seconds>,

@@ -1,7 +1,7 @@
 //! A replicated key-value store, as an example to copy: a state machine on the Raft Log Replicator that keeps
 //! its values in a `redb` file.
 //!
-//! It listens at `STATE_MACHINE_LISTEN`, and stores its data in the folder `STATE_MACHINE_DATA_DIR`.
+//! It listens at `STATE_MACHINE_LISTEN`, and stores its data in the directory `STATE_MACHINE_DATA_DIR`.
 //! [`command`] describes the operations and queries.
 
 mod command;
@@ -21,7 +21,7 @@ Usage: key-value
 
 Environment:
   STATE_MACHINE_LISTEN    IP:PORT or unix:///PATH, where the replicator calls it [default: 127.0.0.1:7001]
-  STATE_MACHINE_DATA_DIR  The folder of its data [default: ./data/key-value]";
+  STATE_MACHINE_DATA_DIR  The directory of its data [default: ./data/key-value]";
 
 fn main() -> ExitCode {
     // Other arguments are ignored, as in the first release.
@@ -41,7 +41,8 @@ fn main() -> ExitCode {
 fn run() -> Result<(), String> {
     let variable = |name: &str, default: &str| env::var(name).unwrap_or_else(|_| default.to_owned());
     let listen: Listen = variable("STATE_MACHINE_LISTEN", "127.0.0.1:7001").parse()?;
-    let folder = variable("STATE_MACHINE_DATA_DIR", "./data/key-value");
-    let store = Store::open(folder.as_ref()).map_err(|error| format!("cannot open {folder}: {error}"))?;
+    let directory = variable("STATE_MACHINE_DATA_DIR", "./data/key-value");
+    let store =
+        Store::open(directory.as_ref()).map_err(|error| format!("cannot open {directory}: {error}"))?;
     serve(&listen, store).map_err(|error| error.to_string())
 }

@@ -21,17 +21,17 @@ const POSITION: TableDefinition<(), (u64, u64)> = TableDefinition::new("position
 
 /// An open database.
 pub(crate) struct Store {
-    folder: PathBuf,
+    directory: PathBuf,
     /// Absent after an error: the file has to be opened again then, as only its committed state is certain.
     database: Option<Database>,
 }
 
 impl Store {
-    /// Opens the database in a folder, or creates it.
-    pub(crate) fn open(folder: &Path) -> Result<Self, Failed> {
-        fs::create_dir_all(folder)?;
+    /// Opens the database in a directory, or creates it.
+    pub(crate) fn open(directory: &Path) -> Result<Self, Failed> {
+        fs::create_dir_all(directory)?;
         let mut store = Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             database: None,
         };
         store.database()?;
@@ -41,7 +41,7 @@ impl Store {
     fn database(&mut self) -> Result<&Database, Failed> {
         let database = match self.database.take() {
             Some(database) => database,
-            None => create(&self.folder.join("state.redb"))?,
+            None => create(&self.directory.join("state.redb"))?,
         };
         Ok(self.database.insert(database))
     }
@@ -86,7 +86,7 @@ impl StateMachine for Store {
 
     /// Fills another file, which replaces the current file once it is complete.
     fn restore(&mut self, position: Position, snapshot: &mut dyn Read) -> Result<(), Failed> {
-        let (new, state) = (self.folder.join("new.redb"), self.folder.join("state.redb"));
+        let (new, state) = (self.directory.join("new.redb"), self.directory.join("state.redb"));
         remove(&new)?;
         let restored = create(&new).and_then(|database| fill(database, position, snapshot));
         let Ok(database) = restored else {
@@ -97,8 +97,8 @@ impl StateMachine for Store {
         fs::rename(&new, &state)?;
         self.database = Some(database);
         // After a failed sync it is unknown which file a crash would leave, so the program has to restart.
-        let synced = File::open(&self.folder).and_then(|folder| folder.sync_all());
-        synced.unwrap_or_else(|error| panic!("cannot sync {}: {error}", self.folder.display()));
+        let synced = File::open(&self.directory).and_then(|directory| directory.sync_all());
+        synced.unwrap_or_else(|error| panic!("cannot sync {}: {error}", self.directory.display()));
         Ok(())
     }
 }
@@ -207,8 +207,8 @@ mod tests {
 
     #[test]
     fn applied_operations_survive_a_restart() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut store = Store::open(folder.path()).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut store = Store::open(directory.path()).unwrap();
         assert_eq!(store.position().unwrap(), Position::default());
         let batch = Batch::following(
             START,
@@ -231,7 +231,7 @@ mod tests {
         );
         assert!(results[7].starts_with("invalid"));
         drop(store);
-        let mut store = Store::open(folder.path()).unwrap();
+        let mut store = Store::open(directory.path()).unwrap();
         assert_eq!(store.position().unwrap(), batch.position());
         assert_eq!(store.query(b"get a").unwrap(), b"value 3");
         assert_eq!(store.query(b"count").unwrap(), b"1");
@@ -240,8 +240,8 @@ mod tests {
 
     #[test]
     fn a_snapshot_ignores_later_operations_and_is_restored_completely_or_not_at_all() {
-        let folder = tempfile::tempdir().unwrap();
-        let mut store = Store::open(&folder.path().join("one")).unwrap();
+        let directory = tempfile::tempdir().unwrap();
+        let mut store = Store::open(&directory.path().join("one")).unwrap();
         let first = Batch::following(START, 1, ["put a 1", "put b 2"]);
         store.apply(&first).unwrap();
         let snapshot = store.snapshot().unwrap();
@@ -250,7 +250,7 @@ mod tests {
         let mut bytes = Vec::new();
         snapshot(&mut bytes).unwrap();
 
-        let mut other = Store::open(&folder.path().join("two")).unwrap();
+        let mut other = Store::open(&directory.path().join("two")).unwrap();
         let before = Batch::following(START, 1, ["put c 3"]);
         other.apply(&before).unwrap();
         // A snapshot that ends between two pairs is found by its size, which the crate `state-machine`
@@ -263,7 +263,7 @@ mod tests {
         }
         other.restore(first.position(), &mut &bytes[..]).unwrap();
         drop(other);
-        let mut other = Store::open(&folder.path().join("two")).unwrap();
+        let mut other = Store::open(&directory.path().join("two")).unwrap();
         assert_eq!(other.position().unwrap(), first.position());
         for (query, expected) in [("get a", "value 1"), ("get b", "value 2"), ("get c", "none")] {
             assert_eq!(texts(vec![other.query(query.as_bytes()).unwrap()]), [expected]);

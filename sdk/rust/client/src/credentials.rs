@@ -29,7 +29,7 @@ pub struct Credentials {
 }
 
 impl Credentials {
-    /// Connects with TLS, also if no endpoint begins with `https://`. Trusts the certificate authorities of the system unless others are
+    /// Connects with TLS, also if no endpoint begins with `https://`. Trusts the CAs of the system unless others are
     /// given.
     #[must_use]
     pub fn with_tls(self) -> Self {
@@ -39,7 +39,7 @@ impl Credentials {
         }
     }
 
-    /// Connects with TLS, and trusts only servers of the certificate authorities in this PEM file, and in those of other such calls.
+    /// Connects with TLS, and trusts only servers of the CAs in this PEM file, and in those of other such calls.
     #[must_use]
     pub fn with_authorities(mut self, file: impl Into<PathBuf>) -> Self {
         self.authorities.push(file.into());

@@ -186,7 +186,7 @@ fn read_certificates(credentials: &Credentials) -> Result<raftlog_tls::Client, S
     }
 }
 
-/// The certificate authorities that this system trusts. They are read once, because there are many.
+/// The CAs that this system trusts. They are read once, because there are many.
 fn system_authorities() -> Result<&'static [CertificateDer<'static>], String> {
     static AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(|| {
         let mut usable = RootCertStore::empty();
@@ -195,9 +195,7 @@ fn system_authorities() -> Result<&'static [CertificateDer<'static>], String> {
         found
     });
     if AUTHORITIES.is_empty() {
-        return Err(
-            "this system trusts no certificate authority: give the CA of the servers (--cacert)".to_owned(),
-        );
+        return Err("this system trusts no CA: give the CA of the servers (--cacert)".to_owned());
     }
     Ok(&AUTHORITIES)
 }

@@ -149,9 +149,9 @@ impl Operations for Node {
     }
 }
 
-/// A folder with the files of servers and clients.
+/// A directory with the files of servers and clients.
 struct Pki {
-    folder: TempDir,
+    directory: TempDir,
     servers: Authority,
     clients: Authority,
 }
@@ -160,7 +160,7 @@ impl Pki {
     fn new() -> Self {
         let now = SystemTime::now();
         let pki = Self {
-            folder: tempfile::tempdir().unwrap(),
+            directory: tempfile::tempdir().unwrap(),
             servers: Authority::create("servers", now).unwrap(),
             clients: Authority::create("clients", now).unwrap(),
         };
@@ -176,7 +176,7 @@ impl Pki {
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.directory.path().join(name)
     }
 
     /// Replaces a file at once, as the kubelet does.

@@ -123,11 +123,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_stale_socket_is_replaced_and_a_file_is_not() {
-        let folder = tempfile::tempdir().unwrap();
-        let listen = Listen::Unix(folder.path().join("socket"));
+        let directory = tempfile::tempdir().unwrap();
+        let listen = Listen::Unix(directory.path().join("socket"));
         drop(listen.bind().await.unwrap());
         assert!(listen.bind().await.is_ok());
-        let file = folder.path().join("file");
+        let file = directory.path().join("file");
         std::fs::write(&file, "precious").unwrap();
         assert!(Listen::Unix(file.clone()).bind().await.is_err());
         assert_eq!(std::fs::read(file).unwrap(), b"precious");

@@ -73,13 +73,13 @@ impl StateMachine for Text {
 struct Served {
     text: Text,
     client: StateMachineClient<Channel>,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl Served {
     async fn start() -> Self {
-        let folder = tempfile::tempdir().unwrap();
-        let listen = Listen::Unix(folder.path().join("socket"));
+        let directory = tempfile::tempdir().unwrap();
+        let listen = Listen::Unix(directory.path().join("socket"));
         let url = listen.to_string();
         let text = Text::default();
         let machine = text.clone();
@@ -94,7 +94,7 @@ impl Served {
         Self {
             text,
             client,
-            _folder: folder,
+            _directory: directory,
         }
     }
 

@@ -6,9 +6,9 @@ use std::{
 };
 
 use futures::future::{FutureExt as _, LocalBoxFuture};
-use raftlog_load::Bare;
+use raftlog_load::UnaryClient;
 
-use super::{Clients, Cluster, Description, Kind, Place, System, connect_each, connection_count};
+use super::{Clients, Cluster, ClusterSetup, Description, Kind, System, connect_each, connection_count};
 use crate::{
     failure::Failure,
     server::{Program, Servers, Stdout},
@@ -46,14 +46,16 @@ impl System for Echo {
         &self.description
     }
 
-    fn start<'a>(&'a self, place: Place<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
+    fn start<'a>(&'a self, place: ClusterSetup<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
         async move {
             let address = SocketAddr::from((Ipv4Addr::LOCALHOST, place.port(SERVICE, 1)));
             let arguments = ["serve-echo".to_owned(), address.to_string()];
             let program = Program::new("echo".to_owned(), &self.program, arguments, Stdout::Log);
-            let mut servers = Servers::start(&[program], place.folder)?;
+            let mut servers = Servers::start(&[program], place.directory)?;
             wait::until("the echo to answer", &mut servers, async || {
-                Bare::connect(address).await.map_err(|error| error.to_string())
+                UnaryClient::connect(address)
+                    .await
+                    .map_err(|error| error.to_string())
             })
             .await?;
             Ok(Box::new(Running { address, servers }) as Box<dyn Cluster>)
@@ -74,7 +76,7 @@ impl Cluster for Running {
 
     fn connect(&self, connections: u16, clients: u16) -> LocalBoxFuture<'_, Result<Clients, Failure>> {
         let connect = async |_, &address: &SocketAddr| {
-            let bare = Bare::connect(address).await;
+            let bare = UnaryClient::connect(address).await;
             bare.map_err(|error| format!("the echo at {address}: {error}"))
         };
         let targets = std::slice::from_ref(&self.address);

@@ -98,14 +98,14 @@ pub(crate) trait System {
     fn describe(&self) -> &Description;
 
     /// Starts a cluster and waits until it accepts operations.
-    fn start<'a>(&'a self, place: Place<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>>;
+    fn start<'a>(&'a self, place: ClusterSetup<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>>;
 }
 
 /// The resources and parameters of a cluster.
 #[derive(Clone, Copy)]
-pub(crate) struct Place<'a> {
-    /// An empty folder.
-    pub(crate) folder: &'a Path,
+pub(crate) struct ClusterSetup<'a> {
+    /// An empty directory.
+    pub(crate) directory: &'a Path,
     pub(crate) ports: &'a Ports,
     pub(crate) members: u16,
     pub(crate) target: Target,
@@ -113,7 +113,7 @@ pub(crate) struct Place<'a> {
     pub(crate) snapshot_every: Option<u64>,
 }
 
-impl Place<'_> {
+impl ClusterSetup<'_> {
     /// The numbers of the members: 1, 2, ...
     pub(crate) fn numbers(&self) -> std::ops::RangeInclusive<u16> {
         1..=self.members
@@ -187,8 +187,8 @@ pub(crate) fn find(kind: Kind, arguments: &Arguments) -> Result<Box<dyn System>,
         Kind::Echo => Box::new(echo::Echo::find()?),
         Kind::Raftlog | Kind::RaftlogUnary | Kind::RaftlogStream => {
             let executor_output = arguments.settings.executor_output;
-            let folder = programs.own.programs.as_deref();
-            Box::new(raftlog::Raftlog::find(kind, folder, executor_output)?)
+            let directory = programs.own.programs.as_deref();
+            Box::new(raftlog::Raftlog::find(kind, directory, executor_output)?)
         }
         Kind::Etcd => Box::new(etcd::Etcd::find(&programs.etcd)?),
         Kind::Nats | Kind::NatsDefaultSync => Box::new(nats::Nats::find(kind, &programs.nats_server)?),
@@ -196,7 +196,7 @@ pub(crate) fn find(kind: Kind, arguments: &Arguments) -> Result<Box<dyn System>,
     })
 }
 
-/// Finds a program: at its path if `name` contains a folder, otherwise on PATH.
+/// Finds a program: at its path if `name` contains a directory, otherwise on PATH.
 pub(crate) fn program(name: &Path, flag: &str) -> Result<PathBuf, String> {
     let found = if name.components().count() > 1 {
         Some(name.to_owned()).filter(|path| path.is_file())

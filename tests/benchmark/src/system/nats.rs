@@ -15,7 +15,8 @@ use futures::future::{BoxFuture, FutureExt as _, LocalBoxFuture};
 use raftlog_load::Connection;
 
 use super::{
-    Clients, Cluster, Description, Kind, Place, System, connect_each, connection_count, program, version,
+    Clients, Cluster, ClusterSetup, Description, Kind, System, connect_each, connection_count, program,
+    version,
 };
 use crate::{
     failure::Failure,
@@ -57,9 +58,9 @@ impl Nats {
         })
     }
 
-    fn member(&self, place: &Place<'_>, member: u16) -> Result<Program<'_>, Failure> {
+    fn member(&self, place: &ClusterSetup<'_>, member: u16) -> Result<Program<'_>, Failure> {
         let name = format!("nats{member}");
-        let path = place.folder.join(format!("{name}.conf"));
+        let path = place.directory.join(format!("{name}.conf"));
         let syncs_always = self.description.system == Kind::Nats;
         let written = fs::write(&path, configuration(place, member, &name, syncs_always));
         written.map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
@@ -68,9 +69,9 @@ impl Nats {
     }
 }
 
-fn configuration(place: &Place<'_>, member: u16, name: &str, syncs_always: bool) -> String {
+fn configuration(place: &ClusterSetup<'_>, member: u16, name: &str, syncs_always: bool) -> String {
     let sync = if syncs_always { "sync_interval: always" } else { "" };
-    let (clients, data) = (place.address(CLIENTS, member), place.folder.join(name));
+    let (clients, data) = (place.address(CLIENTS, member), place.directory.join(name));
     let server = format!(
         "server_name: {name}\nlisten: \"{clients}\"\njetstream {{\n  store_dir: \"{}\"\n  {sync}\n}}\n",
         data.display()
@@ -91,13 +92,13 @@ impl System for Nats {
         &self.description
     }
 
-    fn start<'a>(&'a self, place: Place<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
+    fn start<'a>(&'a self, place: ClusterSetup<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
         async move {
             let programs: Vec<Program<'_>> = place
                 .numbers()
                 .map(|member| self.member(&place, member))
                 .collect::<Result<_, _>>()?;
-            let mut servers = Servers::start(&programs, place.folder)?;
+            let mut servers = Servers::start(&programs, place.directory)?;
             let first = place.address(CLIENTS, 1);
             let client = wait::until("NATS to answer", &mut servers, async || connect(&first).await).await?;
             let context = jetstream::new(client);
@@ -203,9 +204,9 @@ mod tests {
 
     #[test]
     fn configuration_contains_the_sync_interval_and_all_routes() {
-        let (ports, folder) = (Ports::claim(), Path::new("/data"));
-        let place = |members| Place {
-            folder,
+        let (ports, directory) = (Ports::claim(), Path::new("/data"));
+        let place = |members| ClusterSetup {
+            directory,
             ports: &ports,
             members,
             target: Target::Leader,

@@ -8,7 +8,7 @@ use serde::Serialize;
 
 use super::{Resources, publish};
 use crate::{
-    arguments::{BudgetArgs, Folders},
+    arguments::{BudgetArgs, Directories},
     failure::Failure,
     measure::measure,
     plan::{Load, Point},
@@ -80,8 +80,8 @@ pub(crate) async fn run(arguments: &BudgetArgs) -> Result<(), Failure> {
             eprintln!("round {round} of {}: {setup:?} {latency:.0} us", arguments.rounds);
             p50.push(latency);
         }
-        let folder = &arguments.settings.folders.folder;
-        let floor = floor::measure(arguments.payload, arguments.members.into(), folder).await;
+        let directory = &arguments.settings.directories.directory;
+        let floor = floor::measure(arguments.payload, arguments.members.into(), directory).await;
         floors.push(floor.map_err(Failure::new)?);
     }
     let median = |of: fn(&floor::Floor) -> f64| Spread::of(floors.iter().map(of)).unwrap_or_default().median;
@@ -91,7 +91,13 @@ pub(crate) async fn run(arguments: &BudgetArgs) -> Result<(), Failure> {
         majority_sync: median(|floor| floor.majority_sync),
     };
     let found = add_up(arguments, &measured, floor);
-    publish("budget", &arguments.settings.folders, &table(&found), &found, &[])
+    publish(
+        "budget",
+        &arguments.settings.directories,
+        &table(&found),
+        &found,
+        &[],
+    )
 }
 
 /// All setups for a number of members.
@@ -109,17 +115,17 @@ async fn measure_setup(
     raftlog: &Raftlog,
     echo: &Echo,
 ) -> Result<f64, Failure> {
-    let on_disk = &arguments.settings.folders;
-    let in_memory = Folders {
-        folder: arguments.memory.clone(),
+    let on_disk = &arguments.settings.directories;
+    let in_memory = Directories {
+        directory: arguments.memory.clone(),
         ..on_disk.clone()
     };
-    let (system, folders, members): (&dyn System, _, _) = match setup {
+    let (system, directories, members): (&dyn System, _, _) = match setup {
         Setup::Echo => (echo, on_disk, 1),
         Setup::InMemory(members) => (raftlog, &in_memory, members),
         Setup::OnDisk(members) => (raftlog, on_disk, members),
     };
-    let resources = Resources::new(folders, members)?;
+    let resources = Resources::new(directories, members)?;
     let mut cluster = system.start(resources.place()).await?;
     let point = Point {
         load: Load::Clients(1),
@@ -128,7 +134,7 @@ async fn measure_setup(
     };
     let sample = measure(cluster.as_mut(), point, &arguments.settings).await?;
     drop(cluster);
-    resources.release(folders);
+    resources.release(directories);
     Ok(sample.latency_microseconds.p50)
 }
 
@@ -165,7 +171,7 @@ fn add_up(arguments: &BudgetArgs, measured: &[Measured], floor: Floor) -> Found 
     if members > 3 {
         let more = members - 3;
         parts.push(part(
-            &format!("{more} more followers on the same processors"),
+            &format!("{more} more followers on the same CPUs"),
             all - few,
         ));
     }

@@ -1,4 +1,4 @@
-//! Measures the processor time of each thread while the leader has a core of its own, and derives the limit for more cores: neither all
+//! Measures the CPU time of each thread while the leader has a core of its own, and derives the limit for more cores: neither all
 //! threads together nor the busiest thread can use more time than there is.
 
 use std::{collections::BTreeMap, fmt::Write as _, io};
@@ -54,7 +54,13 @@ pub(crate) async fn run(load: &FullLoad) -> Result<(), Failure> {
         found.push(measure_threads(load, kind).await?);
     }
     let tables: Vec<String> = found.iter().map(table).collect();
-    publish("cores", &load.settings.folders, &tables.join("\n"), &found, &[])
+    publish(
+        "cores",
+        &load.settings.directories,
+        &tables.join("\n"),
+        &found,
+        &[],
+    )
 }
 
 async fn measure_threads(load: &FullLoad, system: Kind) -> Result<Found, Failure> {
@@ -69,7 +75,7 @@ async fn measure_threads(load: &FullLoad, system: Kind) -> Result<Found, Failure
             "the leader cannot get a core of its own: run with at least two cores",
         ));
     };
-    let resources = Resources::new(&load.settings.folders, load.members)?;
+    let resources = Resources::new(&load.settings.directories, load.members)?;
     let raftlog = Raftlog::find(
         system,
         load.own.programs.as_deref(),
@@ -105,7 +111,7 @@ async fn measure_threads(load: &FullLoad, system: Kind) -> Result<Found, Failure
     )]
     let operations = running.committed().await? as f64;
     drop(running);
-    resources.release(&load.settings.folders);
+    resources.release(&load.settings.directories);
     let mut microseconds: BTreeMap<String, Cost> = BTreeMap::new();
     for (thread, time) in after {
         let each = (time - before.get(&thread).unwrap_or(&0.0)) / operations;
@@ -120,7 +126,7 @@ async fn measure_threads(load: &FullLoad, system: Kind) -> Result<Found, Failure
     })
 }
 
-/// The processor time of each thread so far in microseconds, by its description and its ID.
+/// The CPU time of each thread so far in microseconds, by its description and its ID.
 fn times(processes: &[(&str, Pid)]) -> io::Result<BTreeMap<(String, i32), f64>> {
     let mut times = BTreeMap::new();
     for &(role, process) in processes {

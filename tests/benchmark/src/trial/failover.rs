@@ -19,7 +19,7 @@ use crate::{
     plot,
     statistics::Quantiles,
     system::{
-        Kind, Place, flag,
+        ClusterSetup, Kind, flag,
         raftlog::{Leader, Raftlog, Running},
     },
     wait,
@@ -139,7 +139,7 @@ struct Found {
 
 /// Measures all kinds of failover in each run, so that noise on the machine affects all of them.
 pub(crate) async fn run(arguments: &FailoverArgs) -> Result<(), Failure> {
-    let resources = Resources::new(&arguments.folders, arguments.members)?;
+    let resources = Resources::new(&arguments.directories, arguments.members)?;
     let programs = arguments.own.programs.as_deref();
     let raftlog = Raftlog::find(Kind::Raftlog, programs, ExecutorOutput::Null).map_err(Failure::new)?;
     let raftlog = raftlog.with_node_flags([
@@ -182,8 +182,14 @@ pub(crate) async fn run(arguments: &FailoverArgs) -> Result<(), Failure> {
     let svg = plot::distribution(&title, &series);
     let svg = svg.map_err(|error| Failure::new(format!("cannot draw failover.svg: {error}")))?;
     let plot = ("failover.svg".to_owned(), svg);
-    publish("failover", &arguments.folders, &table(&found), &found, &[plot])?;
-    resources.release(&arguments.folders);
+    publish(
+        "failover",
+        &arguments.directories,
+        &table(&found),
+        &found,
+        &[plot],
+    )?;
+    resources.release(&arguments.directories);
     Ok(())
 }
 
@@ -206,7 +212,7 @@ async fn connect(
 /// A cluster with repeated failovers.
 struct Trial<'a> {
     raftlog: &'a Raftlog,
-    place: Place<'a>,
+    place: ClusterSetup<'a>,
     running: Running,
     acknowledgements: Arc<Acknowledgements>,
 }

@@ -1,4 +1,4 @@
-//! Measures the processor time of an idle demo, which submits an operation every ten seconds.
+//! Measures the CPU time of an idle demo, which submits an operation every ten seconds.
 
 use std::time::{Duration, Instant};
 
@@ -28,14 +28,14 @@ struct Found {
 /// Runs the measurement.
 pub(crate) async fn run(arguments: &IdleArgs) -> Result<(), Failure> {
     let raftctl = demo_program(arguments.own.programs.as_deref()).map_err(Failure::new)?;
-    let folder = run::data_folder(&arguments.folders)?;
+    let directory = run::data_directory(&arguments.directories)?;
     let port = arguments.base_port.to_string();
     let flags = ["demo", "--base-port", &port, "--data-dir"].map(Into::into);
     let flags = flags
         .into_iter()
-        .chain([folder.path().join("data").into_os_string()]);
+        .chain([directory.path().join("data").into_os_string()]);
     let program = Program::new(DEMO.to_owned(), &raftctl, flags, Stdout::Log);
-    let mut servers = Servers::start(&[program], folder.path())?;
+    let mut servers = Servers::start(&[program], directory.path())?;
     tokio::time::sleep(arguments.warm_up).await;
     servers.check()?;
     let (start, before) = (Instant::now(), demo_usage(&servers)?);
@@ -50,7 +50,7 @@ pub(crate) async fn run(arguments: &IdleArgs) -> Result<(), Failure> {
         share: cpu.as_secs_f64() / span.as_secs_f64().max(f64::MIN_POSITIVE),
     };
     drop(servers);
-    publish("idle", &arguments.folders, &table(&found), &found, &[])
+    publish("idle", &arguments.directories, &table(&found), &found, &[])
 }
 
 fn table(found: &Found) -> String {
@@ -68,7 +68,7 @@ struct DemoUsage {
     cpu: Duration,
 }
 
-/// The processor time of the demo and its child processes.
+/// The CPU time of the demo and its child processes.
 fn demo_usage(servers: &Servers) -> Result<DemoUsage, Failure> {
     let demo = servers
         .group(DEMO)

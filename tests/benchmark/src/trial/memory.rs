@@ -10,7 +10,7 @@ use crate::{
     failure::Failure,
     measure::{Sample, measure},
     plan::{Load, Point},
-    system::{Cluster as _, Kind, Place, raftlog::Raftlog},
+    system::{Cluster as _, ClusterSetup, Kind, raftlog::Raftlog},
 };
 
 /// The peak resident memory of a process.
@@ -34,11 +34,11 @@ struct Found {
 /// Runs the measurement.
 pub(crate) async fn run(arguments: &MemoryArgs) -> Result<(), Failure> {
     let load = &arguments.load;
-    let folders = &load.settings.folders;
-    let resources = Resources::new(folders, load.members)?;
+    let directories = &load.settings.directories;
+    let resources = Resources::new(directories, load.members)?;
     let programs = load.own.programs.as_deref();
     let raftlog = Raftlog::find(Kind::Raftlog, programs, load.settings.executor_output);
-    let place = Place {
+    let place = ClusterSetup {
         snapshot_every: arguments.snapshot_every,
         ..resources.place()
     };
@@ -63,8 +63,8 @@ pub(crate) async fn run(arguments: &MemoryArgs) -> Result<(), Failure> {
         peaks: peaks.collect(),
     };
     drop(running);
-    publish("memory", folders, &table(&found), &found, &[])?;
-    resources.release(folders);
+    publish("memory", directories, &table(&found), &found, &[])?;
+    resources.release(directories);
     Ok(())
 }
 

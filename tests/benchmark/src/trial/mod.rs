@@ -16,32 +16,32 @@ use serde::Serialize;
 use tempfile::TempDir;
 
 use crate::{
-    arguments::{Folders, Target},
+    arguments::{Directories, Target},
     failure::Failure,
     machine::Machine,
     report, run,
-    system::Place,
+    system::ClusterSetup,
 };
 
 /// The resources of a cluster.
 struct Resources {
-    folder: TempDir,
+    directory: TempDir,
     ports: Ports,
     members: u16,
 }
 
 impl Resources {
-    fn new(folders: &Folders, members: u16) -> Result<Self, Failure> {
+    fn new(directories: &Directories, members: u16) -> Result<Self, Failure> {
         Ok(Self {
-            folder: run::data_folder(folders)?,
+            directory: run::data_directory(directories)?,
             ports: Ports::claim(),
             members,
         })
     }
 
-    fn place(&self) -> Place<'_> {
-        Place {
-            folder: self.folder.path(),
+    fn place(&self) -> ClusterSetup<'_> {
+        ClusterSetup {
+            directory: self.directory.path(),
             ports: &self.ports,
             members: self.members,
             target: Target::Leader,
@@ -50,9 +50,9 @@ impl Resources {
     }
 
     /// Deletes the data unless `--keep` is set.
-    fn release(self, folders: &Folders) {
-        if folders.keep {
-            eprintln!("data and logs are in {}", self.folder.keep().display());
+    fn release(self, directories: &Directories) {
+        if directories.keep {
+            eprintln!("data and logs are in {}", self.directory.keep().display());
         }
     }
 }
@@ -71,15 +71,17 @@ struct Findings<'a, T> {
 /// Prints the table, and writes it together with the JSON file and further files.
 fn publish<T: Serialize>(
     name: &str,
-    folders: &Folders,
+    directories: &Directories,
     table: &str,
     found: &T,
     further: &[(String, String)],
 ) -> Result<(), Failure> {
-    let Folders { folder, output, .. } = folders;
+    let Directories {
+        directory, output, ..
+    } = directories;
     let findings = Findings {
         command: run::command(),
-        machine: Machine::describe(folder),
+        machine: Machine::describe(directory),
         optimized: run::is_optimized(),
         found,
     };
@@ -104,11 +106,11 @@ fn publish<T: Serialize>(
     Ok(())
 }
 
-/// Finds raftctl in a folder, or builds it with cargo. It contains the other programs of the demo.
+/// Finds raftctl in a directory, or builds it with cargo. It contains the other programs of the demo.
 fn demo_program(programs: Option<&Path>) -> Result<std::path::PathBuf, String> {
-    let folder = match programs {
-        Some(folder) => folder.to_owned(),
+    let directory = match programs {
+        Some(directory) => directory.to_owned(),
         None => crate::system::raftlog::build(&["raft-node", "raft-replicator", "raftctl"])?,
     };
-    crate::system::program(&folder.join("raftctl"), "--programs")
+    crate::system::program(&directory.join("raftctl"), "--programs")
 }

@@ -72,12 +72,12 @@ impl Variant {
             Self::Defaults => raftlog,
             Self::NoSnapshots => raftlog.with_node_flags([flag("snapshot-every-operations", 0)]),
             Self::StateMachine => {
-                let start = |member| sinks.state_machine(&place.folder.join(format!("{member}.sock")));
+                let start = |member| sinks.state_machine(&place.directory.join(format!("{member}.sock")));
                 raftlog.with_replicator_flags(place.numbers().map(start).collect())
             }
             Self::Http => raftlog.with_replicator_flags(vec![sinks.endpoint().await?; place.members.into()]),
             Self::TlsForMembers | Self::TlsForMembersAndClients => {
-                let certificates = Certificates::create(&place.folder.join("certificates"));
+                let certificates = Certificates::create(&place.directory.join("certificates"));
                 // Measurements ask for the status without TLS.
                 let raftlog = raftlog
                     .with_node_flags(certificates.flags().into_iter().map(Into::into))
@@ -158,7 +158,7 @@ pub(crate) async fn run(arguments: &Arguments) -> Result<(), Failure> {
         payload,
         rows: rows(variants, &all),
     };
-    publish(name, &arguments.settings.folders, &table(&found), &found, &[])
+    publish(name, &arguments.settings.directories, &table(&found), &found, &[])
 }
 
 async fn measure_variant(
@@ -170,7 +170,7 @@ async fn measure_variant(
     let settings = &arguments.settings;
     let programs = arguments.programs.own.programs.as_deref();
     let raftlog = Raftlog::find(Kind::Raftlog, programs, settings.executor_output).map_err(Failure::new)?;
-    let (resources, mut sinks) = (Resources::new(&settings.folders, members)?, Sinks::default());
+    let (resources, mut sinks) = (Resources::new(&settings.directories, members)?, Sinks::default());
     let raftlog = variant.configure(raftlog, &resources, &mut sinks).await?;
     crate::run::sync_disks().await;
     let mut cluster = raftlog.run(&resources.place()).await?;
@@ -181,7 +181,7 @@ async fn measure_variant(
     )]
     let executed = cluster.executed().await? as f64 / cluster.committed().await? as f64;
     drop(cluster);
-    resources.release(&settings.folders);
+    resources.release(&settings.directories);
     Ok(Measured {
         variant,
         sample,

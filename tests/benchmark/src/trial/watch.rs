@@ -57,8 +57,8 @@ struct Found {
 /// Measures without and with watchers in each round.
 pub(crate) async fn run(arguments: &WatchArgs) -> Result<(), Failure> {
     let load = &arguments.load;
-    let folders = &load.settings.folders;
-    let resources = Resources::new(folders, load.members)?;
+    let directories = &load.settings.directories;
+    let resources = Resources::new(directories, load.members)?;
     let programs = load.own.programs.as_deref();
     let raftlog = Raftlog::find(Kind::Raftlog, programs, load.settings.executor_output);
     let mut running = raftlog.map_err(Failure::new)?.run(&resources.place()).await?;
@@ -84,8 +84,8 @@ pub(crate) async fn run(arguments: &WatchArgs) -> Result<(), Failure> {
         found.with.push(with);
     }
     drop(running);
-    publish("watch", folders, &table(&found), &found, &[])?;
-    resources.release(folders);
+    publish("watch", directories, &table(&found), &found, &[])?;
+    resources.release(directories);
     Ok(())
 }
 

@@ -203,8 +203,8 @@ fn queries_of_the_dashboard_are_valid() {
         .enumerate()
         .map(|(number, query)| json!({"record": format!("query:{number}"), "expr": query}))
         .collect();
-    let folder = tempfile::tempdir().unwrap();
-    let file = folder.path().join("rules.yaml");
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("rules.yaml");
     let rules = json!({"groups": [{"name": "dashboard", "rules": rules}]});
     fs::write(&file, rules.to_string()).unwrap();
     promtool(&["check", "rules", file.to_str().unwrap()]).unwrap_or_else(|said| panic!("{said}"));

@@ -22,15 +22,15 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     let machines = Machines::given();
     let program = requirements::go_binary(PROGRAM);
     let installed = Installation::new("archive", images);
-    let folder = tempfile::tempdir().unwrap();
-    fs::create_dir(folder.path().join("backups")).unwrap();
+    let directory = tempfile::tempdir().unwrap();
+    fs::create_dir(directory.path().join("backups")).unwrap();
     let nodes = installed.kubectl(&["get", "nodes", "--output", "json"]);
     let nodes: Value = serde_json::from_str(&nodes).unwrap();
     let machine = nodes["items"][0]["metadata"]["name"].as_str().unwrap();
     let addresses = nodes["items"][0]["status"]["addresses"].as_array().unwrap();
     let internal = addresses.iter().find(|address| address["type"] == "InternalIP");
     let address = internal.unwrap()["address"].as_str().unwrap();
-    let start = || Server::start(&machines, machine, &program, folder.path());
+    let start = || Server::start(&machines, machine, &program, directory.path());
     let server = start();
     let variables = [
         format!("AWS_ACCESS_KEY_ID={KEY}"),
@@ -136,9 +136,11 @@ fn until_behind(cluster: &RaftCluster<'_>, reason: Option<&str>) {
 struct Server(Child);
 
 impl Server {
-    fn start(machines: &Machines, machine: &str, program: &Path, folder: &Path) -> Self {
+    fn start(machines: &Machines, machine: &str, program: &Path, directory: &Path) -> Self {
         let mut command = machines.inside(machine, &program.display().to_string());
-        command.args(["--port", &format!(":{PORT}"), "posix"]).arg(folder);
+        command
+            .args(["--port", &format!(":{PORT}"), "posix"])
+            .arg(directory);
         command.env("ROOT_ACCESS_KEY", KEY).env("ROOT_SECRET_KEY", SECRET);
         command.stdin(Stdio::null()).stdout(Stdio::null());
         Self(command.spawn().unwrap())

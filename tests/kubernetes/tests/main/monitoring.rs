@@ -138,21 +138,21 @@ struct Prometheus<'a> {
     machines: &'a Machines,
     machine: String,
     child: Child,
-    _folder: TempDir,
+    _directory: TempDir,
 }
 
 impl<'a> Prometheus<'a> {
     fn start(installed: &Installation, machines: &'a Machines) -> Self {
-        let folder = tempfile::tempdir().unwrap();
+        let directory = tempfile::tempdir().unwrap();
         let rules = installed.object("prometheusrule", RELEASE).unwrap();
         fs::write(
-            folder.path().join("alerts.yaml"),
+            directory.path().join("alerts.yaml"),
             alerts::hurried(&rules["spec"].to_string()),
         )
         .unwrap();
-        fs::write(folder.path().join("prometheus.yaml"), configuration(installed)).unwrap();
+        fs::write(directory.path().join("prometheus.yaml"), configuration(installed)).unwrap();
         let machine = text(&installed.object("pod", "demo-0").unwrap()["spec"]["nodeName"]).to_owned();
-        let place = folder.path().display();
+        let place = directory.path().display();
         let mut command = machines.inside(&machine, "prometheus");
         command.args([
             format!("--config.file={place}/prometheus.yaml"),
@@ -165,7 +165,7 @@ impl<'a> Prometheus<'a> {
             machines,
             machine,
             child,
-            _folder: folder,
+            _directory: directory,
         }
     }
 

@@ -14,29 +14,29 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use test_support::process;
 
-/// A shell in a folder that has the plugin and is on PATH. `$N` is the flag for the namespace.
+/// A shell in a directory that has the plugin and is on PATH. `$N` is the flag for the namespace.
 struct Shell<'a> {
     installed: &'a Installation,
-    folder: TempDir,
+    directory: TempDir,
 }
 
 impl<'a> Shell<'a> {
     fn new(installed: &'a Installation) -> Self {
-        let (folder, raftctl) = (
+        let (directory, raftctl) = (
             tempfile::tempdir().unwrap(),
             format!("{}/raftctl", terminal::programs()),
         );
         for name in ["kubectl-raft", "raftctl"] {
-            symlink(&raftctl, folder.path().join(name)).unwrap();
+            symlink(&raftctl, directory.path().join(name)).unwrap();
         }
-        Self { installed, folder }
+        Self { installed, directory }
     }
 
     fn command(&self, line: &str) -> Command {
         let mut command = Command::new("sh");
         command.args(["-c", &format!("PATH=$PWD:$PATH; exec 2>&1; {line}")]);
         command.env("N", format!("--namespace={}", self.installed.namespace()));
-        command.current_dir(self.folder.path()).stdin(Stdio::null());
+        command.current_dir(self.directory.path()).stdin(Stdio::null());
         command
     }
 

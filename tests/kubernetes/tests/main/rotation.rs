@@ -1,4 +1,4 @@
-//! Certificates and authorities are replaced, lost and about to expire while clients write.
+//! Certificates and CAs are replaced, lost and about to expire while clients write.
 
 use std::time::{Duration, SystemTime};
 
@@ -39,7 +39,7 @@ pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
             installed.kubectl(&["delete", "secret", "demo-peer-ca", "demo-peer-tls"]);
             cordon
         });
-        // The next authority for clients would sign after a month.
+        // The next CA for clients would sign after a month.
         let month_ago = SystemTime::now() - 31 * DAY;
         let next = Authority::create(&format!("round {round}"), month_ago).unwrap();
         without_operator(&installed, || {
@@ -47,7 +47,7 @@ pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
             patch(&installed, "secret/demo-serving-ca", &json!({"stringData": data}));
         });
         request_renewal(&installed);
-        eventually("other authorities of peers and clients", || {
+        eventually("other CAs of peers and clients", || {
             cluster.refresh_files(&["toolbox"]);
             let now = authorities(&installed)?;
             let template = "--output=go-template={{index .data \"ca.crt\" | base64decode}}";
@@ -55,7 +55,7 @@ pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
             let is_new = now.len() == 1 && now != before && signer.trim() == next.pair().certificate.trim();
             is_new
                 .then_some(())
-                .ok_or_else(|| format!("nodes trust {} authorities", now.len()))
+                .ok_or_else(|| format!("nodes trust {} CAs", now.len()))
         });
         drop(cordon);
         cluster.until_ready(REPLICAS);
@@ -96,7 +96,7 @@ pub(crate) fn a_cluster_serves_with_certificates_near_expiry_and_without_an_oper
         let trusted = authorities(&installed)?;
         (!condition.is && trusted.len() == 1 && trusted != expiring)
             .then_some(())
-            .ok_or_else(|| format!("{}; {} authorities are trusted", condition.message, trusted.len()))
+            .ok_or_else(|| format!("{}; {} CAs are trusted", condition.message, trusted.len()))
     });
     writer.check(&[], REPLICAS);
 }
@@ -118,7 +118,7 @@ fn request_renewal(installed: &Installation) {
     installed.kubectl(&["annotate", "raft/demo", "--overwrite", &annotation]);
 }
 
-/// The authorities that nodes trust as signers of peer certificates.
+/// The CAs that nodes trust as signers of peer certificates.
 fn authorities(installed: &Installation) -> Result<Vec<String>, String> {
     let trust = installed.object("configmap", "demo-peer-trust")?;
     let text = trust["data"]["ca.crt"].as_str().unwrap_or_default();

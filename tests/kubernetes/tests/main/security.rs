@@ -17,7 +17,7 @@ const REPLICAS: u32 = 3;
 /// Token for this cluster, and for another cluster.
 const TOKENS: [&str; 2] = ["/access/token", "/access/other"];
 
-/// Clients that need no permission continue while certificates and authorities are replaced.
+/// Clients that need no permission continue while certificates and CAs are replaced.
 pub(crate) fn tokens_grant_permissions_and_certificates_are_replaced_under_load(images: &Images) {
     let installed = Installation::new("security", images);
     let namespace = installed.namespace();
@@ -91,7 +91,7 @@ fn give_tokens(installed: &Installation) {
     installed.kubectl(&["wait", "pod/operations", "--for=condition=Ready", "--timeout=2m"]);
 }
 
-/// Requests new certificates, and then a new authority, whose key is lost.
+/// Requests new certificates, and then a new CA, whose key is lost.
 fn replace_certificates(installed: &Installation, writer: &Writer<'_>) {
     let certificate = || {
         let secret = installed.object("secret", "demo-peer-tls")?;
@@ -123,7 +123,7 @@ fn replace_certificates(installed: &Installation, writer: &Writer<'_>) {
     }
     let gap = writer.longest_gap_ms(began);
     report(&format!(
-        "certificates and their authority replaced: longest time without an acknowledgement {gap} ms"
+        "certificates and their CA replaced: longest time without an acknowledgement {gap} ms"
     ));
 }
 

@@ -55,7 +55,7 @@ pub(crate) fn invalid_specs_are_rejected_with_the_required_change(images: &Image
         (
             "demo",
             json!({"volumes": [{"name": "a", "mountPath": "/run/raftlog", "emptyDir": {}}]}),
-            "choose another folder",
+            "choose another directory",
         ),
         ("demo", json!({"runAsUser": 0}), "as root is not allowed"),
         (

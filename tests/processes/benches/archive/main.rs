@@ -48,10 +48,10 @@ async fn main() -> ExitCode {
 
 async fn start_s3(cluster: &Cluster) -> Result<S3, String> {
     requirements::find_on_path("versitygw").ok_or("versitygw is not on PATH: see docs/development.md")?;
-    Ok(S3::start(cluster, &cluster.folder().join("s3"), &[]).await)
+    Ok(S3::start(cluster, &cluster.directory().join("s3"), &[]).await)
 }
 
 /// The archive at [`URL`], without the server.
-fn folder_url(s3: &S3) -> String {
+fn directory_url(s3: &S3) -> String {
     format!("file://{}/archive", s3.bucket().display())
 }

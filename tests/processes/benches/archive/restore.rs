@@ -1,4 +1,4 @@
-//! Archives a state machine, and restores it from S3 and from the same files as a folder. Half of the data are in a
+//! Archives a state machine, and restores it from S3 and from the same files as a directory. Half of the data are in a
 //! snapshot, and half in the operations after it.
 
 use std::fs;
@@ -15,7 +15,7 @@ use processes::wait::eventually_within;
 use raftlog_client::{Options as ClientOptions, WaitFor};
 use state_machine::{Batch, Failed, Listen, Position, QueryError, Snapshot, StateMachine, serve_until};
 
-use crate::{URL, folder_url, start_s3};
+use crate::{URL, directory_url, start_s3};
 
 const MEBIBYTE: usize = 1 << 20;
 /// Memory limit of archiver and restore in MiB, whatever the size of the archive.
@@ -75,15 +75,15 @@ impl StateMachine for Ballast {
 
 pub(crate) async fn measure(arguments: &Arguments) -> Result<(), String> {
     let half = arguments.gibibytes * 512;
-    let sockets = tempfile::tempdir().expect("a folder");
+    let sockets = tempfile::tempdir().expect("a directory");
     let mut cluster = start(&sockets.path().join("machine"), half).await;
     let s3 = start_s3(&cluster).await?;
     let mut most = fill(&cluster, &s3, half).await;
     cluster.kill_all().await;
-    cluster.node(1).delete_folder();
-    cluster.replicator(1).delete_folder();
+    cluster.node(1).delete_directory();
+    cluster.replicator(1).delete_directory();
     println!("The archiver needed {most} MiB of memory.");
-    let target = cluster.folder().join("target").display().to_string();
+    let target = cluster.directory().join("target").display().to_string();
     let bucket = s3.bucket().display().to_string();
     let copy = [
         "-c",
@@ -93,7 +93,7 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<(), String> {
     ];
     for (name, url) in [
         ("cp and sync", None),
-        ("restore from a folder", Some(folder_url(&s3))),
+        ("restore from a directory", Some(directory_url(&s3))),
         ("restore from S3", Some(URL.to_owned())),
     ] {
         rustix::fs::sync();

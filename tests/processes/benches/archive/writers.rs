@@ -9,7 +9,7 @@ use processes::process::Process;
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-use crate::{URL, folder_url, start_s3};
+use crate::{URL, directory_url, start_s3};
 
 const PERIOD: Duration = Duration::from_millis(1500);
 /// Limit of the cost, in percent of the throughput.
@@ -26,9 +26,9 @@ pub(crate) struct Arguments {
     /// Clients send streams of operations instead
     #[arg(long)]
     stream: bool,
-    /// Archive to a folder, so that the S3 server takes no processor time from the cluster
+    /// Archive to a directory, so that the S3 server takes no CPU time from the cluster
     #[arg(long)]
-    folder: bool,
+    directory: bool,
 }
 
 pub(crate) async fn measure(arguments: &Arguments) -> Result<(), String> {
@@ -36,8 +36,8 @@ pub(crate) async fn measure(arguments: &Arguments) -> Result<(), String> {
     cluster.start_all_without_stdout();
     cluster.wait_until_ready().await;
     let s3 = start_s3(&cluster).await?;
-    let url = if arguments.folder {
-        folder_url(&s3)
+    let url = if arguments.directory {
+        directory_url(&s3)
     } else {
         URL.to_owned()
     };

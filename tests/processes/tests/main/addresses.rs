@@ -60,8 +60,8 @@ async fn nodes_keep_their_data_when_their_addresses_change() {
     .await;
 
     cluster.kill_all().await;
-    let folder = cluster.node(1).folder().display().to_string();
-    let flags = ["recover", "--data-dir", &folder, "--as-single-voter", "--yes"];
+    let directory = cluster.node(1).directory().display().to_string();
+    let flags = ["recover", "--data-dir", &directory, "--as-single-voter", "--yes"];
     process::run(binaries::path("raft-node"), &flags, b"")
         .await
         .expect(0, &[]);
@@ -78,8 +78,11 @@ async fn nodes_keep_their_data_when_their_addresses_change() {
 #[test_support::test]
 async fn a_leader_is_elected_while_names_cannot_be_resolved() {
     requirements::root("create mount namespaces");
-    let folder = tempfile::tempdir().expect("cannot make a temporary folder");
-    let (hosts, sources) = (folder.path().join("hosts"), folder.path().join("nsswitch.conf"));
+    let directory = tempfile::tempdir().expect("cannot make a temporary directory");
+    let (hosts, sources) = (
+        directory.path().join("hosts"),
+        directory.path().join("nsswitch.conf"),
+    );
     fs::write(&hosts, "127.0.0.1 raft-1 raft-2 raft-3\n").expect("a file can be written");
     fs::write(&sources, "hosts: files\n").expect("a file can be written");
     let script = format!(

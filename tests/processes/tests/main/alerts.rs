@@ -28,10 +28,10 @@ struct Prometheus {
 impl Prometheus {
     /// Watches all members of the cluster, with the labels that the chart's `PodMonitor` sets.
     fn start(cluster: &Cluster, binary: &Path) -> Self {
-        let folder = cluster.folder().join("prometheus");
-        fs::create_dir(&folder).expect("a folder for Prometheus");
+        let directory = cluster.directory().join("prometheus");
+        fs::create_dir(&directory).expect("a directory for Prometheus");
         let write = |name: &str, content: &str| {
-            fs::write(folder.join(name), content).expect("a file for Prometheus");
+            fs::write(directory.join(name), content).expect("a file for Prometheus");
         };
         let target = |port: u16, node: u32| {
             let labels =
@@ -57,8 +57,8 @@ impl Prometheus {
         write("prometheus.yaml", &configuration.to_string());
         let port = cluster.spare_port(0);
         let arguments = [
-            format!("--config.file={}", folder.join("prometheus.yaml").display()),
-            format!("--storage.tsdb.path={}", folder.join("data").display()),
+            format!("--config.file={}", directory.join("prometheus.yaml").display()),
+            format!("--storage.tsdb.path={}", directory.join("data").display()),
             format!("--web.listen-address=127.0.0.1:{port}"),
         ];
         Self {
@@ -229,8 +229,8 @@ async fn alerts_fire_for_a_stalled_disk() {
 #[test_support::test]
 async fn alerts_fire_for_failing_snapshots() {
     let binary = requirements::binary("prometheus");
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (cluster, _) = failing_snapshots::start(folder.path()).await;
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (cluster, _) = failing_snapshots::start(directory.path()).await;
     let prometheus = Prometheus::start(&cluster, &binary);
     failing_snapshots::fill_log(&cluster).await;
     prometheus
@@ -256,8 +256,8 @@ async fn alerts_fire_for_slow_executors_and_changing_leaders() {
 #[test_support::test]
 async fn alerts_fire_for_certificates_and_connections() {
     let binary = requirements::binary("prometheus");
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (mut options, certificates) = situations::secured(folder.path(), "clients: allow");
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (mut options, certificates) = situations::secured(directory.path(), "clients: allow");
     let week = Duration::from_hours(7 * 24);
     certificates.issue_for_members_at(SystemTime::now() + week - raftlog_tls::ca::VALIDITY);
     let host = Host {
@@ -297,7 +297,7 @@ async fn a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard() {
     // The free space on the disk of this machine must not matter.
     let volumes = Volume::mount_each(3, 512);
     let mut options = Options::with_default_timings().of(3);
-    options.volumes = processes::volume::folders(&volumes);
+    options.volumes = processes::volume::directories(&volumes);
     let mut cluster = Cluster::start(options).await;
     let prometheus = Prometheus::start(&cluster, &binary);
     let load = Load::start_with_pauses("steady", &cluster.addresses(), 2, 1, Duration::from_millis(100));

@@ -31,17 +31,17 @@ fn number(of: &Value, field: &str) -> u64 {
     of[field].as_u64().unwrap_or_else(|| panic!("{field} of {of}"))
 }
 
-/// Restores the data folder of a node from a file, and returns the output of raftctl.
+/// Restores the data directory of a node from a file, and returns the output of raftctl.
 async fn restore(cluster: &mut Cluster, file: &Path, node: u32, more: &[&str]) -> Finished {
-    let (folder, id) = (
-        cluster.node(node).folder().display().to_string(),
+    let (directory, id) = (
+        cluster.node(node).directory().display().to_string(),
         node.to_string(),
     );
-    let flags = ["--data-dir", &folder, "--id", &id];
+    let flags = ["--data-dir", &directory, "--id", &id];
     snapshot(cluster, "restore", file, &[&flags[..], more].concat()).await
 }
 
-/// Starts a node with an empty folder, and adds it to the cluster.
+/// Starts a node with an empty directory, and adds it to the cluster.
 async fn add(cluster: &mut Cluster, node: u32) {
     cluster.node(node).start();
     cluster.wait_until_unready(node, NOT_LISTED).await;
@@ -57,7 +57,7 @@ fn hash_of(log: &[Logged]) -> String {
 }
 
 /// Five nodes lose their disks. The cluster continues from a snapshot that was saved under load, first with one voter
-/// and then with five. Replicators that lost their folders, too, start from the snapshot. Replicators that have
+/// and then with five. Replicators that lost their directories, too, start from the snapshot. Replicators that have
 /// executed later operations discard them.
 #[test_support::test]
 async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
@@ -66,7 +66,7 @@ async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
     let first = in_session(cluster.port(1)).await.expect("a leader").index;
     let load = cluster.load("before", 8, 6);
     load.wait_for_acknowledgements(200).await;
-    let file = cluster.folder().join("backup");
+    let file = cluster.directory().join("backup");
     let saved = save(&cluster, &file).await;
     let index = number(&saved, "index");
     load.wait_for_acknowledgements(200).await;
@@ -83,10 +83,10 @@ async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
 
     cluster.kill_all().await;
     for node in cluster.numbers() {
-        cluster.node(node).delete_folder();
+        cluster.node(node).delete_directory();
     }
     for node in [1, 2, 3] {
-        cluster.replicator(node).delete_folder();
+        cluster.replicator(node).delete_directory();
     }
     let described = restore(&mut cluster, &file, 1, &["--dry-run"]).await;
     let text = described.expect(0, &[]).text();
@@ -98,8 +98,8 @@ async fn a_cluster_that_lost_all_nodes_is_restored_from_a_snapshot() {
     undone.expect(2, &["was not created", "--yes"]);
     assert!(undone.text().contains("Lost: every operation after index"));
     assert!(
-        !cluster.node(1).folder().exists(),
-        "without --yes, no folder is created"
+        !cluster.node(1).directory().exists(),
+        "without --yes, no directory is created"
     );
     let done = restore(&mut cluster, &file, 1, &["--yes"]).await;
     let told = done.expect(0, &[]).text();
@@ -178,14 +178,14 @@ async fn replicators_at_the_index_of_the_snapshot_keep_their_logs() {
         .await
         .remove(&1)
         .expect("its log");
-    let file = cluster.folder().join("backup");
+    let file = cluster.directory().join("backup");
     let saved = save(&cluster, &file).await;
     assert_eq!(number(&saved, "index"), 20);
     let again = save(&cluster, &file).await;
     assert_eq!(again["crc"], saved["crc"], "nothing was executed since");
     cluster.kill_all().await;
     for node in [1, 2, 3] {
-        cluster.node(node).delete_folder();
+        cluster.node(node).delete_directory();
     }
     restore(&mut cluster, &file, 2, &["--yes"]).await.expect(0, &[]);
     cluster.node(2).start();
@@ -207,15 +207,15 @@ async fn replicators_at_the_index_of_the_snapshot_keep_their_logs() {
 #[test_support::test]
 async fn an_invalid_snapshot_file_is_refused_in_one_line() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let file = cluster.folder().join("backup");
+    let file = cluster.directory().join("backup");
     snapshot(&cluster, "save", &file, &["--timeout", "1s"])
         .await
         .expect(1, &["executed no operation"]);
     cluster.submit(1, "one").await.expect("a leader");
     cluster.settled_logs(&[1]).await;
     save(&cluster, &file).await;
-    // Snapshots in a data folder have the same format.
-    let own = fs::read_dir(cluster.node(1).folder()).expect("a folder");
+    // Snapshots in a data directory have the same format.
+    let own = fs::read_dir(cluster.node(1).directory()).expect("a directory");
     let own = own
         .map(|entry| entry.expect("an entry").path())
         .find(|path| path.display().to_string().contains("snapshot-"))
@@ -224,7 +224,7 @@ async fn an_invalid_snapshot_file_is_refused_in_one_line() {
     assert!(inspected.expect(0, &[]).text().contains("\"index\":1,"));
 
     let whole = fs::read(&file).expect("it was saved");
-    let bad = cluster.folder().join("bad");
+    let bad = cluster.directory().join("bad");
     let flipped = |at: usize| {
         let mut bytes = whole.clone();
         bytes[at] ^= 1;
@@ -241,14 +241,14 @@ async fn an_invalid_snapshot_file_is_refused_in_one_line() {
         fs::write(&bad, &content).expect("it can be written");
         let inspected = snapshot(&cluster, "inspect", &bad, &[]).await;
         assert_eq!(inspected.expect(1, &[words, "bad"]).stderr.len(), 1);
-        let folder = cluster.folder().join("restored").display().to_string();
-        let flags = ["--data-dir", &folder, "--id", "1", "--yes"];
+        let directory = cluster.directory().join("restored").display().to_string();
+        let flags = ["--data-dir", &directory, "--id", "1", "--yes"];
         let restored = snapshot(&cluster, "restore", &bad, &flags).await;
         assert_eq!(restored.expect(1, &[words, "bad"]).stderr.len(), 1);
-        assert!(!Path::new(&folder).exists());
+        assert!(!Path::new(&directory).exists());
     }
-    let folder = cluster.folder().join("restored").display().to_string();
-    let flags = ["--data-dir", &folder, "--id", "7", "--yes"];
+    let directory = cluster.directory().join("restored").display().to_string();
+    let flags = ["--data-dir", &directory, "--id", "7", "--yes"];
     let unknown = snapshot(&cluster, "restore", &file, &flags).await;
     unknown.expect(2, &["has no address of node 7", "--peer-address"]);
     cluster.kill_all().await;
@@ -277,7 +277,7 @@ async fn a_full_disk_leaves_the_previous_snapshot_file() {
             .await
             .expect(1, &["cannot save", "No space left", "nothing was saved"]);
         let names: Vec<_> = fs::read_dir(volume.path())
-            .expect("it is a folder")
+            .expect("it is a directory")
             .map(|entry| entry.expect("an entry").file_name())
             .collect();
         assert_eq!(names.len(), 2, "the previous file and the ballast: {names:?}");
@@ -293,9 +293,9 @@ async fn a_backup_replaces_only_regular_files() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     cluster.submit(1, "one").await.expect("a leader");
     cluster.settled_logs(&[1]).await;
-    let link = cluster.folder().join("link");
+    let link = cluster.directory().join("link");
     std::os::unix::fs::symlink("elsewhere", &link).expect("nothing has the name");
-    for there in [link.as_path(), cluster.folder()] {
+    for there in [link.as_path(), cluster.directory()] {
         let saved = snapshot(&cluster, "save", there, &[]).await;
         saved.expect(1, &["is not a regular file"]);
     }
@@ -307,7 +307,7 @@ async fn save_and_inspect_print_the_same_in_every_format() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
     cluster.submit(1, "one").await.expect("a leader");
     cluster.settled_logs(&[1]).await;
-    let file = cluster.folder().join("backup").display().to_string();
+    let file = cluster.directory().join("backup").display().to_string();
     for (format, words) in [
         ("table", "operations      1 to 1, the last of term"),
         ("table", "content         no operations, and no state"),
@@ -322,7 +322,7 @@ async fn save_and_inspect_print_the_same_in_every_format() {
     }
 
     let printed = cluster.raftctl(&["snapshot", "save", "-"]).await;
-    fs::write(&file, &printed.expect(0, &[]).stdout).expect("the folder can be written");
+    fs::write(&file, &printed.expect(0, &[]).stdout).expect("the directory can be written");
     let inspected = cluster
         .raftctl(&["-o", "raw", "snapshot", "inspect", &file])
         .await;

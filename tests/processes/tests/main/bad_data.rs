@@ -1,4 +1,4 @@
-//! Data folders that are in use, corrupt, or of another member.
+//! Data directories that are in use, corrupt, or of another member.
 
 use processes::binaries;
 use processes::cluster::{Cluster, Options};
@@ -20,7 +20,7 @@ async fn restart(cluster: &mut Cluster, program: &str, node: u32) -> Finished {
 }
 
 #[test_support::test]
-async fn a_folder_in_use_is_refused_with_the_process_that_uses_it() {
+async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     for program in ["raft-node", "raft-replicator"] {
         let running = if program == "raft-node" {
@@ -29,8 +29,8 @@ async fn a_folder_in_use_is_refused_with_the_process_that_uses_it() {
             cluster.replicator(1)
         };
         let holder = running.process().id().to_string();
-        let folder = running.folder().display().to_string();
-        // The second process has different ports, so that only the folder is shared.
+        let directory = running.directory().display().to_string();
+        // The second process has different ports, so that only the directory is shared.
         let mut arguments = running.arguments().to_vec();
         let free = [0, 1].map(|number| format!("127.0.0.1:{}", cluster.spare_port(number)));
         for (flag, address) in ["--listen", "--http-listen"].into_iter().zip(free) {
@@ -41,7 +41,7 @@ async fn a_folder_in_use_is_refused_with_the_process_that_uses_it() {
             arguments[place + 1] = address;
         }
         let second = process::run(binaries::path(program), &arguments, b"").await;
-        second.expect(1, &[&folder, &holder]);
+        second.expect(1, &[&directory, &holder]);
     }
     cluster
         .submit(1, "still here")
@@ -50,11 +50,11 @@ async fn a_folder_in_use_is_refused_with_the_process_that_uses_it() {
 }
 
 /// Flips a byte at a random place in the synced log. The node neither reads it as data nor truncates the log, however
-/// often it is started. It works again after the byte is restored or, as a new member, with an empty folder after
+/// often it is started. It works again after the byte is restored or, as a new member, with an empty directory after
 /// `member replace`.
 #[test_support::test]
-async fn a_corrupt_folder_is_refused_with_file_and_offset() {
-    let (seed, mut random) = seed::announce("bad_data::a_corrupt_folder_is_refused_with_file_and_offset");
+async fn a_corrupt_directory_is_refused_with_file_and_offset() {
+    let (seed, mut random) = seed::announce("bad_data::a_corrupt_directory_is_refused_with_file_and_offset");
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("corrupt", 8, seed);
     load.wait_for_acknowledgements(300).await;
@@ -67,7 +67,7 @@ async fn a_corrupt_folder_is_refused_with_file_and_offset() {
         random.random_range(1..=8),
         random.random_range(1..=3)
     );
-    let (file, offset) = find(cluster.node(victim).folder(), needle.as_bytes());
+    let (file, offset) = find(cluster.node(victim).directory(), needle.as_bytes());
     flip(&file, offset);
 
     let name = file.file_name().expect("a file").to_string_lossy().into_owned();
@@ -82,18 +82,18 @@ async fn a_corrupt_folder_is_refused_with_file_and_offset() {
 
     cluster.node(victim).kill().await;
     flip(&file, offset);
-    let damaged = contents(cluster.node(victim).folder());
+    let corrupt = contents(cluster.node(victim).directory());
     for _ in 0..2 {
         let refused = restart(&mut cluster, "raft-node", victim).await;
-        refused.expect(1, &[&name, "offset", "move its data folder away"]);
+        refused.expect(1, &[&name, "offset", "move its data directory away"]);
     }
     assert_eq!(
-        contents(cluster.node(victim).folder()),
-        damaged,
+        contents(cluster.node(victim).directory()),
+        corrupt,
         "the data are unchanged"
     );
-    let aside = cluster.folder().join("aside");
-    fs::rename(cluster.node(victim).folder(), aside).expect("folders can be renamed");
+    let aside = cluster.directory().join("aside");
+    fs::rename(cluster.node(victim).directory(), aside).expect("directories can be renamed");
     cluster.node(victim).start();
     cluster
         .wait_until_unready(victim, &["does not list member"])
@@ -105,8 +105,10 @@ async fn a_corrupt_folder_is_refused_with_file_and_offset() {
 }
 
 /// The contents of all files except for the lock file, which contains the ID of the last process.
-fn contents(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
-    let data = files(folder).into_iter().filter(|path| !path.ends_with("LOCK"));
+fn contents(directory: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let data = files(directory)
+        .into_iter()
+        .filter(|path| !path.ends_with("LOCK"));
     let read = |path: PathBuf| {
         let content = fs::read(&path).expect("data can be read");
         (path, content)
@@ -130,7 +132,7 @@ async fn a_torn_end_is_repaired_from_the_other_nodes() {
         .expect("the cluster works");
     cluster.settled_logs(&cluster.numbers()).await;
     cluster.node(victim).kill().await;
-    let (file, offset) = find(cluster.node(victim).folder(), b"the very last");
+    let (file, offset) = find(cluster.node(victim).directory(), b"the very last");
     flip(&file, offset);
     cluster.node(victim).start();
     cluster.wait_until_ready().await;
@@ -140,7 +142,7 @@ async fn a_torn_end_is_repaired_from_the_other_nodes() {
 }
 
 #[test_support::test]
-async fn another_members_folder_is_refused() {
+async fn another_members_directory_is_refused() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     cluster
         .submit(1, "something to hold")
@@ -149,10 +151,10 @@ async fn another_members_folder_is_refused() {
     cluster.settled_logs(&cluster.numbers()).await;
     cluster.kill_all().await;
     let (one, two) = (
-        cluster.node(1).folder().to_owned(),
-        cluster.node(2).folder().to_owned(),
+        cluster.node(1).directory().to_owned(),
+        cluster.node(2).directory().to_owned(),
     );
-    let aside = cluster.folder().join("aside");
+    let aside = cluster.directory().join("aside");
     swap(&one, &two, &aside);
     let refused = restart(&mut cluster, "raft-node", 1).await;
     refused.expect(
@@ -164,50 +166,50 @@ async fn another_members_folder_is_refused() {
     cluster.wait_until_ready().await;
 }
 
-/// The data folders of another cluster, which has one operation, `theirs`, and no longer runs.
-async fn another_clusters_folders(nodes: u32) -> TempDir {
+/// The data directories of another cluster, which has one operation, `theirs`, and no longer runs.
+async fn another_clusters_directories(nodes: u32) -> TempDir {
     let mut foreign = Cluster::start(Options::quick().of(nodes)).await;
     foreign.submit(1, "theirs").await.expect("the cluster works");
     foreign.settled_logs(&foreign.numbers()).await;
     foreign.kill_all().await;
-    let kept = tempfile::tempdir().expect("cannot make a temporary folder");
-    let folders = [
-        foreign.node(1).folder().to_owned(),
-        foreign.replicator(1).folder().to_owned(),
+    let kept = tempfile::tempdir().expect("cannot make a temporary directory");
+    let directories = [
+        foreign.node(1).directory().to_owned(),
+        foreign.replicator(1).directory().to_owned(),
     ];
-    for folder in folders {
-        let name = folder.file_name().expect("a folder has a name");
-        fs::rename(&folder, kept.path().join(name)).expect("folders can be renamed");
+    for directory in directories {
+        let name = directory.file_name().expect("a directory has a name");
+        fs::rename(&directory, kept.path().join(name)).expect("directories can be renamed");
     }
     kept
 }
 
 /// The replicator keeps its log and accepts nothing from a node of another cluster, and both report it.
 #[test_support::test]
-async fn another_clusters_replicator_folder_is_refused() {
-    let foreign = another_clusters_folders(1).await;
+async fn another_clusters_replicator_directory_is_refused() {
+    let foreign = another_clusters_directories(1).await;
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     cluster.submit(1, "ours").await.expect("the cluster works");
     cluster.settled_logs(&[1]).await;
     cluster.kill_all().await;
     let (ours, theirs) = (
-        cluster.replicator(1).folder().to_owned(),
+        cluster.replicator(1).directory().to_owned(),
         foreign.path().join("q4node1"),
     );
-    let aside = cluster.folder().join("aside");
+    let aside = cluster.directory().join("aside");
     swap(&ours, &theirs, &aside);
     cluster.start_all();
     cluster.wait_until_unready(1, &["q4node1"]).await;
-    let told = |line: &str| line.contains("this replicator's data folder to cluster");
+    let told = |line: &str| line.contains("this replicator's data directory to cluster");
     cluster
         .node(1)
         .process()
-        .wait_for_line_after(0, "the cluster of the data folder", told)
+        .wait_for_line_after(0, "the cluster of the data directory", told)
         .await;
     cluster
         .replicator(1)
         .process()
-        .wait_for_line_after(0, "the cluster of the data folder", told)
+        .wait_for_line_after(0, "the cluster of the data directory", told)
         .await;
     cluster.kill_all().await;
     swap(&ours, &theirs, &aside);
@@ -217,20 +219,23 @@ async fn another_clusters_replicator_folder_is_refused() {
     assert_eq!(log.len(), 1);
 }
 
-/// A node with the folder of another cluster does not find its peers. This cluster does not accept it, and is not
+/// A node with the directory of another cluster does not find its peers. This cluster does not accept it, and is not
 /// affected.
 #[test_support::test]
-async fn a_node_with_another_clusters_folder_does_not_join() {
-    let foreign = another_clusters_folders(3).await;
+async fn a_node_with_another_clusters_directory_does_not_join() {
+    let foreign = another_clusters_directories(3).await;
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     cluster.submit(1, "ours").await.expect("the cluster works");
     cluster.node(1).kill().await;
-    let (ours, theirs) = (cluster.node(1).folder().to_owned(), foreign.path().join("node1"));
-    let aside = cluster.folder().join("aside");
+    let (ours, theirs) = (
+        cluster.node(1).directory().to_owned(),
+        foreign.path().join("node1"),
+    );
+    let aside = cluster.directory().join("aside");
     swap(&ours, &theirs, &aside);
     cluster.node(1).start();
     cluster.wait_until_unready(1, &["q4node1"]).await;
-    let told = |line: &str| line.contains("this replicator's data folder to cluster");
+    let told = |line: &str| line.contains("this replicator's data directory to cluster");
     cluster
         .node(1)
         .process()
@@ -259,22 +264,22 @@ async fn a_node_with_another_clusters_folder_does_not_join() {
 
 /// For example, a mount point contains `lost+found`.
 #[test_support::test]
-async fn other_files_in_a_data_folder_are_ignored() {
+async fn other_files_in_a_data_directory_are_ignored() {
     let mut cluster = Cluster::prepare(Options::quick().of(1)).await;
-    for folder in [
-        cluster.node(1).folder().to_owned(),
-        cluster.replicator(1).folder().to_owned(),
+    for directory in [
+        cluster.node(1).directory().to_owned(),
+        cluster.replicator(1).directory().to_owned(),
     ] {
-        fs::create_dir_all(folder.join("lost+found")).expect("the temporary folder can be written");
-        fs::write(folder.join("NOTE"), "do not delete").expect("the temporary folder can be written");
+        fs::create_dir_all(directory.join("lost+found")).expect("the temporary directory can be written");
+        fs::write(directory.join("NOTE"), "do not delete").expect("the temporary directory can be written");
     }
     cluster.start_all();
     cluster.wait_until_ready().await;
     cluster.submit(1, "here").await.expect("the cluster works");
-    assert!(cluster.node(1).folder().join("NOTE").exists());
+    assert!(cluster.node(1).directory().join("NOTE").exists());
 }
 
-/// Folders of a newer version have another error than damaged folders, and neither is overwritten.
+/// Directories of a newer version have another error than corrupt directories, and neither is overwritten.
 #[test_support::test]
 async fn an_unreadable_identity_is_refused() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
@@ -290,7 +295,7 @@ async fn an_unreadable_identity_is_refused() {
         } else {
             cluster.replicator(1)
         };
-        let file = running.folder().join("identity");
+        let file = running.directory().join("identity");
         let good = fs::read_to_string(&file).expect("the identity is a text");
         let newer = good.replace("format = 1", "format = 2");
         let shorter = good[..good.len() / 2].to_owned();
@@ -321,9 +326,9 @@ async fn a_missing_log_is_refused_as_corruption() {
         .await
         .expect("the cluster works");
     cluster.kill_all().await;
-    let folder = cluster.node(1).folder().to_owned();
+    let directory = cluster.node(1).directory().to_owned();
     let mut removed = 0;
-    for file in files(&folder) {
+    for file in files(&directory) {
         let formed = fs::read(&file).expect("data can be read");
         if find_in(&formed, b"something to hold").is_some() {
             fs::remove_file(&file).expect("data can be removed");
@@ -333,23 +338,23 @@ async fn a_missing_log_is_refused_as_corruption() {
     assert_eq!(removed, 1, "the operation is in one file");
     restart(&mut cluster, "raft-node", 1)
         .await
-        .expect(1, &[&folder.display().to_string()]);
+        .expect(1, &[&directory.display().to_string()]);
 }
 
 fn swap(one: &Path, other: &Path, aside: &Path) {
     for (from, to) in [(one, aside), (other, one), (aside, other)] {
-        fs::rename(from, to).expect("folders can be renamed");
+        fs::rename(from, to).expect("directories can be renamed");
     }
 }
 
-fn files(folder: &Path) -> Vec<PathBuf> {
+fn files(directory: &Path) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("a data folder can be listed") {
-            let path = entry.expect("a data folder can be listed").path();
+    let mut directories = vec![directory.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).expect("a data directory can be listed") {
+            let path = entry.expect("a data directory can be listed").path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else {
                 found.push(path);
             }
@@ -360,8 +365,8 @@ fn files(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns the first file and offset with `needle`.
-fn find(folder: &Path, needle: &[u8]) -> (PathBuf, u64) {
-    for file in files(folder) {
+fn find(directory: &Path, needle: &[u8]) -> (PathBuf, u64) {
+    for file in files(directory) {
         let content = fs::read(&file).expect("data can be read");
         if let Some(place) = find_in(&content, needle) {
             return (file, place as u64);
@@ -370,7 +375,7 @@ fn find(folder: &Path, needle: &[u8]) -> (PathBuf, u64) {
     panic!(
         "{} is nowhere in {}",
         String::from_utf8_lossy(needle),
-        folder.display()
+        directory.display()
     );
 }
 

@@ -1,4 +1,4 @@
-//! Wrong flags, ports in use, and unusable folders: an error in one line, and the right exit code.
+//! Wrong flags, ports in use, and unusable directories: an error in one line, and the right exit code.
 
 use processes::binaries;
 use processes::cluster::{Cluster, Options};
@@ -317,8 +317,8 @@ async fn a_port_in_use_is_reported() {
         ("raft-replicator", "--http-listen"),
     ];
     for (program, flag) in table {
-        let folder = cluster.folder().join(program).display().to_string();
-        let mut arguments = vec!["--id".to_owned(), "1".into(), "--data-dir".into(), folder];
+        let directory = cluster.directory().join(program).display().to_string();
+        let mut arguments = vec!["--id".to_owned(), "1".into(), "--data-dir".into(), directory];
         for (number, other) in (1..).zip(["--listen", "--http-listen"]) {
             if other != flag {
                 arguments.extend([other.to_owned(), free(number)]);
@@ -342,14 +342,14 @@ async fn a_read_only_volume_is_reported() {
     assert_refused(&[volume.path().join("data")]).await;
 }
 
-async fn assert_refused(folders: &[PathBuf]) {
+async fn assert_refused(directories: &[PathBuf]) {
     let cluster = Cluster::prepare(Options::quick()).await;
     let (listen, http) = (
         format!("127.0.0.1:{}", cluster.spare_port(1)),
         format!("127.0.0.1:{}", cluster.spare_port(2)),
     );
-    for folder in folders {
-        let folder = folder.display().to_string();
+    for directory in directories {
+        let directory = directory.display().to_string();
         for program in ["raft-node", "raft-replicator"] {
             let arguments = [
                 "--id",
@@ -359,9 +359,9 @@ async fn assert_refused(folders: &[PathBuf]) {
                 "--http-listen",
                 &http,
                 "--data-dir",
-                &folder,
+                &directory,
             ];
-            run(program, &arguments).await.expect(1, &[&folder]);
+            run(program, &arguments).await.expect(1, &[&directory]);
         }
     }
 }

@@ -70,7 +70,7 @@ fn services_have_the_documented_ports_and_network() {
     );
 }
 
-/// Data survive a new container: each stateful service has its own named volume, at the data folder of its image.
+/// Data survive a new container: each stateful service has its own named volume, at the data directory of its image.
 #[test_support::test]
 fn every_node_and_replicator_has_a_volume() {
     let compose = compose();

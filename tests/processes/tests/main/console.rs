@@ -127,11 +127,11 @@ const PHONE: Screen = Screen {
     has_reduced_motion: true,
 };
 
-/// Saves a picture for the documentation, if `RAFT_TEST_PICTURES` names a folder for it.
+/// Saves a picture for the documentation, if `RAFT_TEST_PICTURES` names a directory for it.
 async fn save_picture(browser: &mut Browser, name: &str, is_whole: bool) {
-    if let Some(folder) = std::env::var_os("RAFT_TEST_PICTURES") {
+    if let Some(directory) = std::env::var_os("RAFT_TEST_PICTURES") {
         browser
-            .save_picture(&Path::new(&folder).join(name), is_whole)
+            .save_picture(&Path::new(&directory).join(name), is_whole)
             .await;
     }
 }

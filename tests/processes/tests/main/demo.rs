@@ -24,7 +24,7 @@ impl Demo {
     fn prepare() -> Self {
         Self {
             ports: Ports::claim_with(&DISTANCES),
-            temporary: tempfile::tempdir().expect("a temporary folder"),
+            temporary: tempfile::tempdir().expect("a temporary directory"),
         }
     }
 
@@ -56,7 +56,7 @@ impl Demo {
 
     fn leftovers(&self) -> usize {
         fs::read_dir(self.temporary.path())
-            .expect("the folder can be listed")
+            .expect("the directory can be listed")
             .count()
     }
 }
@@ -182,16 +182,16 @@ async fn ctrl_c_stops_all_processes_and_deletes_temporary_data() {
 }
 
 #[test_support::test]
-async fn a_given_data_folder_is_kept_and_used_again() {
+async fn a_given_data_directory_is_kept_and_used_again() {
     let demo = Demo::prepare();
-    let folder = demo.temporary.path().join("kept");
-    let folder = folder.to_str().expect("UTF-8");
+    let directory = demo.temporary.path().join("kept");
+    let directory = directory.to_str().expect("UTF-8");
     for last in ["operation-2", "operation-4"] {
         let mut process = demo.start(&[
             "--nodes",
             "3",
             "--data-dir",
-            folder,
+            directory,
             "--operations",
             "2",
             "--interval",
@@ -270,12 +270,15 @@ fn command_line(process: u32) -> String {
 #[test_support::test]
 async fn a_process_that_keeps_failing_ends_the_demo() {
     let demo = Demo::prepare();
-    let folder = demo.temporary.path().join("kept");
-    fs::create_dir(&folder).expect("a new folder");
-    fs::write(folder.join("node2"), "not a folder").expect("a new file");
-    let folder = folder.to_str().expect("UTF-8");
-    let finished = demo.run(&["--nodes", "3", "--data-dir", folder]).await;
-    finished.expect(1, &["node2 (raft-node) ended unexpectedly: exit code 1", folder]);
+    let directory = demo.temporary.path().join("kept");
+    fs::create_dir(&directory).expect("a new directory");
+    fs::write(directory.join("node2"), "not a directory").expect("a new file");
+    let directory = directory.to_str().expect("UTF-8");
+    let finished = demo.run(&["--nodes", "3", "--data-dir", directory]).await;
+    finished.expect(
+        1,
+        &["node2 (raft-node) ended unexpectedly: exit code 1", directory],
+    );
     let text = finished.text();
     let restarts = text.matches("node2 ended: exit code 1; starting it again in 1 s");
     assert_eq!(restarts.count(), 2, "{text}");

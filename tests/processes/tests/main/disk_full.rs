@@ -55,7 +55,7 @@ async fn start_on(volume: &Volume) -> Cluster {
 async fn a_majority_with_full_disks_refuses_operations_and_recovers() {
     let volumes = Volume::mount_each(3, VOLUME_MEBIBYTES);
     let mut cluster = Cluster::start(Options {
-        volumes: volume::folders(&volumes),
+        volumes: volume::directories(&volumes),
         ..Options::quick()
     })
     .await;
@@ -183,7 +183,7 @@ async fn start_on_full_disks(kind: &str, mebibytes: u32) {
         .map(|node| (node, Volume::mount_file_system(kind, mebibytes)))
         .collect();
     let mut cluster = Cluster::start(Options {
-        volumes: volume::folders(&volumes),
+        volumes: volume::directories(&volumes),
         ..Options::quick()
             .of(3)
             .with_node_flags(&["--snapshot-every-operations", "10"])
@@ -225,11 +225,11 @@ fn files_on_a_full_btrfs_can_be_overwritten_and_replaced() {
     const OLD: FileName = FileName::named("old");
     const NEW: FileName = FileName::named("new");
     let volume = Volume::mount_file_system("btrfs", 256);
-    let folder = volume.path().join("data");
-    let mut disk = FileDisk::open(&folder).expect("it can be opened");
+    let directory = volume.path().join("data");
+    let mut disk = FileDisk::open(&directory).expect("it can be opened");
     let content: Vec<u8> = (0..1_u32 << 20).flat_map(u32::to_le_bytes).collect();
     // As an earlier version has created it.
-    std::fs::write(folder.join(OLD.to_string()), &content).expect("there is room");
+    std::fs::write(directory.join(OLD.to_string()), &content).expect("there is room");
     assert!(!disk.is_overwritten_in_place(OLD));
     disk.overwrite_in_place(OLD).expect("there is room");
     assert!(disk.is_overwritten_in_place(OLD));

@@ -12,11 +12,11 @@ use tonic::Code;
 
 const MEBIBYTE: u64 = 1 << 20;
 const VOLUME_MEBIBYTES: u32 = 64;
-/// Limit of a data folder. A snapshot is due after a 16th of the volume. A full log has three times that size, and half
+/// Limit of a data directory. A snapshot is due after a 16th of the volume. A full log has three times that size, and half
 /// as much again until all nodes know that it is full. Segments also have a 16th of the volume. The first and the last
 /// are not full, one is preallocated, and two are kept for reuse. And a quarter of the others may be empty, because a
 /// batch of up to 1 MiB is not split between segments.
-const FOLDER_BYTES_MAX: u64 = (6 + 5) * 4 * MEBIBYTE;
+const DIRECTORY_BYTES_MAX: u64 = (6 + 5) * 4 * MEBIBYTE;
 const OPERATION_BYTES: usize = 40 << 10;
 /// The number of operations in a batch of 8 MiB.
 const BATCH: usize = 200;
@@ -28,7 +28,7 @@ async fn start_on(volumes: &BTreeMap<u32, Volume>) -> Cluster {
     let nodes = u32::try_from(volumes.len()).expect("there are few volumes");
     let flags = ["--snapshot-every-operations", "1000000"];
     Cluster::start(Options {
-        volumes: volume::folders(volumes),
+        volumes: volume::directories(volumes),
         ..Options::quick().of(nodes).with_node_flags(&flags)
     })
     .await
@@ -36,14 +36,14 @@ async fn start_on(volumes: &BTreeMap<u32, Volume>) -> Cluster {
 
 fn assert_bounded(cluster: &mut Cluster) {
     for number in cluster.numbers() {
-        let node = cluster.node(number).folder().to_owned();
-        for folder in [node, cluster.replicator(number).folder().to_owned()] {
-            let bytes = volume::used(&folder);
+        let node = cluster.node(number).directory().to_owned();
+        for directory in [node, cluster.replicator(number).directory().to_owned()] {
+            let bytes = volume::used(&directory);
             assert!(
-                bytes <= FOLDER_BYTES_MAX,
-                "{} takes {bytes} bytes of at most {FOLDER_BYTES_MAX}: {:#?}",
-                folder.display(),
-                volume::files(&folder)
+                bytes <= DIRECTORY_BYTES_MAX,
+                "{} takes {bytes} bytes of at most {DIRECTORY_BYTES_MAX}: {:#?}",
+                directory.display(),
+                volume::files(&directory)
             );
         }
     }
@@ -61,10 +61,10 @@ fn lines(batch: usize) -> Vec<u8> {
     lines
 }
 
-/// Writes more than a disk can hold, and then kills all processes. Each folder stays within its limit, and all logs are
+/// Writes more than a disk can hold, and then kills all processes. Each directory stays within its limit, and all logs are
 /// equal.
 #[test_support::test]
-async fn folders_stay_small_when_more_is_written_than_a_disk_holds() {
+async fn directories_stay_small_when_more_is_written_than_a_disk_holds() {
     let volumes = Volume::mount_each(5, VOLUME_MEBIBYTES);
     let mut cluster = start_on(&volumes).await;
     for batch in 0..BATCHES {

@@ -86,7 +86,7 @@ impl Drop for Program {
 
 #[test_support::test]
 async fn verify_finds_a_state_machine_that_diverged_after_its_upgrade() {
-    let sockets = tempfile::tempdir().expect("a folder");
+    let sockets = tempfile::tempdir().expect("a directory");
     let states: Vec<State> = (0..NODES).map(|_| State::default()).collect();
     let start = |node: usize, is_upgraded, results_may_differ| {
         let summer = Summer {

@@ -82,8 +82,8 @@ async fn explain_tells_paused_and_killed_members_apart() {
 
 #[test_support::test]
 async fn explain_finds_operations_that_are_not_executed() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let repaired = folder.path().join("repaired");
+    let directory = tempfile::tempdir().expect("a directory");
+    let repaired = directory.path().join("repaired");
     // Operation 2 fails on node 2 until the file exists, and operation 4 is given up everywhere.
     let script = format!(
         "case $RAFTLOG_INDEX in 2) [ $RAFTLOG_NODE != 2 ] || [ -e '{}' ];; 4) exit 65;; esac || {{ echo no account >&2; exit 1; }}",
@@ -113,7 +113,7 @@ async fn explain_finds_operations_that_are_not_executed() {
     assert!(stuck.to_string().contains("no account"), "{stuck}");
     let waiting = &stuck["operation"]["not_executed"];
     assert!(waiting.to_string().contains("no account"), "{stuck}");
-    std::fs::write(&repaired, "").expect("the folder is writable");
+    std::fs::write(&repaired, "").expect("the directory is writable");
     cluster.wait_until_executed(3).await;
     let executed = explained(&cluster, &["3"], &[]).await;
     assert_eq!(executed["operation"]["state"], "executed", "{executed}");
@@ -134,7 +134,7 @@ async fn explain_finds_operations_that_are_not_executed() {
     explained(&cluster, &[], &[]).await;
 
     cluster.raftctl(&["submit", "fourth"]).await.expect(0, &[]);
-    let letters = cluster.replicator(1).folder().display().to_string();
+    let letters = cluster.replicator(1).directory().display().to_string();
     let arguments = ["4", "--dead-letters", &letters];
     let skipped = explained(&cluster, &arguments, &["skipped", "skipped", "skipped"]).await;
     assert_eq!(skipped["operation"]["state"], "skipped", "{skipped}");
@@ -189,7 +189,7 @@ async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_membe
         &explained(&cluster, &[], &["not-running"]).await,
         &["Node 3 at", "no other voter may fail"],
     );
-    cluster.node(3).delete_folder();
+    cluster.node(3).delete_directory();
     cluster.node(3).start();
     says(
         &explained(&cluster, &[], &["data-lost"]).await,
@@ -251,8 +251,8 @@ async fn explain_says_that_a_write_waits_for_a_stalled_disk() {
 
 #[test_support::test]
 async fn explain_names_failing_snapshots_and_a_full_log() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (cluster, _) = failing_snapshots::start(folder.path()).await;
+    let directory = tempfile::tempdir().expect("a directory");
+    let (cluster, _) = failing_snapshots::start(directory.path()).await;
     for _ in 0..10 {
         cluster
             .submit(1, vec![b'x'; 512 << 10])
@@ -318,8 +318,8 @@ async fn explain_names_a_slow_executor() {
 
 #[test_support::test]
 async fn explain_names_mistakes_with_tls_and_access_rules() {
-    let folder = tempfile::tempdir().expect("a folder");
-    let (options, certificates) = situations::secured(folder.path(), "{peers: require, clients: require}");
+    let directory = tempfile::tempdir().expect("a directory");
+    let (options, certificates) = situations::secured(directory.path(), "{peers: require, clients: require}");
     let cluster = Cluster::start(options).await;
     let [right, wrong] =
         ["peer-ca.crt", "client-ca.crt"].map(|name| certificates.path(name).display().to_string());

@@ -55,8 +55,8 @@ async fn json_status(cluster: &Cluster) -> Result<Value, String> {
 }
 
 /// Starts a single node whose snapshots fail until the returned flag is set.
-pub(crate) async fn start(folder: &Path) -> (Cluster, Arc<AtomicBool>) {
-    let socket = folder.join("machine");
+pub(crate) async fn start(directory: &Path) -> (Cluster, Arc<AtomicBool>) {
+    let socket = directory.join("machine");
     let mut options = Options::quick()
         .of(1)
         .with_node_flags(&["--snapshot-every-bytes", "4MiB"]);
@@ -85,8 +85,8 @@ pub(crate) async fn fill_log(cluster: &Cluster) -> tonic::Status {
 
 #[test_support::test]
 async fn failing_snapshots_are_reported_until_they_succeed() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let (cluster, has_room) = start(folder.path()).await;
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let (cluster, has_room) = start(directory.path()).await;
     let refused = fill_log(&cluster).await;
     assert_eq!(
         reason_of(&refused).as_deref(),

@@ -7,8 +7,8 @@ use std::fs;
 use std::path::Path;
 
 /// Replaces the records and the last state in the log of a stopped program.
-pub(crate) fn rewrite<R: Record>(folder: &Path, change: impl FnOnce(&mut Vec<R>, &mut Bytes)) {
-    let mut disk = FileDisk::open(folder).expect("the folder is not in use");
+pub(crate) fn rewrite<R: Record>(directory: &Path, change: impl FnOnce(&mut Vec<R>, &mut Bytes)) {
+    let mut disk = FileDisk::open(directory).expect("the directory is not in use");
     let identity = Identity::load(&mut disk)
         .expect("the identity can be read")
         .expect("there is an identity");
@@ -24,8 +24,8 @@ pub(crate) fn rewrite<R: Record>(folder: &Path, change: impl FnOnce(&mut Vec<R>,
     });
     opened.expect("the log is sound");
     change(&mut records, &mut state);
-    for file in fs::read_dir(folder).expect("the folder can be listed") {
-        let file = file.expect("the folder can be listed");
+    for file in fs::read_dir(directory).expect("the directory can be listed") {
+        let file = file.expect("the directory can be listed");
         if file.file_name().to_string_lossy().starts_with("log-") {
             fs::remove_file(file.path()).expect("a segment can be removed");
         }

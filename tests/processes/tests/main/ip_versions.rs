@@ -49,10 +49,13 @@ impl Machine {
 async fn programs_work_with_their_defaults_where_one_version_of_ip_is_missing() {
     for (missing, own) in [("127.0.0.1/8", "[::1]"), ("::1/128", "127.0.0.1")] {
         let machine = Machine::without(missing);
-        let folder = tempfile::tempdir().expect("cannot make a temporary folder");
-        let folder = folder.path().display();
-        let _replicator = machine.start("raft-replicator", &format!("--id 1 --data-dir {folder}/q4node1"));
-        let flags = format!("--id 1 --peer 1={own}:5001 --data-dir {folder}/node1");
+        let directory = tempfile::tempdir().expect("cannot make a temporary directory");
+        let directory = directory.path().display();
+        let _replicator = machine.start(
+            "raft-replicator",
+            &format!("--id 1 --data-dir {directory}/q4node1"),
+        );
+        let flags = format!("--id 1 --peer 1={own}:5001 --data-dir {directory}/node1");
         let _node = machine.start("raft-node", &flags);
         machine
             .raftctl("submit --wait-for executed --timeout 60s hello")

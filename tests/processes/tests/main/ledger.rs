@@ -38,7 +38,7 @@ enum Victim {
     Pod(u32),
     AllLedgers,
     Everything,
-    /// A ledger that also loses its folder.
+    /// A ledger that also loses its directory.
     LedgerWithData(u32),
 }
 
@@ -133,7 +133,7 @@ impl Ledgers {
         kill_together(programs).await;
         kill_together(self.cluster.replicators_of(&replicators)).await;
         if let Victim::LedgerWithData(node) = victim {
-            self.machines.of(node).delete_folder();
+            self.machines.of(node).delete_directory();
         }
         sleep(away).await;
         for node in 1..=NODES {

@@ -49,7 +49,7 @@ async fn members_are_added_removed_and_replaced_under_load() {
 
     let lost = cluster.others(&[first, second])[0];
     cluster.node(lost).kill().await;
-    cluster.node(lost).delete_folder();
+    cluster.node(lost).delete_directory();
     cluster.node(lost).start();
     cluster.wait_until_unready(lost, &["does not list member"]).await;
     let lost_number = lost.to_string();
@@ -80,7 +80,7 @@ async fn members_are_added_removed_and_replaced_under_load() {
     assert_ne!(cluster.status(first).await.expect("it runs").member_id, before);
     let aside = cluster
         .node(first)
-        .folder()
+        .directory()
         .join(format!("removed-{before:016x}"));
     assert!(aside.join("identity").is_file(), "nothing is deleted");
     let again = format!("127.0.0.1:{}", cluster.port(first));
@@ -137,7 +137,10 @@ async fn a_member_removed_while_it_was_down_returns_as_a_new_member() {
     cluster.node(away).start();
     cluster.wait_until_unready(away, &["does not list member"]).await;
     assert_ne!(cluster.status(away).await.expect("it runs").member_id, before);
-    let aside = cluster.node(away).folder().join(format!("removed-{before:016x}"));
+    let aside = cluster
+        .node(away)
+        .directory()
+        .join(format!("removed-{before:016x}"));
     assert!(aside.join("identity").is_file(), "nothing is deleted");
     let address = format!("127.0.0.1:{}", cluster.port(away));
     cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);

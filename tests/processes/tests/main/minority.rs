@@ -9,9 +9,9 @@ use crate::forged;
 
 /// Changes an operation in the log of a stopped node, and all later running hashes and checksums to match, so that the
 /// node itself cannot detect it. Returns the last running hash.
-fn forge(folder: &Path, index: u64) -> u64 {
+fn forge(directory: &Path, index: u64) -> u64 {
     let mut last = 0;
-    forged::rewrite(folder, |entries: &mut Vec<Entry>, _| {
+    forged::rewrite(directory, |entries: &mut Vec<Entry>, _| {
         let mut replicated_state = ReplicatedState::default();
         for entry in entries.iter_mut() {
             let mut payload = entry.payload.clone();
@@ -41,22 +41,22 @@ async fn a_node_with_a_different_log_stops_and_rejoins_by_replacement() {
     submit(&cluster, 1..=40).await;
     cluster.settled_logs(&cluster.numbers()).await;
     let leader = cluster.leader().await;
-    let damaged = cluster.others(&[leader])[0];
-    let healthy = cluster.others(&[damaged]);
+    let corrupt = cluster.others(&[leader])[0];
+    let healthy = cluster.others(&[corrupt]);
     for more in [false, true] {
         // In the second round, operations are written while the node is down.
-        cluster.node(damaged).terminate().await;
-        let forged = forge(cluster.node(damaged).folder(), 17);
+        cluster.node(corrupt).terminate().await;
+        let forged = forge(cluster.node(corrupt).directory(), 17);
         if more {
             submit(&cluster, 41..=80).await;
         }
         let right = cluster.status(leader).await.expect("it runs");
-        cluster.node(damaged).start();
-        let ended = cluster.node(damaged).process().wait().await;
+        cluster.node(corrupt).start();
+        let ended = cluster.node(corrupt).process().wait().await;
         assert_eq!(ended.code(), Some(1));
-        let said = cluster.node(damaged).process().stderr();
+        let said = cluster.node(corrupt).process().stderr();
         let line = said.last().expect("it prints the reason");
-        let replace = format!("raftctl member replace {damaged}");
+        let replace = format!("raftctl member replace {corrupt}");
         for part in [
             "up to index 40",
             "running hash",
@@ -72,13 +72,13 @@ async fn a_node_with_a_different_log_stops_and_rejoins_by_replacement() {
         cluster.wait_until_nodes_are_ready(&healthy).await;
     }
 
-    cluster.node(damaged).delete_folder();
-    cluster.node(damaged).start();
+    cluster.node(corrupt).delete_directory();
+    cluster.node(corrupt).start();
     cluster
-        .wait_until_unready(damaged, &["does not list member"])
+        .wait_until_unready(corrupt, &["does not list member"])
         .await;
     let replaced = cluster
-        .raftctl(&["member", "replace", &damaged.to_string()])
+        .raftctl(&["member", "replace", &corrupt.to_string()])
         .await;
     replaced.expect(0, &[]);
     cluster.wait_until_ready().await;

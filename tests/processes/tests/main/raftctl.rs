@@ -98,8 +98,8 @@ async fn raftctl_submits_reads_and_reports() {
 async fn check_resumed_watches(cluster: &Cluster, json: &str) {
     let last: Value = serde_json::from_str(json.lines().last().expect("a line")).expect("it is JSON");
     let token = last["resume_token"].as_str().expect("the last line has a token");
-    let folder = tempfile::tempdir().expect("a folder");
-    let file = folder.path().join("cursor").display().to_string();
+    let directory = tempfile::tempdir().expect("a directory");
+    let file = directory.path().join("cursor").display().to_string();
     let watch = |more: [&str; 2]| {
         let arguments = [&["-o", "raw", "watch"][..], &more].concat();
         let arguments: Vec<String> = arguments.into_iter().map(str::to_owned).collect();
@@ -141,7 +141,7 @@ async fn a_saved_address_leads_to_all_members_and_replicators() {
     let other = Cluster::start(Options::quick().of(1)).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
-    let config = cluster.folder().join("saved/clusters.json");
+    let config = cluster.directory().join("saved/clusters.json");
     let config = format!("RAFTCTL_CONFIG={}", config.display());
     let raftctl = async |arguments: &[&str]| {
         let program = binaries::path("raftctl").display().to_string();
@@ -279,8 +279,8 @@ async fn saved_files_are_submitted_as_their_text() {
     submit(&["-", "--wait-for", "executed"], b"")
         .await
         .expect(2, &["--wait-for"]);
-    let file = cluster.folder().join("operation").display().to_string();
-    std::fs::write(&file, "two\nlines\n").expect("the folder can be written");
+    let file = cluster.directory().join("operation").display().to_string();
+    std::fs::write(&file, "two\nlines\n").expect("the directory can be written");
     submit(&["--file", &file], b"").await.expect(0, &[]);
     submit(&["--file", "/no/such/file"], b"")
         .await

@@ -56,8 +56,8 @@ async fn a_file_is_submitted_once_while_leaders_are_killed() {
     const LINES: u64 = 30_000;
     let mut cluster = Cluster::start(Options::quick()).await;
     let lines: Vec<String> = (1..=LINES).map(|line| format!("line {line}")).collect();
-    let input = cluster.folder().join("input");
-    fs::write(&input, lines.join("\n")).expect("the temporary folder can be written");
+    let input = cluster.directory().join("input");
+    fs::write(&input, lines.join("\n")).expect("the temporary directory can be written");
     let mut submit = cluster.start_raftctl_reading("submit", &["submit", "--stdin"], &input);
     let mut killed = 0;
     while submit.is_running() {

@@ -11,15 +11,15 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-async fn recover(folder: &Path, more: &[&str]) -> Finished {
-    let folder = folder.display().to_string();
-    let arguments = [&["recover", "--data-dir", &folder][..], more].concat();
+async fn recover(directory: &Path, more: &[&str]) -> Finished {
+    let directory = directory.display().to_string();
+    let arguments = [&["recover", "--data-dir", &directory][..], more].concat();
     process::run(binaries::path("raft-node"), &arguments, b"").await
 }
 
-/// Returns the term and the index of a folder's last entry, as `recover` prints them.
-async fn last_entry(folder: &Path) -> (u64, u64) {
-    let told = recover(folder, &["--as-single-voter"]).await;
+/// Returns the term and the index of a directory's last entry, as `recover` prints them.
+async fn last_entry(directory: &Path) -> (u64, u64) {
+    let told = recover(directory, &["--as-single-voter"]).await;
     let text = told.expect(2, &["left as it is", "--yes"]).text();
     let place = text
         .split("the last entry is ")
@@ -47,21 +47,21 @@ async fn a_survivor_recovers_the_cluster_after_the_loss_of_a_majority() {
     for &node in &lost {
         cluster.node(node).kill().await;
     }
-    let running = recover(cluster.node(left[0]).folder(), &["--as-single-voter", "--yes"]).await;
+    let running = recover(cluster.node(left[0]).directory(), &["--as-single-voter", "--yes"]).await;
     running.expect(1, &["is in use by process"]);
     for node in left {
         cluster.node(node).kill().await;
     }
     let places = [
-        last_entry(cluster.node(left[0]).folder()).await,
-        last_entry(cluster.node(left[1]).folder()).await,
+        last_entry(cluster.node(left[0]).directory()).await,
+        last_entry(cluster.node(left[1]).directory()).await,
     ];
     let survivor = if places[0] >= places[1] { left[0] } else { left[1] };
-    let folder = cluster.node(survivor).folder().to_owned();
-    recover(&folder, &[]).await.expect(2, &["--as-single-voter"]);
-    let file = cluster.folder().join("report.json");
+    let directory = cluster.node(survivor).directory().to_owned();
+    recover(&directory, &[]).await.expect(2, &["--as-single-voter"]);
+    let file = cluster.directory().join("report.json");
     let report = format!("--report={}", file.display());
-    let reported = recover(&folder, &["--as-single-voter", "--dry-run", &report]).await;
+    let reported = recover(&directory, &["--as-single-voter", "--dry-run", &report]).await;
     let text = reported.expect(0, &[]).text();
     let report: serde_json::Value = serde_json::from_slice(&std::fs::read(file).unwrap()).unwrap();
     let last = format!(
@@ -76,7 +76,7 @@ async fn a_survivor_recovers_the_cluster_after_the_loss_of_a_majority() {
         text.contains("May be lost") && text.contains("Nothing was changed"),
         "{text}"
     );
-    let done = recover(&folder, &["--as-single-voter", "--yes"]).await;
+    let done = recover(&directory, &["--as-single-voter", "--yes"]).await;
     let text = done.expect(0, &[]).text();
     for words in [
         "May be lost",
@@ -97,7 +97,7 @@ async fn a_survivor_recovers_the_cluster_after_the_loss_of_a_majority() {
     assert_eq!(first.index, status.commit_index + 1, "operation indexes continue");
 
     for node in cluster.others(&[survivor]) {
-        cluster.node(node).delete_folder();
+        cluster.node(node).delete_directory();
         cluster.node(node).start();
         cluster.wait_until_unready(node, &["does not list member"]).await;
         let address = format!("127.0.0.1:{}", cluster.port(node));
@@ -135,14 +135,14 @@ async fn a_survivor_recovers_the_cluster_after_the_loss_of_a_majority() {
 /// Replaces `to` by a copy of the files in `from`.
 fn copy(from: &Path, to: &Path) {
     let _ = fs::remove_dir_all(to);
-    fs::create_dir_all(to).expect("a folder can be made");
-    for entry in fs::read_dir(from).expect("a folder can be read") {
+    fs::create_dir_all(to).expect("a directory can be made");
+    for entry in fs::read_dir(from).expect("a directory can be read") {
         let entry = entry.expect("an entry");
         fs::copy(entry.path(), to.join(entry.file_name())).expect("a file can be copied");
     }
 }
 
-/// After a kill at any moment, `recover` has left either the folder of the old member or that of the new member, and
+/// After a kill at any moment, `recover` has left either the directory of the old member or that of the new member, and
 /// another `recover` completes it.
 #[test_support::test]
 async fn a_killed_recover_can_be_repeated() {
@@ -154,24 +154,24 @@ async fn a_killed_recover_can_be_repeated() {
     let before = cluster.status(1).await.expect("it runs").cluster_id;
     cluster.settled_logs(&[1, 2, 3]).await;
     cluster.kill_all().await;
-    let folder = cluster.node(1).folder().to_owned();
-    let pristine = cluster.folder().join("pristine");
-    copy(&folder, &pristine);
-    let place = folder.display().to_string();
+    let directory = cluster.node(1).directory().to_owned();
+    let pristine = cluster.directory().join("pristine");
+    copy(&directory, &pristine);
+    let place = directory.display().to_string();
     let arguments = ["recover", "--data-dir", &place, "--as-single-voter", "--yes"];
     let mut seen = [0, 0];
     for round in 0..12 {
-        copy(&pristine, &folder);
+        copy(&pristine, &directory);
         let mut killed = Process::spawn("recover", binaries::path("raft-node"), &arguments);
         tokio::time::sleep(Duration::from_micros(random.random_range(0..60_000))).await;
         killed.kill().await;
-        let identity = fs::read_to_string(folder.join("identity")).expect("it has an identity");
+        let identity = fs::read_to_string(directory.join("identity")).expect("it has an identity");
         let is_recovered = identity.contains("recovered = ");
         seen[usize::from(is_recovered)] += 1;
-        // In every other round, `recover` runs again, which completes it. Otherwise the node starts with the folder as
+        // In every other round, `recover` runs again, which completes it. Otherwise the node starts with the directory as
         // it is.
         if round % 2 == 0 {
-            let again = recover(&folder, &["--as-single-voter", "--yes"]).await;
+            let again = recover(&directory, &["--as-single-voter", "--yes"]).await;
             let text = again.expect(0, &[]).text();
             assert_eq!(text.contains("was recovered already"), is_recovered, "{text}");
         }

@@ -38,7 +38,7 @@ async fn a_restarted_replicator_catches_up() {
 
 /// The loss of the leader's replicator causes no election.
 #[test_support::test]
-async fn the_leaders_replicator_starts_again_without_its_folder() {
+async fn the_leaders_replicator_starts_again_without_its_directory() {
     let mut cluster = Cluster::start(Options::quick()).await;
     let load = cluster.load("amnesia", 16, 8);
     load.wait_for_acknowledgements(300).await;
@@ -52,7 +52,7 @@ async fn the_leaders_replicator_starts_again_without_its_folder() {
         (before.node, before.term),
         "there was no election"
     );
-    cluster.replicator(before.node).delete_folder();
+    cluster.replicator(before.node).delete_directory();
     cluster.replicator(before.node).start();
     cluster.wait_until_ready().await;
     let history = load.stop().await;

@@ -53,7 +53,7 @@ fn executed(cluster: &mut Cluster, node: u32) -> Vec<u64> {
 }
 
 #[test_support::test]
-async fn a_replicator_without_its_folder_is_restored_from_a_snapshot() {
+async fn a_replicator_without_its_directory_is_restored_from_a_snapshot() {
     let mut cluster = start().await;
     // A node that lags behind by two snapshots starts from its leader's snapshot, and so does its replicator. On a busy
     // machine, no replicator would have the complete log in the end. So the test waits after each batch.
@@ -63,7 +63,7 @@ async fn a_replicator_without_its_folder_is_restored_from_a_snapshot() {
     }
     first_index_beyond(&cluster, 1, 1).await;
     cluster.replicator(1).kill().await;
-    cluster.replicator(1).delete_folder();
+    cluster.replicator(1).delete_directory();
     cluster.replicator(1).start();
     let restored = |line: &str| line.starts_with("Node 1 restored its replicator from a snapshot at index ");
     let line = cluster

@@ -164,16 +164,16 @@ struct Pod {
     ports: Ports,
     node: Process,
     replicator: Process,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 impl Pod {
     /// Starts a node and its replicator with these additional variables.
     async fn start(node: &[(&str, &str)], replicator: &[(&str, &str)]) -> Self {
         let ports = Ports::claim();
-        let folder = tempfile::tempdir().expect("cannot make a temporary folder");
+        let directory = tempfile::tempdir().expect("cannot make a temporary directory");
         let local = |offset| format!("127.0.0.1:{}", ports.at(offset));
-        let place = |name| folder.path().join(name).display().to_string();
+        let place = |name| directory.path().join(name).display().to_string();
         let (data, http, listen) = (place("q4node1"), local(1), local(2));
         let defaults = [
             ("RAFT_ID", "1"),
@@ -200,7 +200,7 @@ impl Pod {
             ports,
             node,
             replicator,
-            _folder: folder,
+            _directory: directory,
         };
         eventually("the pod to be ready", async || {
             assert!(
@@ -250,8 +250,8 @@ async fn environment_variables_can_replace_flags() {
 /// As on Kubernetes, the Replicator service is on a socket inside the pod, and not on the port for clients.
 #[test_support::test]
 async fn a_unix_socket_connects_node_and_replicator() {
-    let folder = tempfile::tempdir().expect("cannot make a temporary folder");
-    let url = format!("unix://{}", folder.path().join("replicate.sock").display());
+    let directory = tempfile::tempdir().expect("cannot make a temporary directory");
+    let url = format!("unix://{}", directory.path().join("replicate.sock").display());
     let mut pod = Pod::start(&[("RAFT_REPLICATOR", &url)], &[("REPLICATE_LISTEN", &url)]).await;
     pod.executes_an_operation().await;
     let mut client = ReplicatorClient::new(api::channel(pod.ports.at(2)));

@@ -8,8 +8,8 @@ use std::time::SystemTime;
 
 #[test_support::test]
 async fn nodes_start_with_a_wrong_certificate_if_the_next_is_good() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let certificates = Certificates::create(&folder.path().join("certificates"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let certificates = Certificates::create(&directory.path().join("certificates"));
     certificates.client("other", SystemTime::now());
     let read = |name: &str| fs::read_to_string(certificates.path(name)).expect("the file exists");
     certificates.write("own.crt", &read("peer.crt"));

@@ -45,9 +45,9 @@ pub(crate) async fn with_backlog(nodes: u32, operations: usize) -> Cluster {
     cluster
 }
 
-/// The options of a single node with certificates, and with this content of `access.yaml` in the folder.
-pub(crate) fn secured(folder: &Path, access: &str) -> (Options, Certificates) {
-    let certificates = Certificates::create(folder);
+/// The options of a single node with certificates, and with this content of `access.yaml` in the directory.
+pub(crate) fn secured(directory: &Path, access: &str) -> (Options, Certificates) {
+    let certificates = Certificates::create(directory);
     certificates.write("access.yaml", access);
     let access = certificates.path("access.yaml").display().to_string();
     let mut options = Options::quick().of(1).with_node_flags(&["--access", &access]);

@@ -28,8 +28,8 @@ async fn a_replaced_member_starts_from_a_snapshot() {
     let (lost, other) = (cluster.others(&[leader])[0], cluster.others(&[leader])[1]);
     cluster.node(lost).kill().await;
     cluster.replicator(lost).kill().await;
-    cluster.node(lost).delete_folder();
-    cluster.replicator(lost).delete_folder();
+    cluster.node(lost).delete_directory();
+    cluster.replicator(lost).delete_directory();
     cluster.start_all();
     cluster.wait_until_unready(lost, &["does not list member"]).await;
     let replaced = cluster.raftctl(&["member", "replace", &lost.to_string()]).await;

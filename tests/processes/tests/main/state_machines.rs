@@ -120,10 +120,10 @@ async fn a_pod_without_data_is_restored_from_a_snapshot() {
     // The store alone, then the store with its replicator.
     for with_replicator in [false, true] {
         stores.store(1).kill().await;
-        stores.store(1).delete_folder();
+        stores.store(1).delete_directory();
         if with_replicator {
             stores.cluster.replicator(1).kill().await;
-            stores.cluster.replicator(1).delete_folder();
+            stores.cluster.replicator(1).delete_directory();
             stores.cluster.replicator(1).start();
         }
         stores.store(1).start();

@@ -59,7 +59,7 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
     assert_eq!(processes::history::check(&history, &logs), Ok(()));
 }
 
-/// The earlier version exits at once with an error, and leaves the folder as it is.
+/// The earlier version exits at once with an error, and leaves the directory as it is.
 async fn refuses_to_go_back(cluster: &mut Cluster, node: u32) {
     cluster.node(node).terminate().await;
     cluster.node(node).install(EARLIER);
@@ -67,11 +67,11 @@ async fn refuses_to_go_back(cluster: &mut Cluster, node: u32) {
     let ended = cluster.node(node).process().wait().await;
     assert_eq!(ended.code(), Some(1));
     let said = cluster.node(node).process().stderr().join("\n");
-    let folder = cluster.node(node).folder().display().to_string();
+    let directory = cluster.node(node).directory().display().to_string();
     assert_eq!(
         said,
         format!(
-            "raft-node: cannot use data folder {folder}: the cluster is at feature level 2, which cannot be lowered, and this \
+            "raft-node: cannot use data directory {directory}: the cluster is at feature level 2, which cannot be lowered, and this \
              version supports level 1: run a version that supports level 2"
         )
     );

@@ -16,8 +16,8 @@ const PLACES: usize = 17;
 
 /// Changes an operation in the log of a stopped replicator, and all later running hashes and checksums to match, so
 /// that the replicator itself cannot detect it.
-fn forge(folder: &Path, index: u64) {
-    forged::rewrite(folder, |operations: &mut Vec<OperationRecord>, state| {
+fn forge(directory: &Path, index: u64) {
+    forged::rewrite(directory, |operations: &mut Vec<OperationRecord>, state| {
         let mut hash = 0;
         for OperationRecord(operation) in operations.iter_mut() {
             if operation.index == index {
@@ -80,7 +80,7 @@ async fn verify_reports_the_first_different_operation() {
 
     // A graceful stop records the commit index. The node would replace operations that are not known to be committed.
     cluster.replicator(3).terminate().await;
-    forge(cluster.replicator(3).folder(), FORGED);
+    forge(cluster.replicator(3).directory(), FORGED);
     cluster.replicator(3).start();
     cluster.wait_until_unready(3, &["q4node3 is not connected"]).await;
     cluster.wait_until_nodes_are_ready(&[1, 2]).await;
@@ -115,7 +115,7 @@ async fn verify_reports_the_first_different_operation() {
     assert_eq!(told["differences"][0]["sides"][1]["nodes"][0], 3, "{told}");
 
     cluster.replicator(3).kill().await;
-    cluster.replicator(3).delete_folder();
+    cluster.replicator(3).delete_directory();
     cluster.replicator(3).start();
     cluster.wait_until_ready().await;
     cluster.settled_logs(&cluster.numbers()).await;

@@ -39,7 +39,7 @@ pub(crate) enum Fault {
     FreezeMachines(Group),
     /// The disks of these pods are full.
     FullDisks(Group),
-    /// This node, its replicator and its state machine are killed and lose their folders. The node returns as a new
+    /// This node, its replicator and its state machine are killed and lose their directories. The node returns as a new
     /// member, by `member replace`.
     LosePod(u32),
 }

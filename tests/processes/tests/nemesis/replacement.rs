@@ -1,4 +1,4 @@
-//! Replaces a pod that lost its folders, while other faults occur. It repeats `raftctl member replace` until it
+//! Replaces a pod that lost its directories, while other faults occur. It repeats `raftctl member replace` until it
 //! succeeds, as a user would.
 
 use processes::cluster::Cluster;

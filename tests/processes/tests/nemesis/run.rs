@@ -123,7 +123,7 @@ impl Run {
             ..Options::quick().with_node_flags(&flags)
         };
         // Members of the other cluster connect without TLS.
-        let certificates = tempfile::tempdir().expect("a temporary folder");
+        let certificates = tempfile::tempdir().expect("a temporary directory");
         if executor == Executor::Log {
             let hosts = options.hosts.values();
             let names = hosts.flat_map(|host| [host.address, host.peer_address]);
@@ -421,8 +421,8 @@ impl Run {
 }
 
 fn wipe(network: &Network, node: u32, program: &mut Program) {
-    let folder = network.from_outside(node, program.folder());
-    program.delete_folder_at(&folder);
+    let directory = network.from_outside(node, program.directory());
+    program.delete_directory_at(&directory);
 }
 
 fn signal(programs: Vec<&mut Program>, signal: Signal) {

@@ -41,8 +41,8 @@ struct Flags {
     /// Mean time between concurrent operations
     #[arg(long, value_name = "DURATION", default_value = "10ms", value_parser = humantime::parse_duration)]
     every: Duration,
-    /// Folder for the results
-    #[arg(long, value_name = "FOLDER", default_value = "target/wan")]
+    /// Directory for the results
+    #[arg(long, value_name = "DIRECTORY", default_value = "target/wan")]
     output: PathBuf,
 }
 
@@ -120,13 +120,13 @@ fn measure(flags: &Flags, members: NodeNumber, leader: NodeNumber) -> Result<Row
     })
 }
 
-fn write(folder: &Path, name: &str, text: &str) -> Result<(), String> {
-    let path = folder.join(name);
-    fs::create_dir_all(folder)
+fn write(directory: &Path, name: &str, text: &str) -> Result<(), String> {
+    let path = directory.join(name);
+    fs::create_dir_all(directory)
         .and_then(|()| fs::write(&path, text))
         .map_err(|error| {
             format!(
-                "cannot write {}: {error}; choose a folder with --output",
+                "cannot write {}: {error}; choose a directory with --output",
                 path.display()
             )
         })

@@ -243,7 +243,7 @@ impl Cluster {
         }
     }
 
-    /// Restarts a removed node with an empty folder. `version` is the configuration that removed it.
+    /// Restarts a removed node with an empty directory. `version` is the configuration that removed it.
     pub(super) fn moves_aside(&mut self, number: NodeNumber, version: LogIndex) {
         self.judge_removal(number, version);
         self.count(Seen::MovedAside);

@@ -70,7 +70,7 @@ pub struct Cluster {
     formed: Option<ClusterId>,
     /// The initial members.
     bootstrap: Vec<Member>,
-    /// Members whose disk was lost or damaged. The others must be able to continue without them.
+    /// Members whose disk was lost or corrupt. The others must be able to continue without them.
     lost: BTreeSet<MemberId>,
     clients: Vec<Client>,
     callers: Callers,

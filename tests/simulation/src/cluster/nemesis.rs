@@ -11,7 +11,7 @@ use rand::seq::SliceRandom as _;
 use super::Cluster;
 use super::processes::Process;
 use crate::coverage::Seen;
-use crate::disk::Damage;
+use crate::disk::Corruption;
 use crate::fault::Fault;
 use crate::happening::{Happening, Target};
 
@@ -345,7 +345,7 @@ impl Cluster {
         self.count(Seen::LogLost);
         self.power_fails(number);
         let disk = &mut self.pod(number).node_disk;
-        disk.damage(Damage::Evident);
+        disk.corrupt(Corruption::Evident);
         for file in disk.content.names() {
             if file.to_string().starts_with("log-") {
                 disk.content.remove(file);

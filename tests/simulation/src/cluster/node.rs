@@ -539,10 +539,10 @@ impl Cluster {
         if self.pods[&number].forged.is_some() && why.contains("raftctl member replace") {
             self.count(Seen::MinorityStopped);
             self.kill_node(number, false);
-            return self.give_up_folder(number);
+            return self.give_up_directory(number);
         }
         let disk = &self.pods[&number].node_disk;
-        if disk.has_failed || disk.is_damaged() {
+        if disk.has_failed || disk.is_corrupt() {
             self.count(Seen::NodeStopped);
             self.kill_node(number, false);
             self.start_one_soon(number, Process::Node, Duration::from_secs(5));

@@ -17,7 +17,7 @@ use super::observe::observe_restart;
 use super::replicator::malformed_message;
 use super::{Cluster, violation};
 use crate::coverage::Seen;
-use crate::disk::Damage;
+use crate::disk::Corruption;
 use crate::happening::{Happening, Target};
 use crate::pod::{NodeProcess, Stream};
 
@@ -58,7 +58,7 @@ impl Cluster {
         let config = self.node_config(number);
         let random = ChaCha8Rng::from_rng(&mut self.random);
         let pod = self.pod(number);
-        let damage = pod.node_disk.damage;
+        let corruption = pod.node_disk.corruption;
         let forged = pod.forged.is_some();
         match Node::open(config, &mut pod.node_disk.content, now, random) {
             Ok(node) => {
@@ -93,10 +93,10 @@ impl Cluster {
                 self.members.insert(member, number);
                 let supports = self.pods[&number].supports;
                 self.invariants.runs_version(member, supports);
-                let is_aware = match damage {
-                    Damage::None => false,
-                    Damage::Evident => suspect,
-                    Damage::LooksUnwritten => true,
+                let is_aware = match corruption {
+                    Corruption::None => false,
+                    Corruption::Evident => suspect,
+                    Corruption::LooksUnwritten => true,
                 };
                 if self.pods[&number].forged.is_none() {
                     self.node_restarted(number, is_aware);
@@ -105,11 +105,13 @@ impl Cluster {
                 self.crash_again(number);
             }
             Err(error) if self.is_too_old(number, &error.to_string()) => {
-                self.tell(|| format!("node {number} refuses its folder: {error}"));
+                self.tell(|| format!("node {number} refuses its directory: {error}"));
                 self.upgrade_soon(number);
             }
             // A forged log may contradict a snapshot.
-            Err(error) if damage > Damage::None || forged => self.node_refused(number, &error.to_string()),
+            Err(error) if corruption > Corruption::None || forged => {
+                self.node_refused(number, &error.to_string())
+            }
             Err(error) => self.could_not_start(number, Process::Node, &error.to_string()),
         }
     }
@@ -151,7 +153,7 @@ impl Cluster {
         }
     }
 
-    /// Whether `why` is the error of a node whose version is too old for its cluster or its folder.
+    /// Whether `why` is the error of a node whose version is too old for its cluster or its directory.
     pub(super) fn is_too_old(&mut self, number: NodeNumber, why: &str) -> bool {
         let supports = self.pods[&number].supports;
         let refusal = supports.check(FeatureLevel::REHEARSED).err();
@@ -180,12 +182,12 @@ impl Cluster {
 
     fn node_refused(&mut self, number: NodeNumber, why: &str) {
         self.count(Seen::NodeRefused);
-        self.tell(|| format!("node {number} refuses its folder: {why}"));
-        self.give_up_folder(number);
+        self.tell(|| format!("node {number} refuses its directory: {why}"));
+        self.give_up_directory(number);
     }
 
-    /// Replaces a damaged folder with an empty folder, or leaves the pod stopped.
-    pub(super) fn give_up_folder(&mut self, number: NodeNumber) {
+    /// Replaces a corrupt directory with an empty directory, or leaves the pod stopped.
+    pub(super) fn give_up_directory(&mut self, number: NodeNumber) {
         if self.random.random_bool(0.5) && !self.has_healed() {
             self.wipe_node(number);
             self.start_one_soon(number, Process::Node, Duration::from_secs(30));
@@ -232,7 +234,7 @@ impl Cluster {
             trailing_bytes,
             ..ReplicatorConfig::new(number)
         };
-        let damaged = pod.replicator_disk.is_damaged();
+        let corrupt = pod.replicator_disk.is_corrupt();
         match Replicator::open(config, &mut pod.replicator_disk.content, &mut random) {
             Ok(replicator) => {
                 pod.replicator_life += 1;
@@ -241,9 +243,9 @@ impl Cluster {
                 self.settle(number);
                 self.attach_soon(number, Duration::from_millis(500));
             }
-            Err(error) if damaged => {
+            Err(error) if corrupt => {
                 self.count(Seen::ReplicatorRefused);
-                self.tell(|| format!("replicator {number} refuses its folder: {error}"));
+                self.tell(|| format!("replicator {number} refuses its directory: {error}"));
                 self.wipe_replicator(number);
                 self.start_one_soon(number, Process::Replicator, Duration::from_secs(5));
             }

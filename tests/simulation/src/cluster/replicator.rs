@@ -313,11 +313,11 @@ impl Cluster {
         }
     }
 
-    /// Handles a replicator that stops itself. This is a violation unless its disk has failed or is damaged.
+    /// Handles a replicator that stops itself. This is a violation unless its disk has failed or is corrupt.
     fn replicator_stops(&mut self, number: NodeNumber, why: &str) {
         self.tell(|| format!("replicator {number} stops: {why}"));
         let disk = &self.pods[&number].replicator_disk;
-        if disk.has_failed || disk.is_damaged() {
+        if disk.has_failed || disk.is_corrupt() {
             self.count(Seen::ReplicatorStopped);
             self.kill_replicator(number, false);
             self.start_one_soon(number, Process::Replicator, Duration::from_secs(5));

@@ -10,7 +10,7 @@ use rand::RngExt;
 
 use super::Cluster;
 use crate::coverage::Seen;
-use crate::disk::Damage;
+use crate::disk::Corruption;
 
 /// Each sector of the log starts with a stamp, whose highest bit marks the first sector of a batch.
 const SECTOR_BYTES: usize = 512;
@@ -70,15 +70,15 @@ impl Cluster {
             let before = sequence(&disk.content, file, offset);
             disk.content.rot(file, offset);
             // An older stamp may look like earlier content of a recycled file.
-            disk.damage(if sequence(&disk.content, file, offset) < before {
-                Damage::LooksUnwritten
+            disk.corrupt(if sequence(&disk.content, file, offset) < before {
+                Corruption::LooksUnwritten
             } else {
-                Damage::Evident
+                Corruption::Evident
             });
         }
     }
 
-    /// Changes the last batch. It may contain entries that no other node has, and no later batch reveals the damage.
+    /// Changes the last batch. It may contain entries that no other node has, and no later batch reveals the corruption.
     fn rot_last_batch(&mut self, number: NodeNumber) {
         let Some(pod) = self.pods.get_mut(&number) else {
             return;
@@ -91,7 +91,7 @@ impl Cluster {
         let at = self.random.random_range(0..bytes);
         let offset = begins + at / data_bytes * SECTOR_BYTES + STAMP_BYTES + at % data_bytes;
         pod.node_disk.content.rot(file, offset);
-        pod.node_disk.damage(Damage::Evident);
+        pod.node_disk.corrupt(Corruption::Evident);
         self.count(Seen::LastBatchRotted);
     }
 }

@@ -11,7 +11,7 @@ use raftlog_raft::planted::Planted;
 use raftlog_raft::replicated_state::ReplicatedState;
 
 use super::{Feed, Step, View};
-use crate::api::{Place, Position};
+use crate::api::{OperationPosition, Position};
 
 /// A log of term 1 with a no-op and this many operations, all on disk.
 fn log(operations: u64) -> Log {
@@ -55,9 +55,9 @@ fn view(log: &Log, committed: OperationIndex) -> View<'_> {
 }
 
 /// The place of an operation in the log; the default for 0.
-fn place(log: &Log, index: OperationIndex) -> Place {
+fn place(log: &Log, index: OperationIndex) -> OperationPosition {
     let entry = log.log_index_of(index).and_then(|at| log.entry(at));
-    entry.map_or(Place::default(), |entry| Place {
+    entry.map_or(OperationPosition::default(), |entry| OperationPosition {
         index,
         term: entry.term,
         running_hash: entry.running_hash,
@@ -65,8 +65,8 @@ fn place(log: &Log, index: OperationIndex) -> Place {
 }
 
 /// A place with an operation that is in no other log.
-fn other_place(index: OperationIndex) -> Place {
-    Place {
+fn other_place(index: OperationIndex) -> OperationPosition {
+    OperationPosition {
         index,
         term: 1,
         running_hash: 7,
@@ -78,7 +78,7 @@ fn cluster(raw: u64) -> ClusterId {
 }
 
 /// The position of a replicator that has executed all operations that it knows to be committed.
-fn position(last: Place, commit: Place) -> Position {
+fn position(last: OperationPosition, commit: OperationPosition) -> Position {
     Position {
         cluster_id: Some(cluster(1)),
         member_id: None,
@@ -93,7 +93,7 @@ fn position(last: Place, commit: Place) -> Position {
 }
 
 fn empty_position() -> Position {
-    position(Place::default(), Place::default())
+    position(OperationPosition::default(), OperationPosition::default())
 }
 
 /// A feed whose replicator has sent this position.

@@ -8,7 +8,7 @@ use raftlog_raft::replicated_state::ReplicatedState;
 use super::{
     cluster, connected, empty_position, log, operation, other_place, place, position, push, started, view,
 };
-use crate::api::{Place, Position, StartAction, StateSnapshot, StreamEnd, ToReplicator};
+use crate::api::{OperationPosition, Position, StartAction, StateSnapshot, StreamEnd, ToReplicator};
 use crate::feed::{Step, View};
 use crate::snapshot::{Contents, Origin};
 
@@ -154,7 +154,7 @@ fn entries_read_for_comparison_are_not_fed() {
     }
     evicted.commit_to(evicted.last().index);
     evicted.evict(evicted.last().index);
-    let other = Place {
+    let other = OperationPosition {
         running_hash: 7,
         ..place(&whole, 4)
     };
@@ -187,7 +187,11 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
     };
     let own_hash = format!("{:016x}", place(&log, 3).running_hash);
     for (name, position, parts) in [
-        ("another cluster", foreign, ["cluster 0000000000000002", "folder"]),
+        (
+            "another cluster",
+            foreign,
+            ["cluster 0000000000000002", "directory"],
+        ),
         (
             "other committed operations",
             position(other_place(3), other_place(3)),

@@ -3,7 +3,7 @@
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::log::Log;
 
-use crate::api::Place;
+use crate::api::OperationPosition;
 use crate::log_size::LogSize;
 
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +32,7 @@ impl Progress<'_> {
 
     /// The term that the log has for the operation at that place. Where the log begins after the operation, the running hashes are
     /// compared instead, as they include the term.
-    pub(super) fn term_of(&self, place: Place) -> Option<Term> {
+    pub(super) fn term_of(&self, place: OperationPosition) -> Option<Term> {
         let base = self.log.base();
         match self.log.log_index_of(place.index) {
             Some(at) => self.log.term_at(at),

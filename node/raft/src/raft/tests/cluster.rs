@@ -74,7 +74,7 @@ pub(super) struct Cluster {
     pub(super) snapshots_requested: Vec<(u64, u64)>,
     pub(super) notices: Vec<Notice>,
     pub(super) sent: Vec<Message>,
-    /// Members that stopped because they are damaged, with the reason.
+    /// Members that stopped because they are corrupt, with the reason.
     pub(super) stopped: BTreeMap<u64, String>,
 }
 
@@ -172,10 +172,10 @@ impl Cluster {
         self.members.get_mut(&n).unwrap()
     }
 
-    /// Carries out a member's effects. Removes a member that is damaged.
+    /// Carries out a member's effects. Removes a member that is corrupt.
     pub(super) fn flush(&mut self, n: u64) {
         let now = self.now;
-        if let Some(why) = self.raft(n).damaged() {
+        if let Some(why) = self.raft(n).corrupt() {
             let why = why.to_owned();
             self.stopped.insert(n, why);
             self.members.remove(&n);

@@ -25,21 +25,21 @@ fn s5_4_2_older_entries_commit_only_with_an_entry_of_the_current_term() {
 }
 
 #[test]
-fn s5_4_damaged_follower_is_repaired_before_it_votes_unconditionally() {
+fn s5_4_corrupt_follower_is_repaired_before_it_votes_unconditionally() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     for request in 1..=5 {
         cluster.submit(leader, request);
     }
-    let damaged = cluster.followers(leader)[0];
-    cluster.disks.get_mut(&damaged).unwrap().entries.truncate(2);
-    cluster.disks.get_mut(&damaged).unwrap().hard_state.commit = 1;
-    cluster.restart(damaged);
-    cluster.raft(damaged).set_suspect();
-    cluster.cut_off.insert(damaged);
+    let corrupt = cluster.followers(leader)[0];
+    cluster.disks.get_mut(&corrupt).unwrap().entries.truncate(2);
+    cluster.disks.get_mut(&corrupt).unwrap().hard_state.commit = 1;
+    cluster.restart(corrupt);
+    cluster.raft(corrupt).set_suspect();
+    cluster.cut_off.insert(corrupt);
     cluster.run(Duration::from_secs(10));
     assert_eq!(
-        cluster.members[&damaged].role(),
+        cluster.members[&corrupt].role(),
         RoleName::Follower,
         "a suspect member does not campaign"
     );
@@ -52,14 +52,14 @@ fn s5_4_damaged_follower_is_repaired_before_it_votes_unconditionally() {
     };
     let message = Message {
         from: id(leader),
-        to: id(damaged),
+        to: id(corrupt),
         term,
         level: FeatureLevel::FIRST,
         body: Body::RequestVote(request),
     };
     let now = cluster.now;
-    cluster.raft(damaged).message(now, message);
-    cluster.flush(damaged);
+    cluster.raft(corrupt).message(now, message);
+    cluster.flush(corrupt);
     assert_eq!(
         cluster.sent.last().unwrap().body,
         Body::Vote {
@@ -68,26 +68,26 @@ fn s5_4_damaged_follower_is_repaired_before_it_votes_unconditionally() {
         }
     );
     cluster.queue.clear();
-    cluster.raft(leader).peer_stream_broken(id(damaged));
+    cluster.raft(leader).peer_stream_broken(id(corrupt));
     cluster.cut_off.clear();
     cluster.run(Duration::from_secs(3));
-    assert_eq!(cluster.disks[&damaged].entries, cluster.disks[&leader].entries);
-    assert!(!cluster.members[&damaged].is_suspect());
+    assert_eq!(cluster.disks[&corrupt].entries, cluster.disks[&leader].entries);
+    assert!(!cluster.members[&corrupt].is_suspect());
 }
 
-/// With two voters, or three of which one is unreachable, an election needs the damaged member's vote, and only a
+/// With two voters, or three of which one is unreachable, an election needs the corrupt member's vote, and only a
 /// leader can repair it.
 #[test]
-fn s5_4_damaged_member_can_vote_if_all_voters_do() {
+fn s5_4_corrupt_member_can_vote_if_all_voters_do() {
     for voters in [2, 3] {
         let mut cluster = Cluster::new(voters);
         let leader = cluster.elect();
         cluster.submit(leader, 1);
-        let damaged = cluster.followers(leader)[0];
+        let corrupt = cluster.followers(leader)[0];
         for n in 1..=voters {
             cluster.restart(n);
         }
-        cluster.raft(damaged).set_suspect();
+        cluster.raft(corrupt).set_suspect();
         if voters == 3 {
             let away = cluster.followers(leader)[1];
             cluster.cut_off.insert(away);
@@ -101,25 +101,25 @@ fn s5_4_damaged_member_can_vote_if_all_voters_do() {
         }
         cluster.elect();
         cluster.run(Duration::from_secs(2));
-        assert!(!cluster.members[&damaged].is_suspect(), "{voters} voters");
+        assert!(!cluster.members[&corrupt].is_suspect(), "{voters} voters");
     }
 }
 
 #[test]
-fn s5_4_damaged_member_is_suspect_until_every_entry_is_back() {
+fn s5_4_corrupt_member_is_suspect_until_every_entry_is_back() {
     // One entry per message, so that lost entries come back in steps.
     let mut cluster = Cluster::with(3, |config| config.append_bytes_max = 1);
     let leader = cluster.elect();
     for request in 1..=5 {
         cluster.submit(leader, request);
     }
-    let damaged = cluster.followers(leader)[0];
-    let disk = cluster.disks.get_mut(&damaged).unwrap();
+    let corrupt = cluster.followers(leader)[0];
+    let disk = cluster.disks.get_mut(&corrupt).unwrap();
     disk.entries.truncate(3);
     disk.hard_state.commit = 2;
-    cluster.restart(damaged);
-    cluster.raft(damaged).set_suspect();
-    cluster.raft(leader).peer_stream_broken(id(damaged));
+    cluster.restart(corrupt);
+    cluster.raft(corrupt).set_suspect();
+    cluster.raft(leader).peer_stream_broken(id(corrupt));
     let committed = cluster.members[&leader].commit();
     let end = cluster.now + Duration::from_secs(3);
     while cluster.now < end {
@@ -131,11 +131,11 @@ fn s5_4_damaged_member_is_suspect_until_every_entry_is_back() {
             let to = message.to.get();
             cluster.raft(to).message(now, message);
             cluster.flush(to);
-            let complete = cluster.members[&damaged].persisted_index() >= committed;
-            assert!(complete || cluster.members[&damaged].is_suspect());
+            let complete = cluster.members[&corrupt].persisted_index() >= committed;
+            assert!(complete || cluster.members[&corrupt].is_suspect());
         }
     }
-    assert!(!cluster.members[&damaged].is_suspect());
+    assert!(!cluster.members[&corrupt].is_suspect());
 }
 
 #[test]
@@ -143,11 +143,11 @@ fn s5_4_intact_member_is_cleared_without_new_entries() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     cluster.submit(leader, 1);
-    let damaged = cluster.followers(leader)[0];
-    cluster.restart(damaged);
-    cluster.raft(damaged).set_suspect();
+    let corrupt = cluster.followers(leader)[0];
+    cluster.restart(corrupt);
+    cluster.raft(corrupt).set_suspect();
     cluster.run(Duration::from_secs(3));
-    assert!(!cluster.members[&damaged].is_suspect());
+    assert!(!cluster.members[&corrupt].is_suspect());
     cluster.cut_off.insert(leader);
     assert_ne!(cluster.elect(), leader);
 }

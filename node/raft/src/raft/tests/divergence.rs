@@ -60,21 +60,21 @@ impl Cluster {
 }
 
 #[test]
-fn damaged_follower_stops_and_reports_the_difference() {
+fn corrupt_follower_stops_and_reports_the_difference() {
     for changed in [2, 5, 11] {
         let (mut cluster, leader) = Cluster::with_ten_operations(5);
-        let damaged = cluster.followers(leader)[1];
-        cluster.alter_log(damaged, changed);
+        let corrupt = cluster.followers(leader)[1];
+        cluster.alter_log(corrupt, changed);
         cluster.run(2 * SECOND);
-        assert_eq!(cluster.stopped(), [damaged], "{changed}: {:?}", cluster.stopped);
-        let why = &cluster.stopped[&damaged];
-        let last = cluster.disks[&damaged].entries.last().unwrap();
+        assert_eq!(cluster.stopped(), [corrupt], "{changed}: {:?}", cluster.stopped);
+        let why = &cluster.stopped[&corrupt];
+        let last = cluster.disks[&corrupt].entries.last().unwrap();
         let other = cluster.members[&leader].log().replicated_state().running_hash;
         for part in [
             format!("{:016x}", last.running_hash),
             format!("{other:016x}"),
             "up to index 10 (log entry 11".to_owned(),
-            format!("raftctl member replace {damaged}"),
+            format!("raftctl member replace {corrupt}"),
         ] {
             assert!(why.contains(&part), "{why} should contain {part}");
         }
@@ -84,27 +84,27 @@ fn damaged_follower_stops_and_reports_the_difference() {
 }
 
 #[test]
-fn damaged_member_stops_though_other_logs_are_longer() {
+fn corrupt_member_stops_though_other_logs_are_longer() {
     let (mut cluster, leader) = Cluster::with_ten_operations(3);
-    let damaged = cluster.followers(leader)[0];
-    cluster.cut_off.insert(damaged);
+    let corrupt = cluster.followers(leader)[0];
+    cluster.cut_off.insert(corrupt);
     for request in 11..=20 {
         cluster.submit(leader, request);
     }
     // The other members have its entries on disk only.
-    let others: Vec<u64> = (1..=3).filter(|&n| n != damaged).collect();
+    let others: Vec<u64> = (1..=3).filter(|&n| n != corrupt).collect();
     for &n in &others {
         cluster.raft(n).log.evict_committed();
     }
     cluster.cut_off.clear();
-    cluster.alter_log(damaged, 4);
+    cluster.alter_log(corrupt, 4);
     cluster.run(5 * SECOND);
-    assert_eq!(cluster.stopped(), [damaged], "{:?}", cluster.stopped);
+    assert_eq!(cluster.stopped(), [corrupt], "{:?}", cluster.stopped);
     cluster.assert_goes_on(21);
 }
 
 #[test]
-fn damaged_leader_stops_alone() {
+fn corrupt_leader_stops_alone() {
     let (mut cluster, leader) = Cluster::with_ten_operations(5);
     cluster.flip_hash(leader);
     cluster.submit(leader, 11);
@@ -115,7 +115,7 @@ fn damaged_leader_stops_alone() {
 }
 
 #[test]
-fn damaged_leader_stops_without_new_proposals() {
+fn corrupt_leader_stops_without_new_proposals() {
     let (mut cluster, leader) = Cluster::with_ten_operations(3);
     cluster.flip_hash(leader);
     cluster.run(2 * SECOND);
@@ -124,16 +124,16 @@ fn damaged_leader_stops_without_new_proposals() {
 }
 
 #[test]
-fn damaged_member_that_becomes_leader_stops() {
+fn corrupt_member_that_becomes_leader_stops() {
     let (mut cluster, leader) = Cluster::with_ten_operations(3);
-    let damaged = cluster.followers(leader)[0];
+    let corrupt = cluster.followers(leader)[0];
     cluster.cut_off.insert(leader);
-    cluster.alter_log(damaged, 3);
+    cluster.alter_log(corrupt, 3);
     let now = cluster.now;
-    cluster.raft(damaged).start_election(now, ElectedBy::Transfer);
-    cluster.flush(damaged);
+    cluster.raft(corrupt).start_election(now, ElectedBy::Transfer);
+    cluster.flush(corrupt);
     cluster.deliver();
-    assert_eq!(cluster.members[&damaged].role(), RoleName::Leader);
+    assert_eq!(cluster.members[&corrupt].role(), RoleName::Leader);
     cluster.run(SECOND);
     assert_eq!(
         cluster.stopped(),
@@ -142,12 +142,12 @@ fn damaged_member_that_becomes_leader_stops() {
     );
     cluster.cut_off.clear();
     cluster.run(10 * SECOND);
-    assert_eq!(cluster.stopped(), [damaged], "{:?}", cluster.stopped);
+    assert_eq!(cluster.stopped(), [corrupt], "{:?}", cluster.stopped);
     cluster.assert_goes_on(11);
 }
 
 #[test]
-fn leader_with_an_entry_damaged_in_memory_stops() {
+fn leader_with_an_entry_corrupt_in_memory_stops() {
     let (mut cluster, leader) = Cluster::with_ten_operations(3);
     let behind = cluster.followers(leader)[0];
     cluster.cut_off.insert(behind);
@@ -172,7 +172,7 @@ fn no_member_stops_without_a_quorum_of_equal_hashes() {
 }
 
 #[test]
-fn damaged_learners_stop_and_have_no_vote() {
+fn corrupt_learners_stop_and_have_no_vote() {
     let (mut cluster, leader) = Cluster::with_ten_operations(1);
     cluster.add_learner(leader, 2);
     cluster.add_learner(leader, 3);

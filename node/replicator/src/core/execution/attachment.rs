@@ -7,7 +7,7 @@
 
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_raft::planted::Bug;
-use replicate_log::{Operation, Place};
+use replicate_log::{Operation, OperationPosition};
 
 use crate::core::effect::{Effect, Notice, Refusal};
 use crate::core::replicator::Replicator;
@@ -135,8 +135,8 @@ impl Replicator {
     }
 
     /// The place of an operation, if it is known without a read from disk.
-    pub(in crate::core) fn known_place(&self, index: OperationIndex) -> Option<Place> {
-        let known = [Place::default(), self.base, self.execution.executed()];
+    pub(in crate::core) fn known_place(&self, index: OperationIndex) -> Option<OperationPosition> {
+        let known = [OperationPosition::default(), self.base, self.execution.executed()];
         let known = known.into_iter().find(|place| place.index == index);
         let in_memory = || self.tail.range(index, index)?.next().map(Operation::place);
         known.or_else(|| self.tail.place(index)).or_else(in_memory)
@@ -154,7 +154,7 @@ impl Replicator {
         }
     }
 
-    fn adopt(&mut self, place: Place) {
+    fn adopt(&mut self, place: OperationPosition) {
         let before = self.execution.executed().index;
         if place.index != before {
             self.notice(Notice::ExecutorGoesOn {

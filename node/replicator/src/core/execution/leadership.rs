@@ -14,7 +14,7 @@
 
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::planted::Bug;
-use replicate_log::{Leading, Operation, Place};
+use replicate_log::{Leading, Operation, OperationPosition};
 
 use crate::core::effect::{Effect, Notice, Refusal};
 use crate::core::event::StreamId;
@@ -37,7 +37,7 @@ pub enum ExecuteOn {
 #[derive(Debug)]
 pub(in crate::core) struct Leadership {
     /// The place of the current mark.
-    mark: Place,
+    mark: OperationPosition,
     /// The last mark that the node sent. Its place may still have to be read.
     announced: OperationIndex,
     /// If every replicator executes: the last operation that was executed before the cluster was restored.
@@ -61,7 +61,7 @@ enum Role {
 
 impl Leadership {
     /// Operations up to this place count as executed by all.
-    pub(in crate::core) fn new(mark: Place) -> Self {
+    pub(in crate::core) fn new(mark: OperationPosition) -> Self {
         Self {
             mark,
             announced: mark.index,
@@ -73,7 +73,7 @@ impl Leadership {
         }
     }
 
-    pub(in crate::core) fn mark(&self) -> Place {
+    pub(in crate::core) fn mark(&self) -> OperationPosition {
         self.mark
     }
 
@@ -86,7 +86,7 @@ impl Leadership {
     }
 
     /// A snapshot was restored: its operations are executed.
-    pub(in crate::core) fn restored(&mut self, place: Place) {
+    pub(in crate::core) fn restored(&mut self, place: OperationPosition) {
         if place.index > self.mark.index {
             self.mark = place;
             self.announced = self.announced.max(place.index);
@@ -122,13 +122,13 @@ impl Replicator {
     }
 
     /// The mark, if only the leader's replicator executes.
-    pub(in crate::core) fn mark(&self) -> Option<Place> {
+    pub(in crate::core) fn mark(&self) -> Option<OperationPosition> {
         self.executes_on_leader().then(|| self.leadership.mark())
     }
 
     /// The last operation that no replicator will execute again, even after crashes and changes of the
     /// leader.
-    pub(in crate::core) fn final_executed(&self) -> Place {
+    pub(in crate::core) fn final_executed(&self) -> OperationPosition {
         let executed = self.durable_executed();
         self.mark()
             .filter(|mark| mark.index < executed.index)
@@ -264,7 +264,7 @@ impl Replicator {
         }
     }
 
-    fn continue_after_mark(&mut self, mark: Place) {
+    fn continue_after_mark(&mut self, mark: OperationPosition) {
         if self.execution.executed() != mark {
             self.execution.continue_after(mark);
         }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::planted::Bug;
-use replicate_log::{Operation, Place};
+use replicate_log::{Operation, OperationPosition};
 
 use super::effect::Effect;
 use super::replicator::{Phase, Replicator, fitting};
@@ -29,9 +29,9 @@ pub struct Run {
 /// The operations at the executor, and the last executed operation.
 #[derive(Debug)]
 pub(super) struct Execution {
-    executed: Place,
+    executed: OperationPosition,
     /// Operations at the executor, in order, each with its weight.
-    handed_out: VecDeque<(Place, usize)>,
+    handed_out: VecDeque<(OperationPosition, usize)>,
     handed_out_bytes: usize,
     /// The next run is being read from disk.
     reading: bool,
@@ -40,7 +40,7 @@ pub(super) struct Execution {
 }
 
 impl Execution {
-    pub(super) fn new(executed: Place) -> Self {
+    pub(super) fn new(executed: OperationPosition) -> Self {
         Self {
             executed,
             handed_out: VecDeque::new(),
@@ -50,12 +50,12 @@ impl Execution {
         }
     }
 
-    pub(super) fn executed(&self) -> Place {
+    pub(super) fn executed(&self) -> OperationPosition {
         self.executed
     }
 
     /// The last operation that the executor was given.
-    pub(super) fn given(&self) -> Place {
+    pub(super) fn given(&self) -> OperationPosition {
         self.handed_out.back().map_or(self.executed, |(place, _)| *place)
     }
 
@@ -95,7 +95,7 @@ impl Execution {
 
     /// Continues after this operation. It may be before the current operation, if the executor has lost
     /// state.
-    pub(super) fn continue_after(&mut self, place: Place) {
+    pub(super) fn continue_after(&mut self, place: OperationPosition) {
         self.revoke();
         self.executed = place;
     }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::ids::{ClusterId, MemberId};
-use replicate_log::Place;
+use replicate_log::OperationPosition;
 
 use crate::core::log::ages::CommitTimes;
 
@@ -19,20 +19,20 @@ pub(in crate::core) struct DurableState {
     pub(in crate::core) member: Option<MemberId>,
     /// The log begins at or before the operation after this place. Everything up to this place is in
     /// snapshots.
-    pub(in crate::core) base: Place,
-    pub(in crate::core) commit: Place,
-    pub(in crate::core) executed: Place,
+    pub(in crate::core) base: OperationPosition,
+    pub(in crate::core) commit: OperationPosition,
+    pub(in crate::core) executed: OperationPosition,
     /// Records of the age of operations; empty without an age limit.
     pub(in crate::core) ages: Arc<CommitTimes>,
     /// The execution mark; absent if every replicator executes.
-    pub(in crate::core) mark: Option<Place>,
+    pub(in crate::core) mark: Option<OperationPosition>,
 }
 
 /// With an execution mark and ages.
 const VERSION: u8 = 4;
 /// Without a mark.
 const VERSION_WITHOUT_MARK: u8 = 3;
-/// Without ages. A folder without an age limit stays readable for the previous release.
+/// Without ages. A directory without an age limit stays readable for the previous release.
 const VERSION_WITHOUT_AGES: u8 = 2;
 /// Without a base: the log is not compacted.
 const VERSION_WITHOUT_BASE: u8 = 1;
@@ -80,7 +80,7 @@ impl DurableState {
         let cluster = ClusterId::new(next()?);
         let member = MemberId::new(next()?);
         let mut place = || {
-            Ok::<_, String>(Place {
+            Ok::<_, String>(OperationPosition {
                 index: next()?,
                 term: next()?,
                 running_hash: next()?,
@@ -88,7 +88,7 @@ impl DurableState {
         };
         let (commit, executed) = (place()?, place()?);
         let base = if version == VERSION_WITHOUT_BASE {
-            Place::default()
+            OperationPosition::default()
         } else {
             place()?
         };
@@ -124,8 +124,8 @@ mod tests {
     use super::*;
     use crate::core::log::ages::Ages;
 
-    fn place(index: u64) -> Place {
-        Place {
+    fn place(index: u64) -> OperationPosition {
+        OperationPosition {
             index,
             term: 1,
             running_hash: 11 * index,
@@ -184,7 +184,7 @@ mod tests {
         assert_eq!((bytes[0], bytes.len()), (VERSION_WITHOUT_AGES, 89));
         // The first version ends where the base begins.
         let before = [&[VERSION_WITHOUT_BASE], &bytes[1..65]].concat();
-        let base = Place::default();
+        let base = OperationPosition::default();
         assert_eq!(
             DurableState::decode(before.into()),
             Ok(DurableState { base, ..state })

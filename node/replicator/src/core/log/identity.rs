@@ -1,5 +1,5 @@
 //! The identity file. It is written after the first batch of the log, so that a missing log can be
-//! distinguished from a new folder.
+//! distinguished from a new directory.
 
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome};

@@ -1,11 +1,11 @@
-//! Opens a data folder: reads and checks the log, and continues from its end.
+//! Opens a data directory: reads and checks the log, and continues from its end.
 
 use std::collections::VecDeque;
 
 use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_storage::identity::{Identity, Program};
 use raftlog_storage::{Disk, Op, OpenError, Outcome, Visit, Wal, WalOptions};
-use replicate_log::{Operation, Place};
+use replicate_log::{Operation, OperationPosition};
 
 use crate::core::config::Config;
 use crate::core::log::durable_state::DurableState;
@@ -22,24 +22,24 @@ use crate::core::replicator::Replicator;
 struct Recovering {
     /// Consecutive places, from the commit index on. Before that is known, from the place before the first
     /// record, or from the first record. Empty until there is a record, and after a restored snapshot.
-    places: VecDeque<Place>,
+    places: VecDeque<OperationPosition>,
     /// The first record, until the place before it is known.
     unverified_first: Option<Operation>,
     state: DurableState,
 }
 
 impl Replicator {
-    /// Opens the data folder behind `disk`, or initializes it if it is empty. `random` provides the identity
-    /// of a new folder.
+    /// Opens the data directory behind `disk`, or initializes it if it is empty. `random` provides the identity
+    /// of a new directory.
     ///
     /// # Errors
-    /// The folder belongs to another node or program, the log is corrupt, or the disk fails. Each error is one
+    /// The directory belongs to another node or program, the log is corrupt, or the disk fails. Each error is one
     /// line.
     pub fn open(config: Config, disk: &mut dyn Disk, random: &mut dyn rand::Rng) -> Result<Self, OpenError> {
-        let folder = disk.folder();
+        let directory = disk.directory();
         let found = Identity::load(disk)?;
         if let Some(identity) = &found {
-            identity.check(Program::Replicator, config.node, &folder)?;
+            identity.check(Program::Replicator, config.node, &directory)?;
         }
         let owner = found
             .as_ref()
@@ -55,7 +55,7 @@ impl Replicator {
         };
         let mut recovering = Recovering::default();
         let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| recovering.visit(visit))?;
-        Identity::check_log(found.as_ref(), &recovery, &folder)?;
+        Identity::check_log(found.as_ref(), &recovery, &directory)?;
         let identity = recovering.identity(found.as_ref(), config.node, owner);
         if found.as_ref() != Some(&identity) {
             disk.execute(&identity.store())?;
@@ -66,7 +66,7 @@ impl Replicator {
         let tail = recovering
             .tail(recovery.compacted_through)
             .map_err(|problem| OpenError::Corrupt {
-                file: format!("{folder}/log-start"),
+                file: format!("{directory}/log-start"),
                 offset: 0,
                 problem,
             })?;
@@ -81,7 +81,7 @@ impl Replicator {
 }
 
 impl Recovering {
-    /// The identity that the folder should have. The process may have ended after it wrote the log and before
+    /// The identity that the directory should have. The process may have ended after it wrote the log and before
     /// it updated the identity file.
     fn identity(&self, found: Option<&Identity>, node: NodeNumber, owner: MemberId) -> Identity {
         let found = found.cloned();
@@ -130,9 +130,9 @@ impl Recovering {
     }
 
     /// The place before `index`, if the state contains it.
-    fn place_before(&self, index: OperationIndex) -> Option<Place> {
+    fn place_before(&self, index: OperationIndex) -> Option<OperationPosition> {
         let DurableState { base, commit, .. } = self.state;
-        let known = [Place::default(), base, commit];
+        let known = [OperationPosition::default(), base, commit];
         known
             .into_iter()
             .find(|place| place.index.checked_add(1) == Some(index))
@@ -148,7 +148,7 @@ impl Recovering {
         } = state;
         let mark = mark.unwrap_or(executed);
         let before = std::mem::replace(&mut self.state, state);
-        let is_between = |place: Place| base.index <= place.index && place.index <= commit.index;
+        let is_between = |place: OperationPosition| base.index <= place.index && place.index <= commit.index;
         let in_order = is_between(executed) && is_between(mark);
         if !in_order || before.base.index > base.index || before.commit.index > commit.index {
             return Err(format!(
@@ -167,7 +167,7 @@ impl Recovering {
         {
             follows(first, previous)?;
             // The place of the first record may be gone already, if later operations were committed.
-            let adjoins = |first: &Place| first.index == previous.index + 1;
+            let adjoins = |first: &OperationPosition| first.index == previous.index + 1;
             if self.places.front().is_some_and(adjoins) {
                 self.places.push_front(previous);
             }
@@ -193,7 +193,7 @@ impl Recovering {
     }
 
     /// Checks that a place of the state is in the log, or before the known places.
-    fn check(&self, what: &str, place: Place) -> Result<(), String> {
+    fn check(&self, what: &str, place: OperationPosition) -> Result<(), String> {
         let (Some(first), Some(last)) = (self.places.front(), self.places.back()) else {
             return Ok(());
         };
@@ -237,7 +237,7 @@ impl Recovering {
 }
 
 /// Checks that an operation continues the log after `previous`.
-fn follows(operation: &Operation, previous: Place) -> Result<(), String> {
+fn follows(operation: &Operation, previous: OperationPosition) -> Result<(), String> {
     if previous.index.checked_add(1) != Some(operation.index) {
         return Err(format!(
             "operation {} follows operation {}",
@@ -261,7 +261,7 @@ mod tests {
     fn log() -> Vec<Operation> {
         let mut log: Vec<Operation> = Vec::new();
         for index in 1..=9 {
-            let previous = log.last().map_or(Place::default(), Operation::place);
+            let previous = log.last().map_or(OperationPosition::default(), Operation::place);
             let mut operation = Operation {
                 index,
                 term: 1,
@@ -274,9 +274,9 @@ mod tests {
         log
     }
 
-    fn place(index: u64) -> Place {
+    fn place(index: u64) -> OperationPosition {
         let at = index.checked_sub(1).map(|at| usize::try_from(at).unwrap());
-        at.map_or(Place::default(), |at| log()[at].place())
+        at.map_or(OperationPosition::default(), |at| log()[at].place())
     }
 
     fn state(base: u64, executed: u64, commit: u64) -> Visit<OperationRecord> {
@@ -302,7 +302,10 @@ mod tests {
     }
 
     /// The commit place and last index of a log that begins after `compacted_through` and has these records.
-    fn recover(visits: Vec<Visit<OperationRecord>>, compacted_through: u64) -> Result<(Place, u64), String> {
+    fn recover(
+        visits: Vec<Visit<OperationRecord>>,
+        compacted_through: u64,
+    ) -> Result<(OperationPosition, u64), String> {
         let mut recovering = Recovering::default();
         for visit in visits {
             recovering.visit(visit)?;

@@ -3,14 +3,14 @@
 use std::collections::VecDeque;
 
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::{Operation, Place};
+use replicate_log::{Operation, OperationPosition};
 
 /// The end of the log. Older operations are read back from disk.
 #[derive(Debug)]
 pub(in crate::core) struct LogTail {
     /// Consecutive and never empty. The first is the place of the commit index, or the place that the log
     /// begins after. The last is that of the last operation.
-    places: VecDeque<Place>,
+    places: VecDeque<OperationPosition>,
     /// Consecutive operations up to the last of the log.
     recent: VecDeque<Operation>,
     recent_bytes: usize,
@@ -18,13 +18,13 @@ pub(in crate::core) struct LogTail {
 
 impl LogTail {
     /// The tail of a log that ends at this place.
-    pub(in crate::core) fn at(place: Place) -> Self {
+    pub(in crate::core) fn at(place: OperationPosition) -> Self {
         Self::recovered(VecDeque::from([place]))
     }
 
     /// The tail of a log on disk, from its places between commit index and end, at least one. Their
     /// operations are not in memory.
-    pub(in crate::core) fn recovered(places: VecDeque<Place>) -> Self {
+    pub(in crate::core) fn recovered(places: VecDeque<OperationPosition>) -> Self {
         assert!(!places.is_empty(), "there is always the commit place");
         Self {
             places,
@@ -34,12 +34,12 @@ impl LogTail {
     }
 
     /// The place of the last operation.
-    pub(in crate::core) fn last(&self) -> Place {
+    pub(in crate::core) fn last(&self) -> OperationPosition {
         *self.places.back().expect("there is always the commit place")
     }
 
     /// The place of an operation, if it is at the commit index or above.
-    pub(in crate::core) fn place(&self, index: OperationIndex) -> Option<Place> {
+    pub(in crate::core) fn place(&self, index: OperationIndex) -> Option<OperationPosition> {
         let first = self.places.front()?.index;
         self.places.get(position(first, index)?).copied()
     }
@@ -122,7 +122,7 @@ mod tests {
     use super::*;
 
     fn tail_of(last: u64) -> LogTail {
-        let mut tail = LogTail::at(Place::default());
+        let mut tail = LogTail::at(OperationPosition::default());
         for index in 1..=last {
             tail.push(Operation {
                 index,

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::planted::Bug;
 use raftlog_storage::{Append, Ticket};
-use replicate_log::{Operation, Place};
+use replicate_log::{Operation, OperationPosition};
 
 use crate::core::effect::Effect;
 use crate::core::log::durable_state::DurableState;
@@ -28,9 +28,9 @@ pub(in crate::core) struct Writing {
     /// The last operation on disk.
     pub(in crate::core) persisted: OperationIndex,
     /// The executed place on disk.
-    pub(in crate::core) durable_executed: Place,
+    pub(in crate::core) durable_executed: OperationPosition,
     /// The base in the state on disk.
-    pub(in crate::core) durable_base: Place,
+    pub(in crate::core) durable_base: OperationPosition,
     /// Size of operations that were not passed to the log.
     unwritten_bytes: usize,
     /// Size of operations that are not on disk.

@@ -2,7 +2,7 @@
 //! operations. The copy then takes some time, and waits at the driver until it can be sent to the node.
 
 use raftlog_raft::planted::Bug;
-use replicate_log::Place;
+use replicate_log::OperationPosition;
 
 use crate::core::effect::{Effect, Snapshot, SnapshotState};
 use crate::core::execution::attachment::Attachment;
@@ -16,9 +16,9 @@ pub(in crate::core) enum Copying {
     Idle,
     Requested,
     /// A copy of the state at this place has begun.
-    Begun(Place),
+    Begun(OperationPosition),
     /// The copy is complete and has this size.
-    Copied(Place, u64),
+    Copied(OperationPosition, u64),
 }
 
 impl Copying {

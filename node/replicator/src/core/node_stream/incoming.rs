@@ -1,14 +1,14 @@
 //! A snapshot that the node is sending in chunks, and the destination of its state.
 
 use raftlog_raft::ids::OperationIndex;
-use replicate_log::Place;
+use replicate_log::OperationPosition;
 
 use crate::core::execution::executor_state::{ExecutorKind, STATE_HEADER_BYTES};
 
 /// A snapshot that the node is sending.
 #[derive(Debug)]
 pub(in crate::core) struct IncomingSnapshot {
-    pub(in crate::core) place: Place,
+    pub(in crate::core) place: OperationPosition,
     size: u64,
     received: u64,
     pub(in crate::core) state: Target,
@@ -31,7 +31,11 @@ pub(in crate::core) enum Target {
 
 impl IncomingSnapshot {
     /// Begins with an announced snapshot. The error is a phrase.
-    pub(in crate::core) fn new(place: Place, size: u64, executor: ExecutorKind) -> Result<Self, String> {
+    pub(in crate::core) fn new(
+        place: OperationPosition,
+        size: u64,
+        executor: ExecutorKind,
+    ) -> Result<Self, String> {
         let header = STATE_HEADER_BYTES as u64;
         if size < header || (!executor.has_state() && size > header) {
             return Err(format!(
@@ -84,7 +88,7 @@ impl IncomingSnapshot {
 
 /// Checks whether this replicator needs a snapshot at `place`. The error is a phrase.
 pub(in crate::core) fn check_place(
-    place: Place,
+    place: OperationPosition,
     commit: OperationIndex,
     lacks_from: Option<OperationIndex>,
 ) -> Result<(), String> {
@@ -106,10 +110,10 @@ pub(in crate::core) fn check_place(
 mod tests {
     use super::*;
 
-    fn place(index: u64) -> Place {
-        Place {
+    fn place(index: u64) -> OperationPosition {
+        OperationPosition {
             index,
-            ..Place::default()
+            ..OperationPosition::default()
         }
     }
 

@@ -9,7 +9,7 @@ use raftlog_raft::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_raft::planted::Bug;
 use raftlog_raft::replicated_state::Parent;
-use replicate_log::{Hello, Operation, Place, StartAction, StateSnapshot};
+use replicate_log::{Hello, Operation, OperationPosition, StartAction, StateSnapshot};
 
 use super::effect::{Effect, Notice, Refusal, Story};
 use super::event::StreamId;
@@ -84,7 +84,7 @@ impl Replicator {
         let Some(parent) = parent.filter(|parent| parent.cluster == ours) else {
             return Some(Refusal::WrongCluster { node, theirs, ours });
         };
-        let Place {
+        let OperationPosition {
             index: commit,
             running_hash,
             ..
@@ -99,7 +99,7 @@ impl Replicator {
         })
     }
 
-    /// The reason to quarantine the data folder: the replicator's own node now belongs to a cluster that was
+    /// The reason to quarantine the data directory: the replicator's own node now belongs to a cluster that was
     /// recovered from this cluster with fewer operations than are committed here. The executed operations
     /// beyond that cannot be undone, so the replicator starts empty. While a node of the old cluster is
     /// connected, that cluster still exists, and the other node is refused.
@@ -204,10 +204,10 @@ impl Replicator {
             ))),
             StartAction::CutTo(to) if to < commit && !self.config.planted.has(Bug::CutBelowCommit) => {
                 Err(Rejected::Fatal(format!(
-                    "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data folder of \
+                    "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
                      the node or of the replicator has the log of another cluster, or a different history; nothing was \
                      dropped. Compare both with GetStatus of the other nodes, then restart the program that has the wrong data \
-                     with an empty data folder",
+                     with an empty data directory",
                     to + 1
                 )))
             }
@@ -282,7 +282,7 @@ impl Replicator {
             return Err(Rejected::Fatal(format!(
                 "node {node} sent an operation for index {index}, which is committed here (commit index {}): a committed \
                  operation is never replaced; find out whether the node or the replicator has the wrong data, and restart that \
-                 program with an empty data folder",
+                 program with an empty data directory",
                 self.commit.index
             )));
         }
@@ -301,7 +301,7 @@ impl Replicator {
             return Err(Rejected::Fatal(format!(
                 "operation {index} of node {node} has running hash {:016x}, but this replicator computes {expected:016x}: \
                  the logs of node and replicator differ at or before index {index}; if the node's log is correct, start \
-                 this replicator with an empty data folder",
+                 this replicator with an empty data directory",
                 operation.running_hash
             )));
         }

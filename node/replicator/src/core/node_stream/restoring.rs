@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use bytes::{Buf as _, Bytes};
 use raftlog_storage::{Append, Ticket};
-use replicate_log::Place;
+use replicate_log::OperationPosition;
 
 use crate::core::effect::{Effect, Notice, Refusal};
 use crate::core::event::StreamId;
@@ -33,7 +33,7 @@ const UNTAKEN_BYTES_MAX: usize = 2 << 20;
 #[derive(Debug)]
 pub(in crate::core) struct Installing {
     stream: StreamId,
-    place: Place,
+    place: OperationPosition,
     ticket: Ticket,
 }
 

@@ -11,8 +11,8 @@ use rand::RngExt as _;
 
 use super::rig::{NODE, Rig, follows};
 use crate::core::{
-    Config, Effect, Event, FetchError, FetchId, Operation, Place, Retention, StartAction, StateSnapshot,
-    StreamId, ToReplicator,
+    Config, Effect, Event, FetchError, FetchId, Operation, OperationPosition, Retention, StartAction,
+    StateSnapshot, StreamId, ToReplicator,
 };
 
 const SEED: &str = "REPLICATOR_SEED";
@@ -43,9 +43,9 @@ struct Restoring {
 }
 
 impl Cluster {
-    fn place(&self, index: u64) -> Place {
+    fn place(&self, index: u64) -> OperationPosition {
         match index {
-            0 => Place::default(),
+            0 => OperationPosition::default(),
             index => self.log[usize::try_from(index).unwrap() - 1].place(),
         }
     }
@@ -80,7 +80,8 @@ impl Cluster {
     fn connect(&mut self, rig: &mut Rig) {
         let stream = rig.opened();
         let position = rig.core.position();
-        let agrees = |place: Place| place.index <= self.last() && self.place(place.index) == place;
+        let agrees =
+            |place: OperationPosition| place.index <= self.last() && self.place(place.index) == place;
         assert!(
             agrees(position.commit),
             "operations that it reports as committed are committed"

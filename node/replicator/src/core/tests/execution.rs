@@ -1,7 +1,7 @@
 //! Execution of committed operations in order, with limits, and with reads from disk.
 
 use super::rig::{NODE, Rig, follows, log};
-use crate::core::{Config, Event, Operation, Place, StartAction, ToReplicator};
+use crate::core::{Config, Event, Operation, OperationPosition, StartAction, ToReplicator};
 
 #[test]
 fn committed_operations_are_executed_in_order() {
@@ -32,7 +32,7 @@ fn slow_executor_delays_only_execution() {
     };
     let mut rig = Rig::with(config, 1);
     let stream = rig.started(StartAction::ResumeFrom(1), 0);
-    let mut previous = Place::default();
+    let mut previous = OperationPosition::default();
     for commit in 1..=2_000 {
         let operation = follows(previous, 1, vec![b'x'; 100]);
         previous = operation.place();
@@ -64,7 +64,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     };
     let mut rig = Rig::with(config, 1);
     let stream = rig.started(StartAction::ResumeFrom(1), 0);
-    let mut previous = Place::default();
+    let mut previous = OperationPosition::default();
     let mut fed = 0;
     // The executor cannot reduce uncommitted operations.
     let mut add = |rig: &mut Rig, commit: u64| {
@@ -135,7 +135,9 @@ fn runs_are_limited_in_bytes_but_never_empty() {
     let stream = rig.started(StartAction::ResumeFrom(1), 0);
     let mut operations: Vec<Operation> = Vec::new();
     for length in [1, 1, 1 << 20, 1, 4_000, 4_000, 1] {
-        let previous = operations.last().map_or(Place::default(), Operation::place);
+        let previous = operations
+            .last()
+            .map_or(OperationPosition::default(), Operation::place);
         operations.push(follows(previous, 1, vec![0; length]));
     }
     rig.feed(stream, &operations, 7);

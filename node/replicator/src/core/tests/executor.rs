@@ -5,8 +5,8 @@ use raftlog_raft::ids::ClusterId;
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
-    Config, Effect, Event, ExecutorKind, Operation, Parent, Place, Snapshot, SnapshotState, StartAction,
-    StateSnapshot, StreamId, ToReplicator,
+    Config, Effect, Event, ExecutorKind, Operation, OperationPosition, Parent, Snapshot, SnapshotState,
+    StartAction, StateSnapshot, StreamId, ToReplicator,
 };
 
 fn state_machine() -> Config {
@@ -46,7 +46,7 @@ fn fed(config: Config, log: &[Operation], attached: Option<u64>) -> (Rig, Stream
 fn long_log(operations: u64) -> Vec<Operation> {
     let mut log: Vec<Operation> = Vec::new();
     for _ in 0..operations {
-        let previous = log.last().map_or(Place::default(), Operation::place);
+        let previous = log.last().map_or(OperationPosition::default(), Operation::place);
         log.push(follows(previous, 1, vec![7; 60_000]));
     }
     log
@@ -382,7 +382,7 @@ fn compaction_keeps_operations_for_a_state_machine_that_went_back() {
 
 #[test]
 fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
-    let place = Place {
+    let place = OperationPosition {
         index: 8,
         term: 4,
         running_hash: 88,
@@ -431,7 +431,7 @@ type Breaks = fn(&mut Rig, StreamId);
 
 #[test]
 fn interrupted_restore_is_aborted_and_repeated() {
-    let place = Place {
+    let place = OperationPosition {
         index: 8,
         term: 4,
         running_hash: 88,
@@ -498,7 +498,7 @@ fn interrupted_restore_is_aborted_and_repeated() {
 
 #[test]
 fn slow_executor_delays_the_chunks_of_a_snapshot() {
-    let place = Place {
+    let place = OperationPosition {
         index: 8,
         term: 4,
         running_hash: 88,

@@ -2,7 +2,8 @@
 
 use super::rig::{NODE, Rig, follows, log};
 use crate::core::{
-    Config, Effect, Event, ExecuteOn, Leading, Operation, Place, StartAction, StreamId, ToReplicator,
+    Config, Effect, Event, ExecuteOn, Leading, Operation, OperationPosition, StartAction, StreamId,
+    ToReplicator,
 };
 
 fn on_leader() -> Config {
@@ -51,7 +52,7 @@ fn closed(rig: &mut Rig) -> Option<String> {
 fn leadership_is_received_however_many_operations_wait() {
     let mut rig = Rig::with(on_leader(), 1);
     let stream = rig.started(StartAction::ResumeFrom(1), 0);
-    let mut previous = Place::default();
+    let mut previous = OperationPosition::default();
     for commit in 1..=300 {
         let operation = follows(previous, 1, vec![b'x'; 60_000]);
         previous = operation.place();
@@ -86,7 +87,7 @@ fn replicator_with_a_slow_disk_begins_no_execution_for_others() {
     let mut rig = Rig::with(config, 1);
     let stream = rig.started(StartAction::ResumeFrom(1), 0);
     leading(&mut rig, stream, Some(2), 0);
-    let mut previous = Place::default();
+    let mut previous = OperationPosition::default();
     for commit in 1..=10 {
         let operation = follows(previous, 2, vec![b'x'; 60_000]);
         previous = operation.place();
@@ -241,7 +242,7 @@ fn execution_for_others_ends_with_the_stream_and_the_process() {
 fn snapshots_and_compaction_stay_at_or_below_the_mark() {
     let mut ours: Vec<Operation> = Vec::new();
     for _ in 0..100 {
-        let previous = ours.last().map_or(Place::default(), Operation::place);
+        let previous = ours.last().map_or(OperationPosition::default(), Operation::place);
         ours.push(follows(previous, 1, vec![b'x'; 60_000]));
     }
     let (mut rig, stream) = fed(&ours);

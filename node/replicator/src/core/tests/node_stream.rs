@@ -2,8 +2,8 @@
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
-    Effect, Event, Notice, Operation, Parent, Place, Position, Refusal, StartAction, Status, Story, StreamId,
-    ToReplicator,
+    Effect, Event, Notice, Operation, OperationPosition, Parent, Position, Refusal, StartAction, Status,
+    Story, StreamId, ToReplicator,
 };
 
 /// The replicator's reaction.
@@ -358,7 +358,7 @@ fn operations_before_the_start_are_refused() {
     let stream = rig.opened();
     rig.feed(stream, &ours, 1);
     assert_eq!(taken(&mut rig), Taken::Refused);
-    assert_eq!(rig.core.position().last, Place::default());
+    assert_eq!(rig.core.position().last, OperationPosition::default());
 }
 
 #[test]

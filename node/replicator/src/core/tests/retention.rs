@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::rig::{NODE, Rig, follows, log};
 use super::snapshots::{fetch, filled, long_log};
-use crate::core::{Config, Event, FetchError, Place, Retention, StartAction, ToReplicator};
+use crate::core::{Config, Event, FetchError, OperationPosition, Retention, StartAction, ToReplicator};
 
 /// Number of operations that fit into a segment.
 const PER_SEGMENT: u64 = 34;
@@ -84,7 +84,9 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
         assert_eq!(fetch(&mut rig, first), Ok(vec![ours[at].clone()]), "{name}");
         rig.restart(true);
         assert_eq!(dropped(&rig), through, "{name}");
-        let before = at.checked_sub(1).map_or(Place::default(), |at| ours[at].place());
+        let before = at
+            .checked_sub(1)
+            .map_or(OperationPosition::default(), |at| ours[at].place());
         assert_eq!(rig.core.status().before_first, before, "{name}");
     }
 }
@@ -124,7 +126,7 @@ fn volume_size_limits_the_log() {
     ] {
         let mut rig = Rig::with(config(retention), 1);
         let stream = rig.started(StartAction::ResumeFrom(1), 0);
-        let mut previous = Place::default();
+        let mut previous = OperationPosition::default();
         let mut most = 0;
         for _ in 0..600 {
             let operation = follows(previous, 1, vec![7; 60_000]);
@@ -245,7 +247,7 @@ fn new_age_limit_starts_with_the_current_log() {
         age: Some(AGE),
         ..Retention::default()
     };
-    // Without ages, like the folder of an earlier release.
+    // Without ages, like the directory of an earlier release.
     let limit = Retention {
         operations: Some(1_000),
         ..Retention::default()

@@ -12,8 +12,8 @@ use rand_chacha::rand_core::SeedableRng as _;
 use replicate_log::PROTOCOL_VERSION;
 
 use crate::core::{
-    Config, Effect, Event, Hello, Operation, Parent, Place, Progress, Replicator, StartAction, StreamId,
-    ToReplicator,
+    Config, Effect, Event, Hello, Operation, OperationPosition, Parent, Progress, Replicator, StartAction,
+    StreamId, ToReplicator,
 };
 
 pub(super) const NODE: u32 = 1;
@@ -27,7 +27,7 @@ pub(super) fn member(raw: u64) -> MemberId {
 }
 
 /// The operation that follows `previous` in a log.
-pub(super) fn follows(previous: Place, term: u64, data: impl Into<Bytes>) -> Operation {
+pub(super) fn follows(previous: OperationPosition, term: u64, data: impl Into<Bytes>) -> Operation {
     let (index, data) = (previous.index + 1, data.into());
     let running_hash = running_hash(previous.running_hash, index, term, &data);
     Operation {
@@ -42,7 +42,9 @@ pub(super) fn follows(previous: Place, term: u64, data: impl Into<Bytes>) -> Ope
 pub(super) fn log(terms: &[u64]) -> Vec<Operation> {
     let mut operations: Vec<Operation> = Vec::new();
     for term in terms {
-        let previous = operations.last().map_or(Place::default(), Operation::place);
+        let previous = operations
+            .last()
+            .map_or(OperationPosition::default(), Operation::place);
         operations.push(follows(
             previous,
             *term,

@@ -4,20 +4,20 @@ use bytes::Bytes;
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
-    Config, Effect, Event, FetchError, FetchId, Notice, Operation, Place, Readiness, Refusal, Snapshot,
-    SnapshotState, StartAction, StateSnapshot, StreamId, ToReplicator,
+    Config, Effect, Event, FetchError, FetchId, Notice, Operation, OperationPosition, Readiness, Refusal,
+    Snapshot, SnapshotState, StartAction, StateSnapshot, StreamId, ToReplicator,
 };
 
 /// The state of the executor `log`.
 const STATE: &[u8] = &[1, 1];
 
-const PLACE_8: Place = Place {
+const PLACE_8: OperationPosition = OperationPosition {
     index: 8,
     term: 4,
     running_hash: 88,
 };
 
-fn restore(place: Place) -> StartAction {
+fn restore(place: OperationPosition) -> StartAction {
     StartAction::Restore(StateSnapshot {
         place,
         size: STATE.len() as u64,
@@ -64,7 +64,7 @@ fn indexes(rig: &Rig) -> (u64, u64, u64, u64) {
 pub(super) fn long_log(operations: u64) -> Vec<Operation> {
     let mut log: Vec<Operation> = Vec::new();
     for _ in 0..operations {
-        let previous = log.last().map_or(Place::default(), Operation::place);
+        let previous = log.last().map_or(OperationPosition::default(), Operation::place);
         log.push(follows(previous, 1, vec![7; 60_000]));
     }
     log
@@ -306,7 +306,7 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
     let size = |size| StartAction::Restore(StateSnapshot { place: PLACE_8, size });
     let at = |index| {
         StartAction::Restore(StateSnapshot {
-            place: Place { index, ..PLACE_8 },
+            place: OperationPosition { index, ..PLACE_8 },
             size: 2,
         })
     };
@@ -431,7 +431,7 @@ fn compaction_keeps_unexecuted_operations() {
 fn disk_usage_is_limited_under_constant_load() {
     let mut rig = Rig::with(small(), 1);
     let stream = rig.started(StartAction::ResumeFrom(1), 0);
-    let mut previous = Place::default();
+    let mut previous = OperationPosition::default();
     let mut most = 0;
     for round in 0..2_000_u64 {
         let operation = follows(previous, 1, vec![7; 60_000]);

@@ -3,7 +3,7 @@
 use raftlog_storage::DiskErrorKind;
 
 use super::rig::{NODE, Rig, fatal, follows, log};
-use crate::core::{Config, Effect, Event, Notice, Operation, Place, Refusal, StartAction};
+use crate::core::{Config, Effect, Event, Notice, Operation, OperationPosition, Refusal, StartAction};
 
 #[test]
 fn execution_and_progress_do_not_wait_for_the_disk() {
@@ -44,7 +44,11 @@ fn large_amounts_are_written_without_delay() {
     let mut rig = Rig::with(config, 1);
     let stream = rig.started(StartAction::ResumeFrom(1), 0);
     rig.settle();
-    rig.feed(stream, &[follows(Place::default(), 1, vec![0; 20_000])], 0);
+    rig.feed(
+        stream,
+        &[follows(OperationPosition::default(), 1, vec![0; 20_000])],
+        0,
+    );
     while rig.disk_step() {}
     assert_eq!(rig.core.status().persisted, 1);
 }
@@ -73,7 +77,7 @@ fn full_disk_stops_the_feed_until_there_is_room() {
     let stream = rig.started(StartAction::ResumeFrom(1), 0);
     rig.settle();
     rig.disk.limit_to(rig.disk.used_bytes());
-    let mut previous = Place::default();
+    let mut previous = OperationPosition::default();
     let mut fed = Vec::new();
     while rig.core.takes_feed() {
         let operation = follows(previous, 1, vec![7; 100_000]);
@@ -171,7 +175,7 @@ fn replaced_operations_stay_replaced_after_a_restart() {
 }
 
 #[test]
-fn folder_of_another_replicator_is_refused() {
+fn directory_of_another_replicator_is_refused() {
     let (mut rig, _) = Rig::holding(&log(&[1]), 1);
     let error = crate::core::Replicator::open(Config::new(2), &mut rig.disk, &mut rig.random)
         .err()

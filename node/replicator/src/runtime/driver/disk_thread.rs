@@ -1,4 +1,4 @@
-//! The thread that does all disk operations after the data folder is open.
+//! The thread that does all disk operations after the data directory is open.
 
 use std::io;
 use std::sync::mpsc;

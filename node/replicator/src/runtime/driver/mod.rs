@@ -14,7 +14,7 @@ use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::quarantine;
 use raftlog_telemetry::story::Story;
-use replicate_log::{FromReplicator, Place, ToReplicator};
+use replicate_log::{FromReplicator, OperationPosition, ToReplicator};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
@@ -482,7 +482,7 @@ impl Driver {
         }
     }
 
-    /// Marks the data folder for quarantine at the next start, since its files are still open. Returns the
+    /// Marks the data directory for quarantine at the next start, since its files are still open. Returns the
     /// text of the error.
     fn begin_quarantine(&self, cluster: ClusterId, why: String) -> String {
         match quarantine::begin(&self.data_dir, &cluster) {
@@ -495,7 +495,7 @@ impl Driver {
     }
 
     /// Passes a query to the executor, if there is room for the answer.
-    fn ask_executor(&mut self, stream: StreamId, id: u64, executed: Place, text: Bytes) {
+    fn ask_executor(&mut self, stream: StreamId, id: u64, executed: OperationPosition, text: Bytes) {
         let Some(to_node) = self.streams.get(&stream) else {
             return;
         };

@@ -4,7 +4,7 @@ use std::io::Read as _;
 
 use bytes::Bytes;
 use raftlog_proto::v1::ReplicateLogResponse;
-use replicate_log::{FromReplicator, Place, SnapshotChunk, StateSnapshot};
+use replicate_log::{FromReplicator, OperationPosition, SnapshotChunk, StateSnapshot};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tracing::warn;
@@ -43,7 +43,7 @@ pub(in crate::runtime) fn send(
     Some(sending.abort_handle())
 }
 
-async fn send_all(id: u64, place: Place, state: State, chunks: &Chunks) -> Result<(), ()> {
+async fn send_all(id: u64, place: OperationPosition, state: State, chunks: &Chunks) -> Result<(), ()> {
     let (header, mut spool) = match state {
         State::Whole(state) => {
             let size = state.len() as u64;

@@ -18,7 +18,7 @@ use raftlog_telemetry::logging::LogFormat;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-pub(super) use calling::{CallMetrics, DEAD_LETTERS_MIN, DeadLetters, Means, OnFailure, Policy};
+pub(super) use calling::{CallMetrics, CallingSetup, DEAD_LETTERS_MIN, DeadLetters, OnFailure, Policy};
 pub(super) use exec::{ByLines, CommandLine, PerOperation, guard};
 pub(super) use held_runs::{HeldRuns, Run};
 pub(super) use http::Http;
@@ -136,6 +136,6 @@ pub(super) fn start_log(link: Link, format: LogFormat, lines: Lines, handle: Han
 }
 
 /// Starts an executor that calls an endpoint or a command for each operation.
-pub(super) fn start_calling(endpoint: impl Endpoint, link: Link, means: Means) {
+pub(super) fn start_calling(endpoint: impl Endpoint, link: Link, means: CallingSetup) {
     tokio::spawn(CallingExecutor::new(endpoint, link, means).run());
 }

@@ -23,7 +23,7 @@ const FIXED_BYTES: usize = 64;
 /// Clones share the same results.
 #[derive(Debug, Clone, Default)]
 pub(in crate::runtime) struct Results {
-    kept: Arc<Mutex<Kept>>,
+    kept: Arc<Mutex<RecentResults>>,
     metrics: Metrics,
 }
 
@@ -36,12 +36,12 @@ struct Metrics {
 
 /// Ascending by index, with gaps for operations without a result.
 #[derive(Debug, Default)]
-struct Kept {
+struct RecentResults {
     results: VecDeque<(OperationIndex, Bytes)>,
     bytes: usize,
 }
 
-impl Kept {
+impl RecentResults {
     fn drop_first(&mut self) -> bool {
         let Some((_, result)) = self.results.pop_front() else {
             return false;
@@ -69,7 +69,7 @@ impl Kept {
 }
 
 impl Results {
-    fn kept(&self) -> MutexGuard<'_, Kept> {
+    fn kept(&self) -> MutexGuard<'_, RecentResults> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -35,7 +35,7 @@ use tokio::time::{Instant, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-use crate::core::{Busy, FetchError, Operation, Place, ReadIndexError};
+use crate::core::{Busy, FetchError, Operation, OperationPosition, ReadIndexError};
 use crate::runtime::grpc::contact::Contact;
 use crate::runtime::grpc::resume_token::Token;
 use crate::runtime::grpc::watchers::{Reader, Watch, Watchers};
@@ -354,9 +354,9 @@ async fn send_all<M: Message>(
 
 /// Waits until the operation `next` is compacted. Returns the last compacted operation.
 async fn overtaken(
-    dropped: &mut watch::Receiver<Place>,
+    dropped: &mut watch::Receiver<OperationPosition>,
     next: OperationIndex,
-) -> Result<Place, watch::error::RecvError> {
+) -> Result<OperationPosition, watch::error::RecvError> {
     dropped
         .wait_for(|dropped| dropped.index >= next)
         .await

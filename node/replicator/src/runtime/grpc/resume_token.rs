@@ -8,7 +8,7 @@ use raftlog_proto::reason;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use tonic::{Code, Status};
 
-use crate::core::{FetchError, Parent, Place};
+use crate::core::{FetchError, OperationPosition, Parent};
 use crate::runtime::grpc::operation_log::{busy_status, dropped_status};
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};
@@ -175,7 +175,7 @@ async fn hash_at(handle: &Handle, index: OperationIndex) -> Result<u64, Status> 
         Err(FetchError::Busy(busy)) => Err(busy_status(busy)),
         Err(FetchError::Compacted { first }) => {
             let mut dropped = handle.dropped();
-            let is_told = |place: &Place| place.index.saturating_add(1) >= first;
+            let is_told = |place: &OperationPosition| place.index.saturating_add(1) >= first;
             let place = *dropped.wait_for(is_told).await.map_err(|_| wire::stopping())?;
             if place.index == index {
                 Ok(place.running_hash)

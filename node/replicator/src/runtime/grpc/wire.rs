@@ -8,7 +8,7 @@ use raftlog_raft::ids::ClusterId;
 use replicate_log::Malformed;
 use tonic::Code;
 
-use crate::core::{Operation, Place, Refusal, Status};
+use crate::core::{Operation, OperationPosition, Refusal, Status};
 
 /// An operation for clients.
 pub(in crate::runtime) fn logged(operation: Operation) -> v1::LoggedOperation {
@@ -23,7 +23,7 @@ pub(in crate::runtime) fn logged(operation: Operation) -> v1::LoggedOperation {
 /// The status for clients that compare replicas, of a replicator that lost its node this long ago, if it did.
 pub(in crate::runtime) fn log_status(
     status: &Status,
-    dropped: Place,
+    dropped: OperationPosition,
     disconnected: Duration,
 ) -> v1::GetLogStatusResponse {
     v1::GetLogStatusResponse {

@@ -123,12 +123,12 @@ impl Metrics {
             ("disk_full", "1 while the disk is full", &gauges.disk_full),
             (
                 "disk_bytes",
-                "Size of the volume with the data folder",
+                "Size of the volume with the data directory",
                 &gauges.disk_bytes,
             ),
             (
                 "disk_free_bytes",
-                "Bytes on the volume with the data folder that programs can still use",
+                "Bytes on the volume with the data directory that programs can still use",
                 &gauges.disk_free_bytes,
             ),
             (

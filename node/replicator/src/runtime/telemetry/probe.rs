@@ -12,7 +12,7 @@ use serde::Serialize;
 use serde_json::Value;
 use tokio::sync::watch;
 
-use crate::core::{Place, Readiness, Status};
+use crate::core::{OperationPosition, Readiness, Status};
 use crate::runtime::executor_status::{self, ExecutorBody};
 use crate::runtime::grpc::watchers::{WatchStatus, Watchers};
 use crate::runtime::handle::Handle;
@@ -68,7 +68,7 @@ struct StatusBody {
     /// Size of the log on disk, in bytes.
     wal_bytes: u64,
     disk_full: bool,
-    /// Size of the volume with the data folder.
+    /// Size of the volume with the data directory.
     disk_bytes: u64,
     /// Bytes on that volume that programs can still use.
     disk_free_bytes: u64,
@@ -161,7 +161,7 @@ fn body(
     executor: ExecutorStatus,
     (watches, slowest_watches): (usize, Vec<WatchStatus>),
 ) -> StatusBody {
-    let hash = |place: Place| format!("{:016x}", place.running_hash);
+    let hash = |place: OperationPosition| format!("{:016x}", place.running_hash);
     StatusBody {
         node,
         name: name.to_owned(),

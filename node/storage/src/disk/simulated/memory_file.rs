@@ -17,7 +17,7 @@ pub(super) struct MemoryFile {
     unsynced: BTreeMap<usize, Vec<u8>>,
     /// The sectors whose write has failed. No later sync writes them; they must be written again.
     given_up: BTreeSet<usize>,
-    /// The folder contains the file even after a power failure.
+    /// The directory contains the file even after a power failure.
     pub(super) linked: bool,
 }
 

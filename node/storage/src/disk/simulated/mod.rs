@@ -142,7 +142,7 @@ impl MemoryDisk {
         self.files.keys().copied().collect()
     }
 
-    /// Removes all files, like an operator who deletes the folder.
+    /// Removes all files, like an operator who deletes the directory.
     pub fn wipe(&mut self) {
         self.files.clear();
     }

@@ -113,9 +113,9 @@ pub(crate) fn is_header_of(segment_id: SegmentId, sequence: u64, sector: &[u8]) 
     matches!(decode_header(segment_id, &stamped), DecodedHeader::Good(_))
 }
 
-/// Whether a sector of the batch contains neither its own stamp nor [unwritten](is_unwritten) content. Only damage
+/// Whether a sector of the batch contains neither its own stamp nor [unwritten](is_unwritten) content. Only corruption
 /// causes this.
-pub(crate) fn has_damaged_stamp(head: &BatchHeader, first: u64, encoded: &[u8]) -> bool {
+pub(crate) fn has_corrupt_stamp(head: &BatchHeader, first: u64, encoded: &[u8]) -> bool {
     let mut sectors = encoded.chunks(SECTOR).enumerate();
     sectors.any(|(number, sector)| {
         stamp(sector) != Some((number == 0, head.link.sequence)) && !is_unwritten(first, sector)
@@ -150,7 +150,7 @@ pub(crate) fn decode_header(segment_id: SegmentId, sector: &[u8]) -> DecodedHead
             crc: fields.get_u32_le(),
         },
     };
-    // No batch is this long. Without this check, a damaged length would determine how much memory is allocated.
+    // No batch is this long. Without this check, a corrupt length would determine how much memory is allocated.
     let too_long = usize::try_from(head.payload_bytes).is_ok_and(|bytes| bytes > BATCH_BYTES_MAX);
     if segment != segment_id.sequence || fields.get_u32_le() != header_crc(segment_id, &head) || too_long {
         return DecodedHeader::Bad { sequence };
@@ -225,7 +225,7 @@ fn put_payload(sequence: u64, mut piece: &[u8], out: &mut Vec<u8>) {
 pub(crate) enum DecodedBatch {
     /// The payload.
     Good(Bytes),
-    /// A sector has a different stamp: it was never written, is after the end of the file, or its stamp is damaged.
+    /// A sector has a different stamp: it was never written, is after the end of the file, or its stamp is corrupt.
     Unstamped,
     /// Every sector has the correct stamp, but the CRC does not match.
     Bad,
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_detected_everywhere_except_in_the_padding() {
+    fn corruption_is_detected_everywhere_except_in_the_padding() {
         let length = FIRST_SECTOR_PAYLOAD + SECTOR_PAYLOAD + 100;
         let encoded = encode_batch(SEGMENT, PREVIOUS, SYNCED_LENGTHS, &[payload(length)]).bytes;
         let padding = 2 * SECTOR + STAMP_BYTES + 100;
@@ -405,7 +405,7 @@ mod tests {
     }
 
     #[test]
-    fn unwritten_sectors_are_distinguished_from_damaged_sectors() {
+    fn unwritten_sectors_are_distinguished_from_corrupt_sectors() {
         let encoded = encode_batch(SEGMENT, PREVIOUS, SYNCED_LENGTHS, &[payload(2000)]).bytes;
         let DecodedHeader::Good(head) = decode_header(SEGMENT, &encoded) else {
             panic!("it is good")

@@ -8,5 +8,5 @@ pub(crate) use batch::*;
 pub(crate) use item::*;
 pub(crate) use segment::*;
 
-/// The version of everything in this folder.
+/// The version of everything in this directory.
 pub const FORMAT_VERSION: u32 = 2;

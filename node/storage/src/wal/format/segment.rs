@@ -23,7 +23,7 @@ pub(crate) enum DecodedSegmentHeader {
     Good(SegmentHeader),
     /// A segment of this program in another version of the format.
     Version(u32),
-    /// Not completely written, or damaged.
+    /// Not completely written, or corrupt.
     Bad,
 }
 
@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn segment_header_is_decoded_and_damage_is_detected() {
+    fn segment_header_is_decoded_and_corruption_is_detected() {
         let head = SegmentHeader {
             owner: 7,
             sequence: 3,

@@ -74,7 +74,7 @@ impl<'a, R: Record> LogReader<'a, R> {
             (last, segment.used)
         });
         let problem = format!(
-            "batch {} is damaged or missing, but batch {} was on disk when the segments before {} were dropped",
+            "batch {} is corrupt or missing, but batch {} was on disk when the segments before {} were dropped",
             self.link.sequence + 1,
             log_start.synced,
             FileName::segment(log_start.segment)

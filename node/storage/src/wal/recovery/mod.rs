@@ -1,4 +1,4 @@
-//! Opens a log: distinguishes data, batches that were never synced, and damage. The rules are in the documentation of
+//! Opens a log: distinguishes data, batches that were never synced, and corruption. The rules are in the documentation of
 //! the crate.
 
 mod log_reader;
@@ -50,10 +50,10 @@ pub(crate) fn recover<R: Record>(
     segment_bytes: u64,
     visit: &mut dyn FnMut(Visit<R>) -> Result<(), String>,
 ) -> Result<Recovered, OpenError> {
-    let folder = disk.folder();
+    let directory = disk.directory();
     let mut files = SegmentFiles {
         disk,
-        folder,
+        directory,
         owner: options.owner,
         planted: options.planted,
         buffer: Bytes::new(),
@@ -63,7 +63,7 @@ pub(crate) fn recover<R: Record>(
     let found = files.list(log_start.segment)?;
     let mut reader = LogReader::new(options.index_stride_bytes, &log_start, visit);
     reader.visit_first_state().map_err(|problem| OpenError::Corrupt {
-        file: format!("{}/{}", files.folder, log_start::FILE),
+        file: format!("{}/{}", files.directory, log_start::FILE),
         offset: 0,
         problem,
     })?;
@@ -72,7 +72,7 @@ pub(crate) fn recover<R: Record>(
             break;
         }
         let Some(head) = head else {
-            return Err(files.corrupt(sequence, 0, "the segment's header is damaged"));
+            return Err(files.corrupt(sequence, 0, "the segment's header is corrupt"));
         };
         reader.read_segment(&mut files, &found, sequence, head)?;
     }
@@ -125,7 +125,7 @@ pub(crate) fn recover<R: Record>(
         })?;
     }
     if log_start != LogStart::default() {
-        // The file may have been renamed without a sync of the folder.
+        // The file may have been renamed without a sync of the directory.
         files.execute(&LogStart::make_durable())?;
     }
     let spares = files.spares(&found)?;

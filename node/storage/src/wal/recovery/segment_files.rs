@@ -19,7 +19,7 @@ use crate::wal::sparse_index::Position;
 /// The number of bytes to read from a file at a time, unless a batch is longer.
 const READ_BYTES: usize = 1 << 20;
 
-/// The existing segments with their lengths and headers, and whether the folder contains the mark of a suspect tail.
+/// The existing segments with their lengths and headers, and whether the directory contains the mark of a suspect tail.
 #[derive(Debug)]
 pub(super) struct FoundFiles {
     pub(super) segments: BTreeMap<u64, (u64, Option<SegmentHeader>)>,
@@ -31,7 +31,7 @@ pub(super) struct FoundFiles {
 /// Reads the files of the log through a buffer.
 pub(super) struct SegmentFiles<'a> {
     pub(super) disk: &'a mut dyn Disk,
-    pub(super) folder: String,
+    pub(super) directory: String,
     pub(super) owner: u64,
     pub(super) planted: Planted,
     pub(super) buffer: Bytes,
@@ -45,7 +45,7 @@ impl SegmentFiles<'_> {
     }
 
     pub(super) fn corrupt(&self, segment: u64, offset: u64, problem: impl Into<String>) -> OpenError {
-        let file = format!("{}/{}", self.folder, FileName::segment(segment));
+        let file = format!("{}/{}", self.directory, FileName::segment(segment));
         OpenError::Corrupt {
             file,
             offset,
@@ -131,10 +131,10 @@ impl SegmentFiles<'_> {
         Ok(())
     }
 
-    /// The header of a segment; `None` if it was not completely written, or is damaged.
+    /// The header of a segment; `None` if it was not completely written, or is corrupt.
     fn segment_header(&mut self, sequence: u64) -> Result<Option<SegmentHeader>, OpenError> {
         let sector = self.read(sequence, 0, SECTOR)?;
-        let file = || format!("{}/{}", self.folder, FileName::segment(sequence));
+        let file = || format!("{}/{}", self.directory, FileName::segment(sequence));
         match SegmentHeader::decode(&sector) {
             DecodedSegmentHeader::Good(head) if head.owner != self.owner => Err(OpenError::Foreign {
                 file: file(),

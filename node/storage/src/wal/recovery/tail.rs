@@ -1,4 +1,4 @@
-//! Decides whether the sectors after the last batch were never synced, or are damaged.
+//! Decides whether the sectors after the last batch were never synced, or are corrupt.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +23,7 @@ pub(super) struct LogEnd {
 /// The content after the end of the log.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    /// A damaged final batch that may have been synced, with its position and the problem.
+    /// A corrupt final batch that may have been synced, with its position and the problem.
     pub(super) suspect: Option<String>,
     /// By segment, the range of sectors that were written but belong to no valid batch.
     pub(super) stale: BTreeMap<u64, (u64, u64)>,
@@ -73,7 +73,7 @@ impl LogEnd {
         }
     }
 
-    /// Checks whether a damaged batch that may have been synced is at the place of the next batch. Returns the problem,
+    /// Checks whether a corrupt batch that may have been synced is at the place of the next batch. Returns the problem,
     /// and the number of bytes that certainly belong to that batch.
     fn check_next_batch(
         &self,
@@ -90,10 +90,10 @@ impl LogEnd {
                 let problem = match files.batch(segment, offset, &head)? {
                     DecodedBatch::Unstamped => {
                         let encoded = files.window(segment, offset, head.encoded_bytes())?;
-                        if !format::has_damaged_stamp(&head, first, &encoded) {
+                        if !format::has_corrupt_stamp(&head, first, &encoded) {
                             return Ok(None);
                         }
-                        "the stamp of a sector is damaged"
+                        "the stamp of a sector is corrupt"
                     }
                     DecodedBatch::Bad => "it does not match its CRC",
                     DecodedBatch::Good(_) => "it does not follow the batch before",
@@ -102,11 +102,11 @@ impl LogEnd {
                 (problem, if is_next { head.encoded_bytes() as u64 } else { 0 })
             }
             _ if format::is_header_of(segment_id, next, &sector) => {
-                ("the stamp of its first sector is damaged", SECTOR_BYTES)
+                ("the stamp of its first sector is corrupt", SECTOR_BYTES)
             }
             _ if format::is_unwritten(first, &sector) => return Ok(None),
             DecodedHeader::Bad { sequence } if sequence >= next => ("its head does not match its CRC", 0),
-            _ => ("its first sector is damaged", 0),
+            _ => ("its first sector is corrupt", 0),
         };
         let file = FileName::segment(segment);
         let what = format!("batch {next} at offset {offset} of {file} was written, but {problem}\n");
@@ -116,7 +116,7 @@ impl LogEnd {
     /// Checks every sector in a range of a segment. Returns the range of the sectors that were written since the
     /// segment began. A sector of a batch after the next batch proves that the next batch was synced. Only a valid
     /// header, or the stamp of the batch directly after the next batch, counts as such a sector, because other stamps
-    /// may be damaged.
+    /// may be corrupt.
     fn scan(
         &self,
         files: &mut SegmentFiles<'_>,
@@ -166,7 +166,7 @@ impl LogEnd {
             after
         };
         let problem = format!(
-            "batch {next} is damaged or missing, but batch {sequence} follows at offset {} of {}",
+            "batch {next} is corrupt or missing, but batch {sequence} follows at offset {} of {}",
             at.1,
             FileName::segment(at.0)
         );

@@ -307,7 +307,7 @@ impl Run {
 
     fn check(&mut self, opened: &Opened) {
         let through = opened.recovery.compacted_through;
-        assert!(!opened.recovery.suspect_tail, "a crash is not damage");
+        assert!(!opened.recovery.suspect_tail, "a crash is not corruption");
         let called = through == self.durable_through || self.calls.iter().any(|call| call.through == through);
         assert!(
             called && through >= self.durable_through,

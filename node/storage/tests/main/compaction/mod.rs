@@ -1,7 +1,7 @@
 //! Logs whose first segments are dropped, on a simulated disk.
 
+mod corruption;
 mod crashes;
-mod damage;
 mod full_disk;
 mod records;
 

@@ -322,7 +322,7 @@ impl Run {
         if let Some(step) = kept.checked_sub(1).and_then(|at| self.model.history.get(at)) {
             assert!(step.last || step.long, "an append is atomic");
         }
-        assert!(!recovery.suspect_tail, "a crash is not damage");
+        assert!(!recovery.suspect_tail, "a crash is not corruption");
         self.model.history.truncate(kept);
         // From now on, recovered data count as persisted.
         self.model.persisted = kept;

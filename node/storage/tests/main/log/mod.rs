@@ -1,8 +1,8 @@
 //! Logs on a simulated disk.
 
 mod appends;
+mod corruption;
 mod crashes;
-mod damage;
 mod reads;
 mod suspect_tail;
 mod truncated_files;
@@ -143,7 +143,7 @@ fn log_with_a_prepared_segment() -> MemoryDisk {
 
 fn assert_refused(disk: &mut MemoryDisk, because: &str) {
     let refused = Wal::<Numbered>::open(disk, options(), &mut |_| Ok(()))
-        .expect_err("damage")
+        .expect_err("corruption")
         .to_string();
     assert!(refused.contains(because), "{refused}");
 }

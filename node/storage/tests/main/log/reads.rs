@@ -10,7 +10,7 @@ use super::{VOLUME_BYTES, append_all, drive, long_log, open, small};
 use crate::numbered::Numbered;
 
 #[test_support::test]
-fn damage_found_by_a_read_is_fatal() {
+fn corruption_found_by_a_read_is_fatal() {
     let mut random = ChaCha8Rng::seed_from_u64(1);
     let (mut disk, _) = long_log(&mut random);
     let (mut wal, ..) = open(&mut disk);

@@ -1,4 +1,4 @@
-//! Damage in the last batch, which may have been acknowledged, and batches that were never synced.
+//! Corruption in the last batch, which may have been acknowledged, and batches that were never synced.
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
@@ -24,7 +24,7 @@ fn suspect_tail_is_remembered_until_it_is_repaired() {
     let name = disk.names()[0];
     // Each batch takes 5 sectors, and the first follows the segment's header.
     assert!(disk.rot(name, 512 + 10 * 512 + 100));
-    let damaged = disk.clone();
+    let corrupt = disk.clone();
     for start in 1..=2 {
         let (_, recovery, _) = open(&mut disk);
         assert!(recovery.suspect_tail, "start {start}");
@@ -33,7 +33,7 @@ fn suspect_tail_is_remembered_until_it_is_repaired() {
     // The tail is remembered even if the process dies while it creates the mark or clears the batch.
     let mut random = ChaCha8Rng::seed_from_u64(5);
     for seed in 0..100 {
-        let mut again = damaged.clone();
+        let mut again = corrupt.clone();
         for changes in [seed % 4, seed / 4 % 4] {
             die_while_opening(&mut again, changes, seed % 2 == 0, &mut random);
         }
@@ -45,10 +45,10 @@ fn suspect_tail_is_remembered_until_it_is_repaired() {
     assert!(!open(&mut disk).1.suspect_tail);
 }
 
-/// Regression: a sector with a damaged stamp passed as a sector that was never written, and so an acknowledged batch
+/// Regression: a sector with a corrupt stamp passed as a sector that was never written, and so an acknowledged batch
 /// passed as a batch that was never synced.
 #[test_support::test]
-fn damaged_stamp_makes_the_last_batch_suspect() {
+fn corrupt_stamp_makes_the_last_batch_suspect() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);
     for _ in 1..=3 {
@@ -58,18 +58,18 @@ fn damaged_stamp_makes_the_last_batch_suspect() {
     let name = disk.names()[0];
     // Each batch takes 5 sectors, and the first follows the segment's header.
     for (sector, bit) in (11..16).flat_map(|sector| (0..64).map(move |bit| (sector, bit))) {
-        let mut damaged = disk.clone();
-        flip_stamp(&mut damaged, name, sector, bit);
-        let (mut wal, recovery, _) = open(&mut damaged);
+        let mut corrupt = disk.clone();
+        flip_stamp(&mut corrupt, name, sector, bit);
+        let (mut wal, recovery, _) = open(&mut corrupt);
         assert_eq!(
             (recovery.last_index, recovery.suspect_tail, recovery.dropped_tail),
             (2, true, false),
             "sector {sector}, bit {bit}"
         );
         wal.repaired();
-        drive(&mut wal, &mut damaged);
+        drive(&mut wal, &mut corrupt);
         assert!(
-            !open(&mut damaged).1.suspect_tail,
+            !open(&mut corrupt).1.suspect_tail,
             "no sector of the dropped batch is left"
         );
     }
@@ -114,7 +114,7 @@ fn suspect_tail_in_its_own_segment_is_repaired() {
     assert!(recovery.suspect_tail && recovery.segments == 1);
     wal.repaired();
     while let Some((id, op)) = wal.next_op() {
-        // Only the mark is removed. No new segment has replaced the damaged segment yet.
+        // Only the mark is removed. No new segment has replaced the corrupt segment yet.
         if matches!(op, Op::Remove { .. }) {
             assert_eq!(
                 wal.complete(id, disk.execute(&op)).unwrap(),

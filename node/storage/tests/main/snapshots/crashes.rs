@@ -66,8 +66,8 @@ struct Run {
 impl Run {
     fn new(seed: u64) -> Self {
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
-        let (snapshots, damages) = open(&mut disk).expect("it opens");
-        assert!(damages.is_empty() && snapshots.newest().is_none());
+        let (snapshots, corruptions) = open(&mut disk).expect("it opens");
+        assert!(corruptions.is_empty() && snapshots.newest().is_none());
         Self {
             random: ChaCha8Rng::seed_from_u64(seed),
             disk,
@@ -216,7 +216,7 @@ impl Run {
                 let (index, _) = self.reads.remove(&id).expect("it was asked for");
                 assert!(self.snapshots.manifests().all(|manifest| manifest.index != index));
             }
-            SnapshotEvent::Damaged { damage, .. } => panic!("nothing was damaged: {damage}"),
+            SnapshotEvent::Corrupt { corruption, .. } => panic!("nothing was corrupt: {corruption}"),
             SnapshotEvent::Full(full) => {
                 assert_ne!(self.full, full, "only changes are reported");
                 self.full = full;
@@ -269,8 +269,9 @@ impl Run {
         while self.random.random_bool(0.4) {
             die_while_opening(&mut self.disk, &mut self.random);
         }
-        let (snapshots, damages) = open(&mut self.disk).unwrap_or_else(|error| panic!("it opens: {error}"));
-        assert_eq!(damages, Vec::new(), "a crash is not damage");
+        let (snapshots, corruptions) =
+            open(&mut self.disk).unwrap_or_else(|error| panic!("it opens: {error}"));
+        assert_eq!(corruptions, Vec::new(), "a crash is not corruption");
         self.snapshots = snapshots;
         self.reads.clear();
         self.full = false;
@@ -383,8 +384,8 @@ fn snapshots_survive_a_crash_at_each_operation() {
             } else {
                 disk.kill(&in_flight, &mut random);
             }
-            let (mut snapshots, damages) = open(&mut disk).unwrap();
-            assert_eq!(damages, Vec::new());
+            let (mut snapshots, corruptions) = open(&mut disk).unwrap();
+            assert_eq!(corruptions, Vec::new());
             let is_new = snapshots.newest() == Some(&new.manifest);
             assert!(is_new || snapshots.newest() == Some(&old.manifest));
             assert!(at < 6 || is_new, "it was saved");
@@ -432,8 +433,8 @@ fn chunk_whose_write_failed_is_written_again() {
                 drive(&mut snapshots, &mut disk);
             }
             disk.power_failure(&[], &mut random);
-            let (snapshots, damages) = open(&mut disk).unwrap();
-            assert_eq!(damages, Vec::new(), "after operation {failing} failed");
+            let (snapshots, corruptions) = open(&mut disk).unwrap();
+            assert_eq!(corruptions, Vec::new(), "after operation {failing} failed");
             assert_eq!(data_of(&snapshots, &mut disk, 9), new.data);
         }
     }

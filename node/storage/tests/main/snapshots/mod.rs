@@ -1,19 +1,19 @@
 //! Snapshots on a simulated disk and in real files.
 
+mod corruption;
 mod crashes;
-mod damage;
 mod requests;
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::snapshots::{CHUNK_BYTES, Damage, Manifest, SnapshotEvent, Snapshots, Whole};
+use raftlog_storage::snapshots::{CHUNK_BYTES, Corruption, Manifest, SnapshotEvent, Snapshots, Whole};
 use raftlog_storage::{Disk, FileName};
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 
 const INCOMING: FileName = FileName::named("snapshot-incoming");
 
-fn open(disk: &mut dyn Disk) -> Result<(Snapshots, Vec<Damage>), String> {
+fn open(disk: &mut dyn Disk) -> Result<(Snapshots, Vec<Corruption>), String> {
     Snapshots::open(disk).map_err(|error| error.to_string())
 }
 

@@ -129,19 +129,19 @@ fn incomplete_snapshot_that_cannot_continue_is_removed() {
 
 #[test_support::test]
 fn snapshots_are_stored_in_real_files() {
-    let folder = tempfile::tempdir().unwrap();
+    let directory = tempfile::tempdir().unwrap();
     let mut random = ChaCha8Rng::seed_from_u64(8);
     let made = made(0xabc, 3 * CHUNK_BYTES + 5, true, &mut random);
     let part = 2 * CHUNK_BYTES + 3;
     {
-        let mut disk = FileDisk::open(folder.path()).unwrap();
+        let mut disk = FileDisk::open(directory.path()).unwrap();
         let (mut snapshots, _) = open(&mut disk).unwrap();
         snapshots.begin(made.manifest.clone(), true).unwrap();
         snapshots.receive(0, &made.data[..part]).unwrap();
         let synced = [1, 2].map(|chunks| SnapshotEvent::Synced(chunks * CHUNK_BYTES as u64));
         assert_eq!(drive(&mut snapshots, &mut disk), synced);
     }
-    let mut disk = FileDisk::open(folder.path()).unwrap();
+    let mut disk = FileDisk::open(directory.path()).unwrap();
     let (mut snapshots, _) = open(&mut disk).unwrap();
     assert_eq!(
         snapshots.begin(made.manifest.clone(), true),
@@ -152,10 +152,13 @@ fn snapshots_are_stored_in_real_files() {
         .unwrap();
     snapshots.finish().unwrap();
     assert!(drive(&mut snapshots, &mut disk).contains(&SnapshotEvent::Saved(0xabc)));
-    assert!(folder.path().join("snapshot-0000000000000abc").exists());
-    assert!(!folder.path().join("snapshot-incoming").exists());
-    let (snapshots, damages) = open(&mut disk).unwrap();
-    assert_eq!((snapshots.newest(), damages), (Some(&made.manifest), Vec::new()));
+    assert!(directory.path().join("snapshot-0000000000000abc").exists());
+    assert!(!directory.path().join("snapshot-incoming").exists());
+    let (snapshots, corruptions) = open(&mut disk).unwrap();
+    assert_eq!(
+        (snapshots.newest(), corruptions),
+        (Some(&made.manifest), Vec::new())
+    );
     let tail = snapshots
         .read_now(&mut disk, 0xabc, made.data.len() as u64 - 2)
         .unwrap();

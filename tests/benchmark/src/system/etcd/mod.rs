@@ -11,7 +11,7 @@ use tonic::transport::Channel;
 
 use self::wire::{PutRequest, PutResponse, StatusRequest, StatusResponse};
 use super::{
-    Clients, Cluster, Description, Kind, Place, System, connect_each, connection_count, flag, program,
+    Clients, Cluster, ClusterSetup, Description, Kind, System, connect_each, connection_count, flag, program,
     version,
 };
 use crate::{
@@ -46,12 +46,12 @@ impl Etcd {
         })
     }
 
-    fn member(&self, place: &Place<'_>, member: u16, cluster: &str) -> Program<'_> {
+    fn member(&self, place: &ClusterSetup<'_>, member: u16, cluster: &str) -> Program<'_> {
         let name = format!("etcd{member}");
         let (clients, peers) = (url(place, CLIENTS, member), url(place, PEERS, member));
         let arguments = [
             flag("name", &name),
-            flag("data-dir", place.folder.join(&name).display()),
+            flag("data-dir", place.directory.join(&name).display()),
             flag("listen-client-urls", &clients),
             flag("advertise-client-urls", &clients),
             flag("listen-peer-urls", &peers),
@@ -65,7 +65,7 @@ impl Etcd {
     }
 }
 
-fn url(place: &Place<'_>, purpose: u16, member: u16) -> String {
+fn url(place: &ClusterSetup<'_>, purpose: u16, member: u16) -> String {
     format!("http://{}", place.address(purpose, member))
 }
 
@@ -74,7 +74,7 @@ impl System for Etcd {
         &self.description
     }
 
-    fn start<'a>(&'a self, place: Place<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
+    fn start<'a>(&'a self, place: ClusterSetup<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
         async move {
             let cluster: Vec<String> = place
                 .numbers()
@@ -85,7 +85,7 @@ impl System for Etcd {
                 .numbers()
                 .map(|member| self.member(&place, member, &cluster))
                 .collect();
-            let mut servers = Servers::start(&programs, place.folder)?;
+            let mut servers = Servers::start(&programs, place.directory)?;
             let all: Vec<String> = place
                 .numbers()
                 .map(|member| url(&place, CLIENTS, member))

@@ -10,7 +10,7 @@ use test_support::cargo;
 /// The binaries that a cluster needs.
 pub(super) const SERVERS: [&str; 2] = ["raft-node", "raft-replicator"];
 
-/// Builds binaries with the profile `dist`, and returns their folder. They must include raft-node.
+/// Builds binaries with the profile `dist`, and returns their directory. They must include raft-node.
 pub(crate) fn programs(programs: &[&str]) -> Result<PathBuf, String> {
     let output = cargo::command()
         .args([
@@ -24,7 +24,7 @@ pub(crate) fn programs(programs: &[&str]) -> Result<PathBuf, String> {
         .stderr(Stdio::inherit())
         .output()
         .map_err(|error| {
-            format!("cannot run cargo: {error}; give a folder with raft-node with --programs")
+            format!("cannot run cargo: {error}; give a directory with raft-node with --programs")
         })?;
     if !output.status.success() {
         return Err(format!("cargo cannot build raft-node ({})", output.status));
@@ -32,12 +32,12 @@ pub(crate) fn programs(programs: &[&str]) -> Result<PathBuf, String> {
     let messages = String::from_utf8_lossy(&output.stdout);
     messages
         .lines()
-        .find_map(folder_of_node)
-        .ok_or_else(|| "cargo built no raft-node; give a folder with it with --programs".to_owned())
+        .find_map(directory_of_node)
+        .ok_or_else(|| "cargo built no raft-node; give a directory with it with --programs".to_owned())
 }
 
-/// Returns the folder of raft-node if the message from cargo contains its path.
-fn folder_of_node(message: &str) -> Option<PathBuf> {
+/// Returns the directory of raft-node if the message from cargo contains its path.
+fn directory_of_node(message: &str) -> Option<PathBuf> {
     let message: serde_json::Value = serde_json::from_str(message).ok()?;
     let path = Path::new(message.get("executable")?.as_str()?);
     (path.file_name()? == "raft-node").then(|| path.parent().map(Path::to_owned))?
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn folder_is_that_of_raft_node() {
+    fn directory_is_that_of_raft_node() {
         for (message, expected) in [
             (
                 r#"{"reason":"compiler-artifact","executable":"/t/release/raft-node"}"#,
@@ -63,7 +63,7 @@ mod tests {
             ("not json", None),
         ] {
             assert_eq!(
-                folder_of_node(message).as_deref(),
+                directory_of_node(message).as_deref(),
                 expected.map(Path::new),
                 "{message}"
             );

@@ -13,15 +13,15 @@ use std::{
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use processes::{address::Address, api, http, streams::Streams};
 use raftlog_client::{Client, Credentials, Endpoint, Error, Options, Session};
-use raftlog_load::{Bare, Connection};
+use raftlog_load::{Connection, UnaryClient};
 use raftlog_proto::{reason::TRANSFER_FAILED, v1::Role};
 use rustix::process::Signal;
 
 pub(crate) use build::programs as build;
 
 use super::{
-    Clients, Cluster, Description, Kind, Place, Snapshots, System, connect_each, connection_count, flag,
-    program, version,
+    Clients, Cluster, ClusterSetup, Description, Kind, Snapshots, System, connect_each, connection_count,
+    flag, program, version,
 };
 use crate::{
     arguments::{ExecutorOutput, Target},
@@ -55,17 +55,17 @@ pub(crate) struct Raftlog {
 }
 
 impl Raftlog {
-    /// Finds the programs in a folder, or builds them with cargo.
+    /// Finds the programs in a directory, or builds them with cargo.
     pub(crate) fn find(
         kind: Kind,
         programs: Option<&Path>,
         executor_output: ExecutorOutput,
     ) -> Result<Self, String> {
-        let folder = match programs {
-            Some(folder) => folder.to_owned(),
+        let directory = match programs {
+            Some(directory) => directory.to_owned(),
             None => build::programs(&build::SERVERS)?,
         };
-        let node = program(&folder.join("raft-node"), "--programs")?;
+        let node = program(&directory.join("raft-node"), "--programs")?;
         let operation = match kind {
             Kind::RaftlogStream => {
                 "SubmitStream, up to 1024 pending operations per stream, with raftlog-client"
@@ -75,10 +75,10 @@ impl Raftlog {
         };
         let target = match executor_output {
             ExecutorOutput::Null => "/dev/null",
-            ExecutorOutput::File => "a file in the data folder",
+            ExecutorOutput::File => "a file in the data directory",
         };
         Ok(Self {
-            replicator: program(&folder.join("raft-replicator"), "--programs")?,
+            replicator: program(&directory.join("raft-replicator"), "--programs")?,
             executor_output,
             node_flags: Vec::new(),
             replicator_flags: Vec::new(),
@@ -113,7 +113,7 @@ impl Raftlog {
     }
 
     /// Starts a cluster and waits until it is ready.
-    pub(crate) async fn run(&self, place: &Place<'_>) -> Result<Running, Failure> {
+    pub(crate) async fn run(&self, place: &ClusterSetup<'_>) -> Result<Running, Failure> {
         let replicators = place.numbers().map(|member| self.replicator(place, member));
         let nodes = place.numbers().map(|member| self.node(place, member));
         let programs: Vec<Program<'_>> = replicators.chain(nodes).collect();
@@ -130,7 +130,7 @@ impl Raftlog {
             kind: self.description.system,
             target: place.target,
             credentials: self.credentials.clone(),
-            servers: Servers::start(&programs, place.folder)?,
+            servers: Servers::start(&programs, place.directory)?,
         };
         for member in place.numbers() {
             let port = place.port(REPLICATOR_HTTP, member);
@@ -145,13 +145,13 @@ impl Raftlog {
     pub(crate) fn restart(
         &self,
         running: &mut Running,
-        place: &Place<'_>,
+        place: &ClusterSetup<'_>,
         member: u16,
     ) -> Result<(), Failure> {
-        running.servers.add(&self.node(place, member), place.folder)
+        running.servers.add(&self.node(place, member), place.directory)
     }
 
-    fn node(&self, place: &Place<'_>, member: u16) -> Program<'_> {
+    fn node(&self, place: &ClusterSetup<'_>, member: u16) -> Program<'_> {
         let peers: Vec<String> = place
             .numbers()
             .map(|member| format!("{member}={}", place.address(NODE, member)))
@@ -166,7 +166,7 @@ impl Raftlog {
                 format_args!("http://{}", place.address(REPLICATOR, member)),
             ),
             flag("http-listen", place.address(NODE_HTTP, member)),
-            flag("data-dir", place.folder.join(&name).display()),
+            flag("data-dir", place.directory.join(&name).display()),
         ];
         let every = place.snapshot_every;
         arguments.extend(every.map(|every| flag("snapshot-every-operations", every)));
@@ -174,20 +174,20 @@ impl Raftlog {
         Program::new(name, &self.node, arguments, Stdout::Null)
     }
 
-    fn replicator(&self, place: &Place<'_>, member: u16) -> Program<'_> {
+    fn replicator(&self, place: &ClusterSetup<'_>, member: u16) -> Program<'_> {
         let name = replicator_name(member);
         let arguments = [
             flag("id", member),
             flag("name", &name),
             flag("listen", place.address(REPLICATOR, member)),
             flag("http-listen", place.address(REPLICATOR_HTTP, member)),
-            flag("data-dir", place.folder.join(&name).display()),
+            flag("data-dir", place.directory.join(&name).display()),
         ];
         let own = self.replicator_flags.get(usize::from(member) - 1);
         let arguments = arguments.into_iter().chain(own.cloned().unwrap_or_default());
         let stdout = match self.executor_output {
             ExecutorOutput::Null => Stdout::Null,
-            ExecutorOutput::File => Stdout::File(place.folder.join(format!("{name}.out"))),
+            ExecutorOutput::File => Stdout::File(place.directory.join(format!("{name}.out"))),
         };
         Program::new(name, &self.replicator, arguments, stdout)
     }
@@ -198,7 +198,7 @@ impl System for Raftlog {
         &self.description
     }
 
-    fn start<'a>(&'a self, place: Place<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
+    fn start<'a>(&'a self, place: ClusterSetup<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
         async move { Ok(Box::new(self.run(&place).await?) as Box<dyn Cluster>) }.boxed_local()
     }
 }
@@ -458,7 +458,7 @@ impl Cluster for Running {
                 let is_target = |&(member, _): &(u16, _)| member == leader || self.target == Target::All;
                 let targets: Vec<_> = (1..).zip(self.ports.clone()).filter(is_target).collect();
                 let connect = async |_, &(_, port): &(u16, u16)| {
-                    let connected = Bare::connect((Ipv4Addr::LOCALHOST, port).into()).await;
+                    let connected = UnaryClient::connect((Ipv4Addr::LOCALHOST, port).into()).await;
                     connected.map_err(|error| error.to_string())
                 };
                 return connect_each(&targets, connections, connect).await;

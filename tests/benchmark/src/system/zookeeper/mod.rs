@@ -17,7 +17,8 @@ use tokio::{
 };
 
 use super::{
-    Clients, Cluster, Description, Kind, Place, System, connect_each, connection_count, program, version_of,
+    Clients, Cluster, ClusterSetup, Description, Kind, System, connect_each, connection_count, program,
+    version_of,
 };
 use crate::{
     arguments::ProgramArgs,
@@ -68,14 +69,15 @@ impl Zookeeper {
         })
     }
 
-    fn member(&self, place: &Place<'_>, member: u16) -> Result<Program<'_>, Failure> {
+    fn member(&self, place: &ClusterSetup<'_>, member: u16) -> Result<Program<'_>, Failure> {
         let name = format!("zookeeper{member}");
-        let data = place.folder.join(&name);
-        let configuration = place.folder.join(format!("{name}.cfg"));
+        let data = place.directory.join(&name);
+        let configuration = place.directory.join(format!("{name}.cfg"));
         let written = fs::create_dir(&data)
             .and_then(|()| fs::write(data.join("myid"), member.to_string()))
             .and_then(|()| fs::write(&configuration, settings(place, member, &data)));
-        written.map_err(|error| Failure::new(format!("cannot configure {name}: {error}; see --folder")))?;
+        written
+            .map_err(|error| Failure::new(format!("cannot configure {name}: {error}; see --directory")))?;
         let arguments = [
             self.heap.clone().into(),
             MESSAGE_BYTES_MAX.into(),
@@ -98,7 +100,7 @@ fn version(java: &Path, jars: &Path) -> Result<String, String> {
     version_of(&mut command, "Apache ZooKeeper, version")
 }
 
-fn settings(place: &Place<'_>, member: u16, data: &Path) -> String {
+fn settings(place: &ClusterSetup<'_>, member: u16, data: &Path) -> String {
     let mut text = format!(
         "tickTime=2000\ninitLimit=10\nsyncLimit=5\ndataDir={}\nclientPortAddress=127.0.0.1\nclientPort={}\n\
          maxClientCnxns=0\nadmin.enableServer=false\n4lw.commands.whitelist=srvr\n",
@@ -118,13 +120,13 @@ impl System for Zookeeper {
         &self.description
     }
 
-    fn start<'a>(&'a self, place: Place<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
+    fn start<'a>(&'a self, place: ClusterSetup<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
         async move {
             let programs: Vec<Program<'_>> = place
                 .numbers()
                 .map(|member| self.member(&place, member))
                 .collect::<Result<_, _>>()?;
-            let mut servers = Servers::start(&programs, place.folder)?;
+            let mut servers = Servers::start(&programs, place.directory)?;
             let all: Vec<String> = place
                 .numbers()
                 .map(|member| place.address(CLIENTS, member))
@@ -217,8 +219,8 @@ mod tests {
     fn single_member_has_no_peers() {
         let ports = Ports::claim();
         let settings_of = |members| {
-            let place = Place {
-                folder: Path::new("/data"),
+            let place = ClusterSetup {
+                directory: Path::new("/data"),
                 ports: &ports,
                 members,
                 target: Target::Leader,

@@ -45,12 +45,12 @@ async fn running_archiver_ends_when_its_cluster_is_set_back() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
     cluster.kill_all().await;
-    let folders = [
-        cluster.node(1).folder().to_owned(),
-        cluster.replicator(1).folder().to_owned(),
+    let directories = [
+        cluster.node(1).directory().to_owned(),
+        cluster.replicator(1).directory().to_owned(),
     ];
-    for folder in &folders {
-        copy(folder, &folder.with_extension("old"));
+    for directory in &directories {
+        copy(directory, &directory.with_extension("old"));
     }
     cluster.start_all();
     cluster.wait_until_ready().await;
@@ -60,9 +60,9 @@ async fn running_archiver_ends_when_its_cluster_is_set_back() {
     archiver.wait_for_line("archived the operations up to 10").await;
 
     cluster.kill_all().await;
-    for folder in &folders {
-        fs::remove_dir_all(folder).expect("it can be deleted");
-        fs::rename(folder.with_extension("old"), folder).expect("it can be renamed");
+    for directory in &directories {
+        fs::remove_dir_all(directory).expect("it can be deleted");
+        fs::rename(directory.with_extension("old"), directory).expect("it can be renamed");
     }
     cluster.start_all();
     assert_eq!(archiver.wait().await.code(), Some(1));
@@ -82,13 +82,13 @@ async fn gap_needs_all_replicators_and_ends_before_the_operations_that_they_hold
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     cluster.kill_all().await;
     for node in cluster.numbers() {
-        cluster.node(node).delete_folder();
-        cluster.replicator(node).delete_folder();
+        cluster.node(node).delete_directory();
+        cluster.replicator(node).delete_directory();
     }
-    let folder = format!("--data-dir={}", cluster.node(1).folder().display());
+    let directory = format!("--data-dir={}", cluster.node(1).directory().display());
     let flags = [
         "restore",
-        &folder,
+        &directory,
         "--id=1",
         "--without-history",
         "--yes",

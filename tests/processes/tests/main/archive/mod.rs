@@ -1,4 +1,4 @@
-//! Operations are copied to a local folder, and clusters are restored from it.
+//! Operations are copied to a local directory, and clusters are restored from it.
 
 mod changes;
 
@@ -9,9 +9,9 @@ use processes::wait::eventually;
 use raftlog_client::{Options as ClientOptions, WaitFor};
 use serde_json::Value;
 
-/// The URL of the archive in the folder of a cluster.
+/// The URL of the archive in the directory of a cluster.
 fn url(cluster: &Cluster) -> String {
-    format!("file://{}/archive", cluster.folder().display())
+    format!("file://{}/archive", cluster.directory().display())
 }
 
 async fn archive(cluster: &Cluster, more: &[&str]) -> Finished {
@@ -37,11 +37,11 @@ async fn submit(cluster: &Cluster, numbers: std::ops::RangeInclusive<u64>) {
 async fn restore(cluster: &mut Cluster, at: &str) -> Value {
     cluster.kill_all().await;
     for node in cluster.numbers() {
-        cluster.node(node).delete_folder();
-        cluster.replicator(node).delete_folder();
+        cluster.node(node).delete_directory();
+        cluster.replicator(node).delete_directory();
     }
-    let folder = cluster.node(1).folder().display().to_string();
-    let flags = ["restore", "--at", at, "--data-dir", &folder, "--id", "1"];
+    let directory = cluster.node(1).directory().display().to_string();
+    let flags = ["restore", "--at", at, "--data-dir", &directory, "--id", "1"];
     let undone = archive(cluster, &flags).await;
     undone.expect(2, &["was not created", "--yes"]);
     let restored = archive(cluster, &[&flags[..], &["--yes", "-o", "json"]].concat()).await;
@@ -103,7 +103,7 @@ async fn archive_is_complete_after_kills_and_restores_a_cluster() {
     readable.pop();
     assert_eq!(readable, original[..original.len() / 2]);
 
-    // The new cluster has a folder of its own, which names its parent.
+    // The new cluster has a directory of its own, which names its parent.
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     let listed = archive(&cluster, &["list", "-o", "json"]).await;
     let listed = listed.expect(0, &[]).text();
@@ -142,7 +142,7 @@ async fn state_machine_is_restored_to_any_operation() {
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     for target in [47, 12, 30] {
         machines.of(1).kill().await;
-        machines.of(1).delete_folder();
+        machines.of(1).delete_directory();
         restore(&mut cluster, &target.to_string()).await;
         machines.start_all();
         cluster.wait_until_nodes_are_ready(&[1]).await;
@@ -164,7 +164,9 @@ async fn state_machine_is_restored_to_any_operation() {
 #[test_support::test]
 async fn archive_commands_refuse_unusable_input() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
-    archive(&cluster, &["list"]).await.expect(1, &["no such folder"]);
+    archive(&cluster, &["list"])
+        .await
+        .expect(1, &["no such directory"]);
     submit(&cluster, 1..=5).await;
     cluster.raftctl(&["archive"]).await.expect(2, &["--to file:///"]);
     let other = cluster.raftctl(&["archive", "--to", "relative/path"]).await;
@@ -176,8 +178,8 @@ async fn archive_commands_refuse_unusable_input() {
             .text()
             .contains("archived the operations up to 5\n")
     );
-    let folder = cluster.folder().join("restored").display().to_string();
-    let flags = ["--data-dir", &folder, "--id", "1", "--yes"];
+    let directory = cluster.directory().join("restored").display().to_string();
+    let flags = ["--data-dir", &directory, "--id", "1", "--yes"];
     for (at, words) in [
         ("6", "cannot restore operation 6"),
         ("2001-01-01T00:00:00Z", "no operation"),
@@ -185,12 +187,12 @@ async fn archive_commands_refuse_unusable_input() {
         let restored = archive(&cluster, &[&["restore", "--at", at], &flags[..]].concat()).await;
         restored.expect(1, &[words, "archive list"]);
     }
-    let clusters = std::fs::read_dir(cluster.folder().join("archive")).expect("it exists");
+    let clusters = std::fs::read_dir(cluster.directory().join("archive")).expect("it exists");
     let own = clusters
         .map(|entry| entry.expect("an entry").path())
         .find(|path| path.is_dir());
     let segment = own
-        .expect("a folder of the cluster")
+        .expect("a directory of the cluster")
         .join("log/00000000000000000001");
     let mut bytes = std::fs::read(&segment).expect("it was written");
     *bytes.last_mut().expect("it is not empty") ^= 1;
@@ -198,17 +200,17 @@ async fn archive_commands_refuse_unusable_input() {
     let named = "log/00000000000000000001";
     archive(&cluster, &["verify"])
         .await
-        .expect(1, &[named, "damaged"]);
+        .expect(1, &[named, "corrupt"]);
     let restored = archive(&cluster, &[&["restore"], &flags[..]].concat()).await;
-    restored.expect(1, &[named, "damaged"]);
-    assert!(!std::path::Path::new(&folder).exists());
+    restored.expect(1, &[named, "corrupt"]);
+    assert!(!std::path::Path::new(&directory).exists());
 }
 
 /// The archiver runs from before the first operation until after a restore to an earlier operation.
 #[test_support::test]
 async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
-    let nowhere = format!("file://{}", cluster.folder().display());
+    let nowhere = format!("file://{}", cluster.directory().display());
     cluster
         .raftctl(&["archive", "verify", &nowhere])
         .await
@@ -234,13 +236,13 @@ async fn archiver_follows_a_cluster_from_its_start_through_a_restore() {
     let restored = restore(&mut cluster, "7").await;
     cluster.wait_until_ready().await;
     let id = restored["cluster_id"].as_str().expect("an ID");
-    let folder = format!("--data-dir={}/again", cluster.folder().display());
+    let directory = format!("--data-dir={}/again", cluster.directory().display());
     let flags = [
         "restore",
         "--cluster",
         id,
         "--at=2999-01-01T00:00:00Z",
-        &folder,
+        &directory,
         "--id=1",
         "--dry-run",
         "-o",
@@ -277,15 +279,15 @@ async fn archive_is_restorable_after_a_kill_at_its_first_snapshot() {
     );
 
     let id = listed["cluster"].as_str().expect("an ID");
-    let snapshots = cluster.folder().join("archive").join(id).join("snapshots");
+    let snapshots = cluster.directory().join("archive").join(id).join("snapshots");
     std::fs::remove_dir_all(snapshots).expect("it can be deleted");
     let verified = archive(&cluster, &["verify"]).await;
-    verified.expect(1, &["cannot be restored", "no object is damaged"]);
+    verified.expect(1, &["cannot be restored", "no object is corrupt"]);
 }
 
-/// The replicator keeps its folder, so the log of the recovered cluster continues at the same address.
+/// The replicator keeps its directory, so the log of the recovered cluster continues at the same address.
 #[test_support::test]
-async fn recovered_cluster_is_archived_in_its_own_folder() {
+async fn recovered_cluster_is_archived_in_its_own_directory() {
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     submit(&cluster, 1..=5).await;
     cluster.wait_until_executed(5).await;
@@ -297,8 +299,8 @@ async fn recovered_cluster_is_archived_in_its_own_folder() {
         .wait_for_line("archived a snapshot after operation 5")
         .await;
     cluster.node(1).kill().await;
-    let folder = format!("--data-dir={}", cluster.node(1).folder().display());
-    let flags = ["recover", &folder, "--as-single-voter", "--yes"];
+    let directory = format!("--data-dir={}", cluster.node(1).directory().display());
+    let flags = ["recover", &directory, "--as-single-voter", "--yes"];
     processes::process::run(processes::binaries::path("raft-node"), &flags, &[])
         .await
         .expect(0, &[]);
@@ -328,7 +330,7 @@ async fn recovered_cluster_is_archived_in_its_own_folder() {
                 "--cluster",
                 id,
                 &format!("--at={at}"),
-                &format!("{folder}-{id}-{at}"),
+                &format!("{directory}-{id}-{at}"),
                 "--id=1",
                 "--yes",
             ];
@@ -341,22 +343,22 @@ async fn recovered_cluster_is_archived_in_its_own_folder() {
 async fn a_restore_to_a_full_disk_leaves_no_identity() {
     let volume = processes::volume::Volume::mount(16);
     let (cluster, _machines) = archive_large_state().await;
-    let folder = volume.path().join("node");
+    let directory = volume.path().join("node");
     let flags = [
         "restore",
-        &format!("--data-dir={}", folder.display()),
+        &format!("--data-dir={}", directory.display()),
         "--id=1",
         "--yes",
     ];
     archive(&cluster, &flags).await.expect(1, &["incomplete"]);
-    assert!(!folder.join("identity").exists());
+    assert!(!directory.join("identity").exists());
 }
 
 #[test_support::test]
 async fn large_state_is_restored() {
     let (mut cluster, mut machines) = archive_large_state().await;
     machines.of(1).kill().await;
-    machines.of(1).delete_folder();
+    machines.of(1).delete_directory();
     restore(&mut cluster, "39").await;
     machines.start_all();
     cluster.wait_until_executed(39).await;

@@ -17,7 +17,7 @@ async fn jumps_of_the_clock_leave_a_complete_archive() {
         skip("it needs the package faketime");
     }
     let (cluster, s3) = start().await;
-    let clock = cluster.folder().join("clock").display().to_string();
+    let clock = cluster.directory().join("clock").display().to_string();
     let set_clock = |offset: &str| {
         let aside = format!("{clock}.new");
         fs::write(&aside, offset).expect("it can be written");

@@ -20,7 +20,7 @@ async fn archiver_continues_once_expired_credentials_are_renewed() {
         let issued = serde_json::json!({"AccessKeyId": key, "SecretAccessKey": SECRET, "Expiration": "2020-01-01T00:00:00Z"});
         (200, issued.to_string())
     }).await;
-    let home = cluster.folder().display().to_string();
+    let home = cluster.directory().display().to_string();
     let token_file = format!("{home}/token");
     fs::write(&token_file, "first-token\n").expect("it can be written");
     let variables = |token| {

@@ -1,4 +1,4 @@
-//! Archives in a real S3 server, which is killed, stopped, full and damaged.
+//! Archives in a real S3 server, which is killed, stopped, full and corrupt.
 
 mod clock;
 mod credentials;
@@ -26,8 +26,8 @@ fn json(of: &Finished) -> Value {
 
 async fn start() -> (Cluster, S3) {
     let cluster = Cluster::start(Options::quick().of(1)).await;
-    let folder = cluster.folder().join("s3");
-    let s3 = S3::start(&cluster, &folder, &[]).await;
+    let directory = cluster.directory().join("s3");
+    let s3 = S3::start(&cluster, &directory, &[]).await;
     (cluster, s3)
 }
 
@@ -44,15 +44,15 @@ async fn wait_for(archiver: &mut Process, mark: usize, beginning: &str) -> Strin
     archiver.wait_for_line_after(mark, beginning, is_wanted).await
 }
 
-/// The files below a folder whose path contains these words.
-fn files(folder: &Path, words: &str) -> Vec<PathBuf> {
+/// The files below a directory whose path contains these words.
+fn files(directory: &Path, words: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
-    let mut folders = vec![folder.to_owned()];
-    while let Some(folder) = folders.pop() {
-        for entry in fs::read_dir(folder).expect("it can be read") {
+    let mut directories = vec![directory.to_owned()];
+    while let Some(directory) = directories.pop() {
+        for entry in fs::read_dir(directory).expect("it can be read") {
             let path = entry.expect("an entry").path();
             if path.is_dir() {
-                folders.push(path);
+                directories.push(path);
             } else if path.display().to_string().contains(words) {
                 found.push(path);
             }
@@ -62,10 +62,10 @@ fn files(folder: &Path, words: &str) -> Vec<PathBuf> {
     found
 }
 
-/// Restores the operations up to `at` to a new folder.
+/// Restores the operations up to `at` to a new directory.
 async fn restore(s3: &S3, cluster: &Cluster, at: u64) -> Finished {
-    let folder = cluster
-        .folder()
+    let directory = cluster
+        .directory()
         .join(format!("restored-{at}"))
         .display()
         .to_string();
@@ -76,7 +76,7 @@ async fn restore(s3: &S3, cluster: &Cluster, at: u64) -> Finished {
         "--at",
         &at,
         "--data-dir",
-        &folder,
+        &directory,
         "--id",
         "1",
         "--yes",
@@ -90,8 +90,8 @@ async fn restore(s3: &S3, cluster: &Cluster, at: u64) -> Finished {
 #[test_support::test]
 async fn archive_in_s3_is_complete_after_kills_of_archivers_and_store() {
     let cluster = Cluster::start(Options::quick().of(3)).await;
-    let folder = cluster.folder().join("s3");
-    let mut s3 = S3::start(&cluster, &folder, &[]).await;
+    let directory = cluster.directory().join("s3");
+    let mut s3 = S3::start(&cluster, &directory, &[]).await;
     let load = cluster.load("load", 4, 5);
     let flags = ["--to", URL, "--flush-interval", "20ms"];
     for round in 1..=4 {
@@ -208,12 +208,12 @@ async fn refusals_of_s3_say_what_to_do() {
 #[test_support::test]
 async fn certificate_of_s3_is_verified() {
     let cluster = Cluster::start(Options::quick().of(1)).await;
-    let certificates = Certificates::create(&cluster.folder().join("tls"));
+    let certificates = Certificates::create(&cluster.directory().join("tls"));
     let path = |name| certificates.path(name).display().to_string();
     let [cert, key, ca] = ["peer.crt", "peer.key", "peer-ca.crt"].map(path);
     let flags = ["--cert", &cert, "--key", &key];
-    let folder = cluster.folder().join("s3");
-    let s3 = S3::start(&cluster, &folder, &flags).await;
+    let directory = cluster.directory().join("s3");
+    let s3 = S3::start(&cluster, &directory, &flags).await;
     submit(&cluster, 3).await;
     let refused = s3.archive(&cluster, &["--to", URL, "--once"]).await;
     refused.expect(1, &["not trusted", "AWS_CA_BUNDLE"]);
@@ -224,7 +224,7 @@ async fn certificate_of_s3_is_verified() {
 }
 
 #[test_support::test]
-async fn damaged_objects_in_s3_are_named_and_not_restored() {
+async fn corrupt_objects_in_s3_are_named_and_not_restored() {
     let (cluster, s3) = start().await;
     for _ in 0..3 {
         submit(&cluster, 5).await;
@@ -242,9 +242,9 @@ async fn damaged_objects_in_s3_are_named_and_not_restored() {
     *flipped.last_mut().expect("it is not empty") ^= 1;
     let cut = intact[..intact.len() - 3].to_vec();
     let exchanged = fs::read(first).expect("it can be read");
-    let restored = cluster.folder().join("restored-8");
+    let restored = cluster.directory().join("restored-8");
     for (case, content) in [
-        ("damaged", flipped),
+        ("corrupt", flipped),
         ("truncated", cut),
         ("emptied", Vec::new()),
         ("exchanged", exchanged),
@@ -253,9 +253,9 @@ async fn damaged_objects_in_s3_are_named_and_not_restored() {
         fs::write(second, content).expect("it can be written");
         let name = "log/00000000000000000006";
         let verified = s3.archive(&cluster, &["verify", URL]).await;
-        verified.expect(1, &[name, "damaged"]);
+        verified.expect(1, &[name, "corrupt"]);
         let refused = restore(&s3, &cluster, 8).await;
-        refused.expect(1, &[name, "damaged"]);
+        refused.expect(1, &[name, "corrupt"]);
         assert!(!restored.exists(), "{case}");
     }
     fs::write(second, intact).expect("it can be written");

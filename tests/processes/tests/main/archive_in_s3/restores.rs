@@ -104,7 +104,7 @@ impl Rig {
             (executor == "state-machine").then(|| Machines::beside(&mut options, Kind::KeyValue));
         machines.iter_mut().for_each(Machines::start_all);
         let cluster = Cluster::start(options).await;
-        let s3 = S3::start(&cluster, &cluster.folder().join("s3"), &[]).await;
+        let s3 = S3::start(&cluster, &cluster.directory().join("s3"), &[]).await;
         Self {
             s3,
             cluster,
@@ -185,11 +185,11 @@ impl Rig {
     async fn lose_all_data(&mut self) {
         self.cluster.kill_all().await;
         for node in 1..=NODES {
-            self.cluster.node(node).delete_folder();
-            self.cluster.replicator(node).delete_folder();
+            self.cluster.node(node).delete_directory();
+            self.cluster.replicator(node).delete_directory();
             if let Some(machines) = &mut self.machines {
                 machines.of(node).kill().await;
-                machines.of(node).delete_folder();
+                machines.of(node).delete_directory();
             }
         }
         if let Some(effects) = &self.effects {
@@ -209,9 +209,9 @@ impl Rig {
     async fn restore(&mut self, log: &[Logged]) {
         self.lose_all_data().await;
         let target = log.len() as u64;
-        let (at, folder) = (
+        let (at, directory) = (
             target.to_string(),
-            self.cluster.node(1).folder().display().to_string(),
+            self.cluster.node(1).directory().display().to_string(),
         );
         let flags = [
             "restore",
@@ -219,7 +219,7 @@ impl Rig {
             "--at",
             &at,
             "--data-dir",
-            &folder,
+            &directory,
             "--id=1",
             "--yes",
         ];

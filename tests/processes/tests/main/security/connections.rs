@@ -71,7 +71,7 @@ async fn wait_until_closed(stalled: Vec<TcpStream>) {
 /// Stalled handshakes keep neither members nor clients out, and end.
 #[test_support::test]
 async fn a_thousand_stalled_handshakes_displace_no_member() {
-    let (mut cluster, certificates, _folder) = start("{peers: require, clients: allow}").await;
+    let (mut cluster, certificates, _directory) = start("{peers: require, clients: allow}").await;
     let load = cluster.load("steady", 2, 1);
     load.wait_for_acknowledgements(50).await;
     let leader = cluster.leader().await;
@@ -95,8 +95,8 @@ async fn a_thousand_stalled_handshakes_displace_no_member() {
 #[test_support::test]
 async fn stalled_handshakes_stay_within_the_limit_of_a_port() {
     let prlimit = requirements::binary("prlimit");
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let certificates = Certificates::create(&folder.path().join("certificates"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let certificates = Certificates::create(&directory.path().join("certificates"));
     let mut options = Options::quick().of(3);
     options.node_flags.extend(certificates.flags());
     let modes = ["--tls-peers", "require", "--tls-clients", "allow"];

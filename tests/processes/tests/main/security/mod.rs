@@ -39,14 +39,14 @@ rules:
 
 /// Three nodes with certificates and an access file.
 async fn start(rules: &str) -> (Cluster, Certificates, TempDir) {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let certificates = Certificates::create(&folder.path().join("certificates"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let certificates = Certificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", rules);
     let access = certificates.path("access.yaml").display().to_string();
     let mut options = Options::quick().of(3);
     options.node_flags.extend(certificates.flags());
     options.node_flags.extend(["--access".to_owned(), access]);
-    (Cluster::start(options).await, certificates, folder)
+    (Cluster::start(options).await, certificates, directory)
 }
 
 async fn channel(at: Address, client: &Client) -> Channel {
@@ -103,7 +103,7 @@ async fn wait_for_all(cluster: &Cluster, what: &str, holds: impl Fn(&NodeStatus)
 
 #[test_support::test]
 async fn calls_without_permission_are_refused_and_append_nothing() {
-    let (cluster, certificates, _folder) = start(RULES).await;
+    let (cluster, certificates, _directory) = start(RULES).await;
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
     let (leader, follower) = (cluster.address(leader), cluster.address(follower));
@@ -127,7 +127,7 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
         is_refused(
             &submit(at, &certificates.stranger(), "", 0).await,
             Code::Unauthenticated,
-            "no authority that this server trusts",
+            "no CA that this server trusts",
         );
         is_refused(
             &submit(at, &expired, "", 0).await,
@@ -204,7 +204,7 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
 #[test_support::test]
 async fn session_belongs_to_its_first_client() {
     let rules = "{peers: require, clients: allow, rules: [{who: {commonName: a}, may: [admin]}, {who: {commonName: b}, may: [submit]}]}";
-    let (mut cluster, certificates, _folder) = start(rules).await;
+    let (mut cluster, certificates, _directory) = start(rules).await;
     let [first, second] = ["a", "b"].map(|name| certificates.client(name, SystemTime::now()));
     let at = cluster.address(cluster.leader().await);
     let mut operations = OperationsClient::new(channel(at, &first).await);
@@ -253,7 +253,7 @@ async fn session_belongs_to_its_first_client() {
 
 #[test_support::test]
 async fn a_removed_rule_ends_calls_that_hold_back_their_request() {
-    let (cluster, certificates, _folder) = start(RULES).await;
+    let (cluster, certificates, _directory) = start(RULES).await;
     let shop = certificates.client("shop", SystemTime::now());
     let mut grpc = tonic::client::Grpc::new(channel(cluster.address(1), &shop).await);
     grpc.ready().await.expect("the channel is open");
@@ -282,8 +282,8 @@ async fn a_removed_rule_ends_calls_that_hold_back_their_request() {
 #[test_support::test]
 async fn a_removed_rule_ends_open_streams() {
     let rules = "{clients: allow, anonymous: [submit], rules: [{who: {commonName: shop}, may: [read]}]}";
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let certificates = Certificates::create(&folder.path().join("certificates"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let certificates = Certificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", rules);
     let mut options = Options::quick().of(1);
     options.replicator_flags.extend(certificates.flags());
@@ -334,10 +334,10 @@ async fn connects(cluster: &Cluster, node: u32) -> u64 {
     values.sum()
 }
 
-/// Members exchange their modes, certificates and authorities while clients submit operations.
+/// Members exchange their modes, certificates and CAs while clients submit operations.
 #[test_support::test]
 async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
-    let (mut cluster, mut certificates, _folder) = start("peers: off").await;
+    let (mut cluster, mut certificates, _directory) = start("peers: off").await;
     let load = cluster.load("moving", 4, 1);
     load.wait_for_acknowledgements(100).await;
     for mode in ["allow", "prefer", "require"] {
@@ -346,7 +346,7 @@ async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
         load.wait_for_acknowledgements(100).await;
     }
     certificates.replace_authority();
-    wait_for_all(&cluster, "trust in both authorities", |status| {
+    wait_for_all(&cluster, "trust in both CAs", |status| {
         status.trusted_authorities.len() == 2
     })
     .await;
@@ -354,7 +354,7 @@ async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
     // A mistake in the access file does not keep certificates from being replaced.
     certificates.write("access.yaml", "peers: sometimes");
     certificates.issue_for_members();
-    wait_for_all(&cluster, "certificates of the new authority", |status| {
+    wait_for_all(&cluster, "certificates of the new CA", |status| {
         status.certificate_expires > before && status.security_problem.contains("sometimes")
     })
     .await;
@@ -372,11 +372,11 @@ async fn a_running_cluster_moves_to_tls_and_replaces_its_authority() {
     let leader = cluster.leader().await;
     let before = connects(&cluster, leader).await;
     certificates.trust_only_the_new();
-    wait_for_all(&cluster, "trust in the new authority", |status| {
+    wait_for_all(&cluster, "trust in the new CA", |status| {
         status.trusted_authorities.len() == 1
     })
     .await;
-    // A connection may lead to a server with a certificate of the former authority.
+    // A connection may lead to a server with a certificate of the former CA.
     eventually("new connections to members", async || {
         match connects(&cluster, leader).await {
             now if now > before => Ok(()),

@@ -93,8 +93,8 @@ async fn submit(at: Address, client: &Client, token: &str) -> Result<u64, Status
 
 #[test_support::test]
 async fn only_valid_tokens_show_an_identity() {
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let certificates = Certificates::create(&folder.path().join("certificates"));
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let certificates = Certificates::create(&directory.path().join("certificates"));
     certificates.write("access.yaml", RULES);
     let mut options = Options::quick().of(3);
     options.node_flags.extend(certificates.flags());
@@ -103,8 +103,8 @@ async fn only_valid_tokens_show_an_identity() {
     let mut cluster = Cluster::prepare(options).await;
     let issuer = Issuer::create();
     for node in cluster.numbers() {
-        let data = cluster.node(node).folder().to_owned();
-        fs::create_dir_all(&data).expect("a data folder");
+        let data = cluster.node(node).directory().to_owned();
+        fs::create_dir_all(&data).expect("a data directory");
         fs::write(data.join("token-keys.json"), &issuer.published).expect("the keys");
     }
     cluster.start_all();

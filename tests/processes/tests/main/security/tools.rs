@@ -23,7 +23,8 @@ fn expect(finished: &Finished, code: i32, words: &str) {
 async fn openssl_and_python_connect_with_certificates() {
     let openssl = requirements::binary("openssl");
     let python = Python::find();
-    let (cluster, certificates, folder) = start(&RULES.replace("clients: allow", "clients: require")).await;
+    let (cluster, certificates, directory) =
+        start(&RULES.replace("clients: allow", "clients: require")).await;
     let _ = certificates.client("shop", SystemTime::now());
     let at = cluster.address(1).to_string();
     let path = |name: &str| certificates.path(name).display().to_string();
@@ -60,7 +61,7 @@ async fn openssl_and_python_connect_with_certificates() {
         expect(&finished, 1, words);
     }
 
-    let script = folder.path().join("submit.py");
+    let script = directory.path().join("submit.py");
     fs::write(&script, PYTHON).expect("a new file");
     let launcher = python.launcher();
     let (program, arguments) = launcher.split_first().expect("a command");
@@ -85,8 +86,8 @@ print("committed")
 #[test_support::test]
 async fn a_node_says_which_keys_it_can_use() {
     let openssl = requirements::binary("openssl");
-    let folder = tempfile::tempdir().expect("a temporary folder");
-    let path = |name: &str| folder.path().join(name).display().to_string();
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let path = |name: &str| directory.path().join(name).display().to_string();
     let (certificate, key, data) = (path("p521.crt"), path("p521.key"), path("data"));
     let create = "req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:secp521r1 -subj /CN=node1 -days 2";
     let mut create: Vec<&str> = create.split(' ').collect();
@@ -107,7 +108,8 @@ const PERMISSION_DENIED: i32 = 71;
 #[test_support::test]
 async fn grpcurl_submits_and_shows_why_a_call_is_refused() {
     let grpcurl = requirements::go_binary("grpcurl");
-    let (cluster, certificates, _folder) = start(&RULES.replace("clients: allow", "clients: require")).await;
+    let (cluster, certificates, _directory) =
+        start(&RULES.replace("clients: allow", "clients: require")).await;
     let now = SystemTime::now();
     let day = Duration::from_hours(24);
     for (name, at) in [
@@ -184,7 +186,7 @@ async fn grpcurl_submits_and_shows_why_a_call_is_refused() {
 
 #[test_support::test]
 async fn raftctl_says_why_it_does_not_trust_a_server() {
-    let (cluster, certificates, _folder) = start("{peers: require, clients: require}").await;
+    let (cluster, certificates, _directory) = start("{peers: require, clients: require}").await;
     let path = |name: &str| certificates.path(name).display().to_string();
     let (right, wrong) = (path("peer-ca.crt"), path("client-ca.crt"));
     cluster

@@ -1,4 +1,4 @@
-//! Operations that were given up, recorded as lines of JSON in files of bounded size in the data folder.
+//! Operations that were given up, recorded as lines of JSON in files of bounded size in the data directory.
 //!
 //! There are two files, each of half the size: the newer file replaces the older file when it is full. A
 //! letter is on disk before its operation counts as executed, so after a crash in between the operation may
@@ -36,18 +36,18 @@ struct Letter<'a> {
 
 #[derive(Debug)]
 pub(in crate::runtime) struct DeadLetters {
-    folder: PathBuf,
+    directory: PathBuf,
     file_bytes_max: u64,
     file: File,
     bytes: u64,
 }
 
 impl DeadLetters {
-    /// Opens the files in a folder. A line that a crash cut off is dropped, as its operation does not count
+    /// Opens the files in a directory. A line that a crash cut off is dropped, as its operation does not count
     /// as executed. The last whole line is written again: if its sync failed, the page cache still shows it,
     /// but no later sync would write it to disk.
-    pub(in crate::runtime) fn open(folder: &Path, bytes_max: u64) -> io::Result<Self> {
-        let mut file = open(folder)?;
+    pub(in crate::runtime) fn open(directory: &Path, bytes_max: u64) -> io::Result<Self> {
+        let mut file = open(directory)?;
         let bytes = whole_lines(&mut file, None)?;
         let last = whole_lines(&mut file, Some(bytes))?;
         let mut line = Vec::new();
@@ -56,12 +56,12 @@ impl DeadLetters {
             .take(bytes - last)
             .read_to_end(&mut line)?;
         // Written in place through a second handle, as the first handle can only append.
-        let again = OpenOptions::new().write(true).open(folder.join(FILE))?;
+        let again = OpenOptions::new().write(true).open(directory.join(FILE))?;
         again.write_all_at(&line, last)?;
         file.set_len(bytes)?;
         file.sync_data()?;
         Ok(Self {
-            folder: folder.to_owned(),
+            directory: directory.to_owned(),
             file_bytes_max: bytes_max / 2,
             file,
             bytes,
@@ -82,14 +82,14 @@ impl DeadLetters {
         line.push(b'\n');
         let bytes = line.len() as u64;
         if !self.has_its_name()? {
-            *self = Self::open(&self.folder, self.file_bytes_max * 2)?;
+            *self = Self::open(&self.directory, self.file_bytes_max * 2)?;
         }
         let mut deletes_oldest = false;
         if self.bytes > 0 && self.bytes.saturating_add(bytes) > self.file_bytes_max {
-            let old = self.folder.join(OLD_FILE);
+            let old = self.directory.join(OLD_FILE);
             deletes_oldest = fs::exists(&old)?;
-            fs::rename(self.folder.join(FILE), old)?;
-            self.file = open(&self.folder)?;
+            fs::rename(self.directory.join(FILE), old)?;
+            self.file = open(&self.directory)?;
             self.bytes = 0;
         }
         self.file.write_all(&line)?;
@@ -100,7 +100,7 @@ impl DeadLetters {
 
     /// Whether the newer file still has its name: a user may remove or rename it after handling its letters.
     fn has_its_name(&self) -> io::Result<bool> {
-        let found = match fs::metadata(self.folder.join(FILE)) {
+        let found = match fs::metadata(self.directory.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(false),
             found => found?,
         };
@@ -110,14 +110,14 @@ impl DeadLetters {
 }
 
 /// Opens the newer file for appending, and syncs its name.
-fn open(folder: &Path) -> io::Result<File> {
+fn open(directory: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     let file = options
         .read(true)
         .append(true)
         .create(true)
-        .open(folder.join(FILE))?;
-    File::open(folder)?.sync_all()?;
+        .open(directory.join(FILE))?;
+    File::open(directory)?.sync_all()?;
     Ok(file)
 }
 
@@ -157,8 +157,8 @@ mod tests {
         }
     }
 
-    fn indexes(folder: &Path, file: &str) -> Vec<u64> {
-        let text = fs::read_to_string(folder.join(file)).unwrap_or_default();
+    fn indexes(directory: &Path, file: &str) -> Vec<u64> {
+        let text = fs::read_to_string(directory.join(file)).unwrap_or_default();
         let letters = text
             .lines()
             .map(|line| serde_json::from_str::<Value>(line).unwrap());
@@ -167,33 +167,33 @@ mod tests {
 
     #[test]
     fn users_may_remove_the_file_at_any_time() {
-        let folder = TempDir::new().unwrap();
-        let mut letters = DeadLetters::open(folder.path(), BYTES_MIN).unwrap();
+        let directory = TempDir::new().unwrap();
+        let mut letters = DeadLetters::open(directory.path(), BYTES_MIN).unwrap();
         letters.record(&operation(1, 1), 1, "no").unwrap();
-        fs::rename(folder.path().join(FILE), folder.path().join("handled")).unwrap();
+        fs::rename(directory.path().join(FILE), directory.path().join("handled")).unwrap();
         letters.record(&operation(2, 1), 1, "no").unwrap();
-        assert_eq!(indexes(folder.path(), "handled"), [1]);
-        assert_eq!(indexes(folder.path(), FILE), [2]);
-        fs::remove_file(folder.path().join(FILE)).unwrap();
+        assert_eq!(indexes(directory.path(), "handled"), [1]);
+        assert_eq!(indexes(directory.path(), FILE), [2]);
+        fs::remove_file(directory.path().join(FILE)).unwrap();
         letters.record(&operation(3, 1), 1, "no").unwrap();
-        assert_eq!(indexes(folder.path(), FILE), [3]);
+        assert_eq!(indexes(directory.path(), FILE), [3]);
         // A full file may be removed as well.
         letters.record(&operation(4, 1 << 20), 1, "no").unwrap();
-        fs::remove_file(folder.path().join(FILE)).unwrap();
+        fs::remove_file(directory.path().join(FILE)).unwrap();
         letters.record(&operation(5, 1 << 20), 1, "no").unwrap();
-        assert_eq!(indexes(folder.path(), FILE), [5]);
-        fs::remove_file(folder.path().join(FILE)).unwrap();
-        fs::create_dir(folder.path().join(FILE)).unwrap();
+        assert_eq!(indexes(directory.path(), FILE), [5]);
+        fs::remove_file(directory.path().join(FILE)).unwrap();
+        fs::create_dir(directory.path().join(FILE)).unwrap();
         assert!(letters.record(&operation(6, 1), 1, "no").is_err());
     }
 
     #[test]
     fn a_letter_has_the_operation_and_the_reason() {
-        let folder = TempDir::new().unwrap();
-        let mut letters = DeadLetters::open(folder.path(), BYTES_MIN).unwrap();
+        let directory = TempDir::new().unwrap();
+        let mut letters = DeadLetters::open(directory.path(), BYTES_MIN).unwrap();
         let error = "410 Gone: \"no\"\nmore";
         letters.record(&operation(4, 3), 2, error).unwrap();
-        let text = fs::read_to_string(folder.path().join(FILE)).unwrap();
+        let text = fs::read_to_string(directory.path().join(FILE)).unwrap();
         assert_eq!(text.lines().count(), 1);
         let letter: Value = serde_json::from_str(&text).unwrap();
         let expected =
@@ -203,31 +203,31 @@ mod tests {
 
     #[test]
     fn both_files_stay_within_the_limit_by_deleting_the_oldest_letters() {
-        let folder = TempDir::new().unwrap();
-        let mut letters = DeadLetters::open(folder.path(), BYTES_MIN).unwrap();
+        let directory = TempDir::new().unwrap();
+        let mut letters = DeadLetters::open(directory.path(), BYTES_MIN).unwrap();
         for index in 1..=40 {
             let deletes_oldest = letters.record(&operation(index, 300_000), 1, "no").unwrap();
             assert_eq!(deletes_oldest, index > 10 && index % 5 == 1, "{index}");
-            let size = |file| fs::metadata(folder.path().join(file)).map_or(0, |file| file.len());
+            let size = |file| fs::metadata(directory.path().join(file)).map_or(0, |file| file.len());
             assert!(size(FILE) + size(OLD_FILE) <= BYTES_MIN, "{index}");
         }
         // Five letters fill a file.
-        assert_eq!(indexes(folder.path(), FILE), [36, 37, 38, 39, 40]);
-        assert_eq!(indexes(folder.path(), OLD_FILE), [31, 32, 33, 34, 35]);
+        assert_eq!(indexes(directory.path(), FILE), [36, 37, 38, 39, 40]);
+        assert_eq!(indexes(directory.path(), OLD_FILE), [31, 32, 33, 34, 35]);
         letters.record(&operation(41, 1), 1, "no").unwrap();
         letters.record(&operation(42, 1 << 20), 1, "no").unwrap();
-        assert_eq!(indexes(folder.path(), OLD_FILE), [36, 37, 38, 39, 40, 41]);
+        assert_eq!(indexes(directory.path(), OLD_FILE), [36, 37, 38, 39, 40, 41]);
     }
 
     #[test]
     fn a_line_that_was_cut_off_is_dropped() {
-        let folder = TempDir::new().unwrap();
+        let directory = TempDir::new().unwrap();
         for (left, index) in [("", 1), ("{\"index\":2,\"ter", 2), (&"x".repeat(200_000), 3)] {
-            let before = fs::read_to_string(folder.path().join(FILE)).unwrap_or_default();
-            fs::write(folder.path().join(FILE), before + left).unwrap();
-            let mut letters = DeadLetters::open(folder.path(), BYTES_MIN).unwrap();
+            let before = fs::read_to_string(directory.path().join(FILE)).unwrap_or_default();
+            fs::write(directory.path().join(FILE), before + left).unwrap();
+            let mut letters = DeadLetters::open(directory.path(), BYTES_MIN).unwrap();
             letters.record(&operation(index, 1), 1, "no").unwrap();
         }
-        assert_eq!(indexes(folder.path(), FILE), [1, 2, 3]);
+        assert_eq!(indexes(directory.path(), FILE), [1, 2, 3]);
     }
 }

@@ -69,12 +69,12 @@ impl Call<'_> {
 }
 
 /// Everything that the executor needs in addition to its endpoint and its link.
-pub(in crate::runtime) struct Means {
+pub(in crate::runtime) struct CallingSetup {
     pub(in crate::runtime) attempt_timeout: Duration,
     pub(in crate::runtime) policy: Policy,
     /// Present where the policy is to skip operations, unless the files cannot be used.
     pub(in crate::runtime) dead_letters: Option<DeadLetters>,
-    /// Folder and size limit, to open the dead letters again after an error.
+    /// Directory and size limit, to open the dead letters again after an error.
     pub(in crate::runtime) dead_letters_at: (PathBuf, u64),
     pub(in crate::runtime) metrics: CallMetrics,
     /// Source of the jitter of waits.
@@ -86,7 +86,7 @@ pub(in crate::runtime) struct Means {
 pub(super) struct CallingExecutor<E> {
     endpoint: E,
     link: Link,
-    means: Means,
+    means: CallingSetup,
 }
 
 /// How the execution of an operation ended.
@@ -103,7 +103,7 @@ enum Done {
 }
 
 impl<E: Endpoint> CallingExecutor<E> {
-    pub(super) fn new(endpoint: E, link: Link, means: Means) -> Self {
+    pub(super) fn new(endpoint: E, link: Link, means: CallingSetup) -> Self {
         Self {
             endpoint,
             link,
@@ -331,7 +331,7 @@ impl<E: Endpoint> CallingExecutor<E> {
 /// Records a dead letter; returns whether the oldest letters were deleted to make room.
 async fn record(
     letters: Option<DeadLetters>,
-    (folder, bytes_max): (PathBuf, u64),
+    (directory, bytes_max): (PathBuf, u64),
     operation: Operation,
     attempts: u64,
     why: String,
@@ -339,7 +339,7 @@ async fn record(
     let recording = spawn_blocking(move || {
         let mut letters = match letters {
             Some(letters) => letters,
-            None => DeadLetters::open(&folder, bytes_max)?,
+            None => DeadLetters::open(&directory, bytes_max)?,
         };
         let deletes_oldest = letters.record(&operation, attempts, &why)?;
         Ok::<_, std::io::Error>((letters, deletes_oldest))

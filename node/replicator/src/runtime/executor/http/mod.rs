@@ -49,9 +49,9 @@ impl fmt::Display for Http {
 }
 
 enum HttpClient {
-    /// Trusts the authorities that the system trusts.
+    /// Trusts the CAs that the system trusts.
     System(Client),
-    /// Trusts the authorities in a file.
+    /// Trusts the CAs in a file.
     Private(FromFile<Client>),
 }
 
@@ -212,7 +212,7 @@ fn client(settings: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Result<Clien
     settings(builder).build().map_err(|error| chain(&error))
 }
 
-/// A client that trusts these authorities only.
+/// A client that trusts these CAs only.
 fn trusting(authorities: &[u8]) -> Result<Client, String> {
     let authorities = Certificate::from_pem_bundle(authorities).map_err(|error| chain(&error))?;
     if authorities.is_empty() {

@@ -127,7 +127,7 @@ impl StateMachine {
         let may_send = stream.copying.allows_operations();
         if stream.queue.is_empty() && stream.queued == stream.applied {
             let client = &stream.client;
-            stream.copying.begin(client, stream.applied, &self.folder);
+            stream.copying.begin(client, stream.applied, &self.directory);
         }
         let ApplyStream {
             requests,

@@ -71,11 +71,11 @@ impl Copying {
         &mut self,
         client: &StateMachineClient<Channel>,
         applied: OperationIndex,
-        folder: &Path,
+        directory: &Path,
     ) {
         if let Self::Requested = self {
             let (begun, begins) = oneshot::channel();
-            let copying = spool(client.clone(), applied, folder.to_owned(), begun);
+            let copying = spool(client.clone(), applied, directory.to_owned(), begun);
             *self = Self::UnderWay {
                 begins: Some(begins),
                 reading: tokio::spawn(copying),
@@ -127,7 +127,7 @@ impl Drop for Copying {
 async fn spool(
     mut client: StateMachineClient<Channel>,
     applied: OperationIndex,
-    folder: PathBuf,
+    directory: PathBuf,
     begun: oneshot::Sender<()>,
 ) -> Result<Spool, String> {
     let silent = |_| format!("nothing came for {SILENCE_MAX:?}");
@@ -135,7 +135,7 @@ async fn spool(
     let asking = client.snapshot(StateMachineSnapshotRequest {});
     let response = timeout(SILENCE_MAX, asking).await.map_err(silent)?;
     let mut pieces = response.map_err(refused)?.into_inner();
-    let failed = |error: std::io::Error| format!("cannot write it in {}: {error}", folder.display());
+    let failed = |error: std::io::Error| format!("cannot write it in {}: {error}", directory.display());
     let mut file: Option<AsyncFile> = None;
     let (mut begun, mut bytes) = (Some(begun), 0_u64);
     loop {
@@ -156,7 +156,7 @@ async fn spool(
         let file = match &mut file {
             Some(file) => file,
             none => none.insert(AsyncFile::from_std(
-                tempfile::tempfile_in(&folder).map_err(failed)?,
+                tempfile::tempfile_in(&directory).map_err(failed)?,
             )),
         };
         file.write_all(&piece.data).await.map_err(failed)?;

@@ -91,8 +91,8 @@ pub(in crate::runtime) struct Machine {
 pub(in crate::runtime) struct StateMachine {
     node: NodeNumber,
     url: String,
-    /// The folder for copies of the state.
-    folder: PathBuf,
+    /// The directory for copies of the state.
+    directory: PathBuf,
     /// The most runs that the core hands out.
     runs_max: usize,
     requests: mpsc::Receiver<ToMachine>,
@@ -143,7 +143,7 @@ impl StateMachine {
     pub(in crate::runtime) fn new(
         link: Link,
         url: String,
-        folder: PathBuf,
+        directory: PathBuf,
         runs_max: usize,
     ) -> (Self, Machine) {
         let (to, requests) = mpsc::channel(MESSAGES_MAX);
@@ -151,7 +151,7 @@ impl StateMachine {
         let machine = Self {
             node: link.node,
             url,
-            folder,
+            directory,
             runs_max,
             requests,
             reports,

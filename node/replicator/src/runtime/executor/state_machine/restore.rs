@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 
 use super::{Failure, FromMachine, Next, StateMachine, ToMachine, connect, refuse_query};
-use crate::core::Place;
+use crate::core::OperationPosition;
 
 /// The longest piece in one message.
 const PIECE_BYTES: usize = 1 << 20;
@@ -25,7 +25,7 @@ pub(in crate::runtime) struct Restore {
     /// Identifies the restore; never used twice.
     pub(in crate::runtime) id: u64,
     /// The last operation in the snapshot.
-    pub(in crate::runtime) place: Place,
+    pub(in crate::runtime) place: OperationPosition,
     pub(in crate::runtime) cluster: Option<ClusterId>,
     /// The size of all pieces together.
     pub(in crate::runtime) bytes: u64,

@@ -11,9 +11,9 @@ use crate::connection::Connection;
 
 /// Calls `SubmitClientRequest` and does nothing else: no session, no deadline, no retries, and no search for the leader.
 #[derive(Clone, Debug)]
-pub struct Bare(OperationsClient<Channel>);
+pub struct UnaryClient(OperationsClient<Channel>);
 
-impl Bare {
+impl UnaryClient {
     /// Connects to the service Operations at `address`.
     pub async fn connect(address: SocketAddr) -> Result<Self, Error> {
         let channel = Channel::from_shared(format!("http://{address}"))
@@ -25,7 +25,7 @@ impl Bare {
     }
 }
 
-impl Connection for Bare {
+impl Connection for UnaryClient {
     fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), String>> {
         async move {
             let request = SubmitClientRequestRequest {

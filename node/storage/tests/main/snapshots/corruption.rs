@@ -1,4 +1,4 @@
-//! Damaged snapshots.
+//! Corrupt snapshots.
 
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{CHUNK_BYTES, DATA_BYTES_MAX, Manifest, Refused, SnapshotEvent, Whole};
@@ -9,7 +9,7 @@ use super::{INCOMING, data_of, drive, made, open, save};
 use crate::log::VOLUME_BYTES;
 
 #[test_support::test]
-fn damage_is_reported_with_file_and_offset() {
+fn corruption_is_reported_with_file_and_offset() {
     let mut random = ChaCha8Rng::seed_from_u64(4);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
@@ -22,11 +22,11 @@ fn damage_is_reported_with_file_and_offset() {
     let file = *disk.names().last().unwrap();
     let start = 512 + new.manifest.metadata.len().next_multiple_of(512);
     let second = start + (256 << 10);
-    // Damage in the middle is found by a read.
+    // Corruption in the middle is found by a read.
     let mut rotten = disk.clone();
     assert!(rotten.rot(file, second + 1_000));
-    let (mut snapshots, damages) = open(&mut rotten).unwrap();
-    assert_eq!(damages, Vec::new());
+    let (mut snapshots, corruptions) = open(&mut rotten).unwrap();
+    assert_eq!(corruptions, Vec::new());
     snapshots.read(1, 9, 0).unwrap();
     snapshots.read(2, 9, CHUNK_BYTES as u64 + 5).unwrap();
     snapshots.read(3, 9, 0).unwrap();
@@ -36,10 +36,10 @@ fn damage_is_reported_with_file_and_offset() {
         events.contains(&SnapshotEvent::Gone { id: 3 }),
         "the snapshot is no longer used: {events:?}"
     );
-    let Some(SnapshotEvent::Damaged { id: 2, damage }) = events.get(1) else {
+    let Some(SnapshotEvent::Corrupt { id: 2, corruption }) = events.get(1) else {
         panic!("{events:?}");
     };
-    let line = damage.to_string();
+    let line = corruption.to_string();
     assert!(
         line.contains(&format!(
             "snapshot-0000000000000009 is corrupt at offset {second}: chunk 1"
@@ -47,7 +47,7 @@ fn damage_is_reported_with_file_and_offset() {
         "{line}"
     );
     assert_eq!(snapshots.newest(), Some(&old.manifest));
-    // Damage at the beginning or the end is found by a start, which uses the previous snapshot.
+    // Corruption at the beginning or the end is found by a start, which uses the previous snapshot.
     for (offset, problem) in [
         (20, "offset 0: its head does not match its CRC"),
         (512, "offset 512: its metadata do not match their CRC"),
@@ -56,25 +56,25 @@ fn damage_is_reported_with_file_and_offset() {
         let mut rotten = disk.clone();
         assert!(rotten.rot(file, offset));
         for _ in 0..2 {
-            let (snapshots, damages) = open(&mut rotten).unwrap();
+            let (snapshots, corruptions) = open(&mut rotten).unwrap();
             assert!(
-                damages.len() == 1 && damages[0].to_string().contains(problem),
-                "{damages:?}"
+                corruptions.len() == 1 && corruptions[0].to_string().contains(problem),
+                "{corruptions:?}"
             );
             assert_eq!(snapshots.newest(), Some(&old.manifest));
         }
-        // A newer snapshot replaces the damaged snapshot.
+        // A newer snapshot replaces the corrupt snapshot.
         let (mut snapshots, _) = open(&mut rotten).unwrap();
         save(&mut snapshots, &mut rotten, &made(11, 10, false, &mut random));
-        let (snapshots, damages) = open(&mut rotten).unwrap();
-        assert_eq!((damages, snapshots.manifests().count()), (Vec::new(), 2));
+        let (snapshots, corruptions) = open(&mut rotten).unwrap();
+        assert_eq!((corruptions, snapshots.manifests().count()), (Vec::new(), 2));
         assert_eq!(rotten.names().len(), 2);
     }
     let mut cut = disk.clone();
     cut.cut(file, second);
-    let (_, damages) = open(&mut cut).unwrap();
+    let (_, corruptions) = open(&mut cut).unwrap();
     assert!(
-        damages[0]
+        corruptions[0]
             .to_string()
             .contains(&format!("offset {second}: the file is cut short"))
     );
@@ -85,7 +85,7 @@ fn damage_is_reported_with_file_and_offset() {
 }
 
 #[test_support::test]
-fn length_beyond_the_file_is_damage() {
+fn length_beyond_the_file_is_corruption() {
     let mut random = ChaCha8Rng::seed_from_u64(10);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
@@ -95,7 +95,7 @@ fn length_beyond_the_file_is_damage() {
     drive(&mut snapshots, &mut disk);
     let head = disk.content(INCOMING).unwrap().to_vec();
     // The incomplete snapshot is begun again, because none of its data are on disk. A complete file with this header is
-    // damaged.
+    // corrupt.
     let (mut snapshots, _) = open(&mut disk).unwrap();
     assert_eq!(snapshots.begin(huge.manifest.clone(), true), Ok(0));
     let over = Manifest {
@@ -109,25 +109,28 @@ fn length_beyond_the_file_is_damage() {
     snapshots.abandon();
     save(&mut snapshots, &mut disk, &made(9, 10, false, &mut random));
     disk.overwrite(disk.names()[0], 0, &head);
-    let (snapshots, damages) = open(&mut disk).unwrap();
+    let (snapshots, corruptions) = open(&mut disk).unwrap();
     assert!(
-        damages[0].problem.contains("the file is cut short"),
-        "{damages:?}"
+        corruptions[0].problem.contains("the file is cut short"),
+        "{corruptions:?}"
     );
     assert_eq!(snapshots.newest(), None);
 }
 
 #[test_support::test]
-fn damaged_snapshot_can_be_received_again() {
+fn corrupt_snapshot_can_be_received_again() {
     let mut random = ChaCha8Rng::seed_from_u64(5);
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut snapshots, _) = open(&mut disk).unwrap();
     let made = made(9, 1_000, true, &mut random);
     save(&mut snapshots, &mut disk, &made);
     assert!(disk.rot(disk.names()[0], 30));
-    let (mut snapshots, damages) = open(&mut disk).unwrap();
-    assert_eq!((damages.len(), snapshots.newest()), (1, None));
+    let (mut snapshots, corruptions) = open(&mut disk).unwrap();
+    assert_eq!((corruptions.len(), snapshots.newest()), (1, None));
     save(&mut snapshots, &mut disk, &made);
-    let (snapshots, damages) = open(&mut disk).unwrap();
-    assert_eq!((damages.len(), data_of(&snapshots, &mut disk, 9)), (0, made.data));
+    let (snapshots, corruptions) = open(&mut disk).unwrap();
+    assert_eq!(
+        (corruptions.len(), data_of(&snapshots, &mut disk, 9)),
+        (0, made.data)
+    );
 }

@@ -1,4 +1,4 @@
-//! Writes the data folder of a node.
+//! Writes the data directory of a node.
 
 use bytes::Bytes;
 use raftlog_raft::{
@@ -15,7 +15,7 @@ use raftlog_storage::{
 };
 
 use super::{Restored, buffered::BUFFER_BYTES};
-use crate::{error::Error, object::Place, segment::Operation};
+use crate::{error::Error, object::ArchivePosition, segment::Operation};
 
 /// Describes a snapshot.
 pub(super) fn manifest(last: LogPosition, metadata: Bytes, (bytes, crc): (u64, u32)) -> Manifest {
@@ -27,8 +27,8 @@ pub(super) fn manifest(last: LogPosition, metadata: Bytes, (bytes, crc): (u64, u
     }
 }
 
-/// A data folder without an identity, which no node accepts.
-pub(super) struct Folder<'a> {
+/// A data directory without an identity, which no node accepts.
+pub(super) struct Directory<'a> {
     disk: &'a mut dyn Disk,
     wal: Wal<Entry>,
     member: MemberId,
@@ -37,7 +37,7 @@ pub(super) struct Folder<'a> {
     stamp: Option<SessionStamp>,
 }
 
-impl<'a> Folder<'a> {
+impl<'a> Directory<'a> {
     /// Writes the first batch of the log, which every member of a cluster has.
     pub(super) fn create(disk: &'a mut dyn Disk, member: MemberId) -> Result<Self, Error> {
         let options = WalOptions {
@@ -47,15 +47,15 @@ impl<'a> Folder<'a> {
         let opened = Wal::open(disk, options, &mut |_| Ok(()));
         let (wal, _) = opened.map_err(|error| failed(&error))?;
         let last = LogPosition::default();
-        let mut folder = Self {
+        let mut directory = Self {
             disk,
             wal,
             member,
             last,
             stamp: None,
         };
-        folder.write(Vec::new())?;
-        Ok(folder)
+        directory.write(Vec::new())?;
+        Ok(directory)
     }
 
     pub(super) fn member(&self) -> MemberId {
@@ -71,14 +71,14 @@ impl<'a> Folder<'a> {
         };
         snapshots.begin(manifest, true).map_err(refused)?;
         Ok(Receiving {
-            folder: self,
+            directory: self,
             snapshots,
             last,
             offset: 0,
         })
     }
 
-    /// The size of the folder's volume.
+    /// The size of the directory's volume.
     pub(super) fn volume_bytes(&mut self) -> Result<u64, Error> {
         match self.disk.execute(&Op::Volume) {
             Ok(Outcome::Volume(bytes)) => Ok(bytes),
@@ -93,7 +93,7 @@ impl<'a> Folder<'a> {
     }
 
     /// Appends the progress mark after these operations.
-    pub(super) fn end_executed(&mut self, last: Place) -> Result<(), Error> {
+    pub(super) fn end_executed(&mut self, last: ArchivePosition) -> Result<(), Error> {
         self.last.index += 1;
         self.write(vec![Entry {
             log_index: self.last.index,
@@ -162,13 +162,13 @@ impl<'a> Folder<'a> {
         if self.wal.is_pending() {
             return Err(Error::lasting(format!(
                 "the disk of {} is full: make room",
-                self.disk.folder()
+                self.disk.directory()
             )));
         }
         Ok(())
     }
 
-    /// Makes the folder that of a node, which is the only voter of a new cluster.
+    /// Makes the directory that of a node, which is the only voter of a new cluster.
     pub(super) fn finish(self, restored: Restored, parent: ClusterId, node: Member) -> Result<(), Error> {
         let member = Member {
             id: restored.member,
@@ -195,7 +195,7 @@ impl<'a> Folder<'a> {
 
 /// A snapshot that is being written.
 pub(super) struct Receiving<'f, 'a> {
-    folder: &'f mut Folder<'a>,
+    directory: &'f mut Directory<'a>,
     snapshots: Snapshots,
     last: LogPosition,
     offset: u64,
@@ -212,16 +212,16 @@ impl Receiving<'_, '_> {
     }
 
     fn write(&mut self) -> Result<(), Error> {
-        let written = self.snapshots.write_now(self.folder.disk);
+        let written = self.snapshots.write_now(self.directory.disk);
         written.map_err(|error| failed(&error))
     }
 
     pub(super) fn finish(mut self) -> Result<(), Error> {
         self.snapshots.finish().map_err(refused)?;
         self.write()?;
-        self.folder.last = self.last;
-        self.folder.wal.compact(self.last.index);
-        self.folder.write_log()
+        self.directory.last = self.last;
+        self.directory.wal.compact(self.last.index);
+        self.directory.write_log()
     }
 }
 

@@ -1,4 +1,4 @@
-//! Lists, checks and restores of archives with missing and damaged objects.
+//! Lists, checks and restores of archives with missing and corrupt objects.
 
 use super::{
     faults::{HOUR, run, target, three_hours},
@@ -24,7 +24,7 @@ pub(super) async fn offered(store: &Store) -> (Vec<(u64, u64)>, String) {
 }
 
 #[tokio::test]
-async fn damaged_head_of_the_newest_segment_leaves_earlier_operations_restorable() {
+async fn corrupt_head_of_the_newest_segment_leaves_earlier_operations_restorable() {
     let (objects, store) = three_hours().await;
     let cluster = Cluster::new(40, 1, "log");
     run(&cluster, &store, settings(true), || 3 * HOUR + 1).await;
@@ -60,7 +60,7 @@ async fn older_snapshot_replaces_a_snapshot_without_manifest_or_part() {
         let (ranges, problems) = offered(&store).await;
         assert_eq!(ranges, [(1, 30)]);
         assert!(
-            problems.contains(&name) && problems.contains("whole folder"),
+            problems.contains(&name) && problems.contains("whole directory"),
             "{problems}"
         );
         assert_eq!(target(&store, Target::Last).await, Ok(30));

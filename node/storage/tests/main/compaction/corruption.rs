@@ -1,4 +1,4 @@
-//! Damage in compacted logs, whose segments are reused.
+//! Corruption in compacted logs, whose segments are reused.
 
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, FileName, Op};
@@ -19,24 +19,24 @@ fn log_start_that_does_not_match_the_log_is_refused() {
         let refused = open(&mut disk.clone()).err().expect("it is refused");
         assert!(refused.contains(because) && !refused.contains('\n'), "{refused}");
     };
-    // The file `log-start` is damaged or missing.
-    let mut damaged = disk.clone();
-    assert!(damaged.rot(LOG_START, 20));
+    // The file `log-start` is corrupt or missing.
+    let mut corrupt = disk.clone();
+    assert!(corrupt.rot(LOG_START, 20));
     assert_refused(
-        &damaged,
+        &corrupt,
         "log-start is corrupt at offset 0: it does not match its CRC",
     );
     let mut gone = disk.clone();
     gone.execute(&Op::Remove { file: LOG_START }).unwrap();
     assert_refused(&gone, "it is missing");
-    // The last batch to which `log-start` refers is damaged, or all segments are missing.
+    // The last batch to which `log-start` refers is corrupt, or all segments are missing.
     let newest = disk.names().into_iter().rfind(|name| {
         let content = disk.content(*name).unwrap();
         *name != LOG_START && content[512..].iter().any(|&byte| byte != 0)
     });
-    let mut damaged = disk.clone();
-    assert!(damaged.rot(newest.unwrap(), 1000));
-    assert_refused(&damaged, "was on disk when the segments before");
+    let mut corrupt = disk.clone();
+    assert!(corrupt.rot(newest.unwrap(), 1000));
+    assert_refused(&corrupt, "was on disk when the segments before");
     let mut gone = disk.clone();
     for name in disk.names().into_iter().filter(|name| *name != LOG_START) {
         gone.execute(&Op::Remove { file: name }).unwrap();
@@ -53,9 +53,9 @@ fn log_start_that_does_not_match_the_log_is_refused() {
     assert_refused(&old, "was on disk when the segments before");
 }
 
-/// Wherever a log in reused segments is damaged, the old content of the segments is never read as new data.
+/// Wherever a log in reused segments is corrupt, the old content of the segments is never read as new data.
 #[test_support::test]
-fn damage_in_reused_segments_is_never_read_as_data() {
+fn corruption_in_reused_segments_is_never_read_as_data() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let mut wal = open(&mut disk).unwrap().wal;
     let mut renamed = 0;
@@ -73,20 +73,20 @@ fn damage_in_reused_segments_is_never_read_as_data() {
     let mut random = ChaCha8Rng::seed_from_u64(9);
     let mut refused = 0;
     for _ in 0..40 {
-        let mut damaged = disk.clone();
-        let names: Vec<FileName> = damaged
+        let mut corrupt = disk.clone();
+        let names: Vec<FileName> = corrupt
             .names()
             .into_iter()
             .filter(|name| *name != LOG_START)
             .collect();
         let name = names[random.random_range(0..names.len())];
-        let offset = random.random_range(0..damaged.content(name).unwrap().len());
+        let offset = random.random_range(0..corrupt.content(name).unwrap().len());
         if random.random_bool(0.5) {
-            assert!(damaged.rot(name, offset));
+            assert!(corrupt.rot(name, offset));
         } else {
-            damaged.overwrite(name, offset / 4096 * 4096, &[0; 4096]);
+            corrupt.overwrite(name, offset / 4096 * 4096, &[0; 4096]);
         }
-        match open(&mut damaged) {
+        match open(&mut corrupt) {
             Ok(opened) => {
                 let lost = whole.recovery.batches - opened.recovery.batches;
                 let told = opened.recovery.suspect_tail || opened.recovery.dropped_tail;
@@ -115,11 +115,11 @@ fn damage_in_reused_segments_is_never_read_as_data() {
     assert!(refused > 5, "{refused}");
 }
 
-/// Regression: see `damaged_stamp_makes_the_last_batch_suspect`. Here a damaged stamp may look like a stamp from before
-/// the segment was reused. But in the first sector, which contains the header, the damage is always detected. A small
+/// Regression: see `corrupt_stamp_makes_the_last_batch_suspect`. Here a corrupt stamp may look like a stamp from before
+/// the segment was reused. But in the first sector, which contains the header, the corruption is always detected. A small
 /// batch has no other sector.
 #[test_support::test]
-fn damaged_stamp_in_a_reused_segment_makes_the_last_batch_suspect() {
+fn corrupt_stamp_in_a_reused_segment_makes_the_last_batch_suspect() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let mut wal = open(&mut disk).unwrap().wal;
     let mut renamed = Vec::new();
@@ -152,14 +152,14 @@ fn damaged_stamp_in_a_reused_segment_makes_the_last_batch_suspect() {
     assert!(!whole.suspect_tail && !whole.dropped_tail);
     let mut excused = 0;
     for (sector, bit) in (0..5).flat_map(|sector| (0..64).map(move |bit| (sector, bit))) {
-        let mut damaged = disk.clone();
+        let mut corrupt = disk.clone();
         let offset = last + sector * 512;
-        let flipped = damaged.content(file).unwrap()[offset + bit / 8] ^ 1 << (bit % 8);
-        damaged.overwrite(file, offset + bit / 8, &[flipped]);
-        let seems = stamp(&damaged, offset);
+        let flipped = corrupt.content(file).unwrap()[offset + bit / 8] ^ 1 << (bit % 8);
+        corrupt.overwrite(file, offset + bit / 8, &[flipped]);
+        let seems = stamp(&corrupt, offset);
         let Opened {
             mut wal, recovery, ..
-        } = open(&mut damaged).unwrap();
+        } = open(&mut corrupt).unwrap();
         assert_eq!(recovery.batches, sequence - 1);
         let looks_older = sector > 0 && (1..first).contains(&seems);
         assert_eq!(
@@ -168,9 +168,9 @@ fn damaged_stamp_in_a_reused_segment_makes_the_last_batch_suspect() {
         );
         excused += usize::from(looks_older);
         wal.repaired();
-        drive(&mut wal, &mut damaged);
+        drive(&mut wal, &mut corrupt);
         assert!(
-            !open(&mut damaged).unwrap().recovery.suspect_tail,
+            !open(&mut corrupt).unwrap().recovery.suspect_tail,
             "no sector of the dropped batch is left"
         );
     }

@@ -1,4 +1,4 @@
-//! Damage anywhere in the log, and content that does not belong to it.
+//! Corruption anywhere in the log, and content that does not belong to it.
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
@@ -14,7 +14,7 @@ use crate::numbered::Numbered;
 use crate::seeds::{Replay, seeds};
 
 #[test_support::test]
-fn damage_is_never_read_as_data() {
+fn corruption_is_never_read_as_data() {
     for seed in seeds(30) {
         let _replay = Replay(seed);
         let mut random = ChaCha8Rng::seed_from_u64(seed);
@@ -119,12 +119,12 @@ fn lost_page_in_the_last_two_batches_is_refused() {
     disk.overwrite(disk.names()[0], 10 * 512, &[0; 1024]);
     assert_refused(
         &mut disk,
-        "offset 3072: batch 2 is damaged or missing, but batch 3 follows at offset 6144",
+        "offset 3072: batch 2 is corrupt or missing, but batch 3 follows at offset 6144",
     );
 }
 
 #[test_support::test]
-fn damage_before_later_batches_is_refused() {
+fn corruption_before_later_batches_is_refused() {
     let mut random = ChaCha8Rng::seed_from_u64(3);
     let (mut disk, _) = long_log(&mut random);
     let names = disk.names();
@@ -133,10 +133,10 @@ fn damage_before_later_batches_is_refused() {
     let middle = disk.content(first).unwrap().len() / 2 / 4096 * 4096;
     let mut lost = disk.clone();
     lost.overwrite(first, middle, &[0; 4096]);
-    assert_refused(&mut lost, "is damaged or missing, but batch");
+    assert_refused(&mut lost, "is corrupt or missing, but batch");
     let mut headless = disk.clone();
     headless.overwrite(names[1], 0, &[0; 512]);
-    assert_refused(&mut headless, "the segment's header is damaged");
+    assert_refused(&mut headless, "the segment's header is corrupt");
     disk.execute(&Op::Remove { file: first }).unwrap();
     assert_refused(&mut disk, "it is missing");
 }

@@ -1,4 +1,4 @@
-//! A local folder as an object store.
+//! A local directory as an object store.
 
 use std::{
     fs::{self, File},
@@ -18,15 +18,15 @@ use crate::{
 /// Names of files that are being written begin with this. After a crash such a file remains, and can be deleted.
 const INCOMPLETE: &str = ".incomplete-";
 
-/// A local folder.
+/// A local directory.
 #[derive(Debug, Clone)]
-pub(crate) struct Folder {
+pub(crate) struct Directory {
     path: Arc<Path>,
     url: String,
 }
 
-impl Folder {
-    /// Opens a folder. With `create`, a missing folder is created.
+impl Directory {
+    /// Opens a directory. With `create`, a missing directory is created.
     pub(crate) fn open(path: &Path, create: bool) -> Result<Self, Error> {
         let failed =
             |why: String| Error::lasting(format!("cannot open the archive {}: {why}", path.display()));
@@ -34,7 +34,7 @@ impl Folder {
             fs::create_dir_all(path).map_err(|error| failed(format!("{error}; check the path")))?;
         }
         if !path.is_dir() {
-            return Err(failed("there is no such folder; check the URL".to_owned()));
+            return Err(failed("there is no such directory; check the URL".to_owned()));
         }
         Ok(Self {
             path: path.into(),
@@ -62,7 +62,7 @@ impl Folder {
     }
 }
 
-impl Objects for Folder {
+impl Objects for Directory {
     fn url(&self) -> &str {
         &self.url
     }
@@ -86,15 +86,15 @@ impl Objects for Folder {
         })
     }
 
-    fn list<'a>(&'a self, folder: &'a str) -> Answer<'a, Vec<(String, u64)>> {
-        let folder = folder.to_owned();
+    fn list<'a>(&'a self, directory: &'a str) -> Answer<'a, Vec<(String, u64)>> {
+        let directory = directory.to_owned();
         self.run("list", move |path| {
-            let (mut found, mut folders) = (Vec::new(), vec![folder]);
-            while let Some(folder) = folders.pop() {
-                for (name, metadata) in entries(&path.join(&folder))? {
-                    let name = format!("{folder}/{name}");
+            let (mut found, mut directories) = (Vec::new(), vec![directory]);
+            while let Some(directory) = directories.pop() {
+                for (name, metadata) in entries(&path.join(&directory))? {
+                    let name = format!("{directory}/{name}");
                     if metadata.is_dir() {
-                        folders.push(name);
+                        directories.push(name);
                     } else {
                         found.push((name, metadata.len()));
                     }
@@ -111,27 +111,30 @@ impl Objects for Folder {
             match fs::remove_file(&file) {
                 Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
                 _ => {
-                    // This fails unless the object was the last in its folder.
-                    let _ = file.parent().filter(|folder| *folder != path).map(fs::remove_dir);
+                    // This fails unless the object was the last in its directory.
+                    let _ = file
+                        .parent()
+                        .filter(|directory| *directory != path)
+                        .map(fs::remove_dir);
                     Ok(())
                 }
             }
         })
     }
 
-    fn folders(&self) -> Answer<'_, Vec<String>> {
+    fn directories(&self) -> Answer<'_, Vec<String>> {
         self.run("list", |path| {
-            let folders = entries(path)?
+            let directories = entries(path)?
                 .into_iter()
                 .filter(|(_, metadata)| metadata.is_dir());
-            Ok(folders.map(|(name, _)| name).collect())
+            Ok(directories.map(|(name, _)| name).collect())
         })
     }
 }
 
-/// The content of a folder, which may not exist, without incomplete files.
-fn entries(folder: &Path) -> io::Result<Vec<(String, fs::Metadata)>> {
-    let entries = match fs::read_dir(folder) {
+/// The content of a directory, which may not exist, without incomplete files.
+fn entries(directory: &Path) -> io::Result<Vec<(String, fs::Metadata)>> {
+    let entries = match fs::read_dir(directory) {
         Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
         entries => entries?,
     };
@@ -151,24 +154,24 @@ fn entries(folder: &Path) -> io::Result<Vec<(String, fs::Metadata)>> {
 
 fn create(root: &Path, name: &str, object: &[u8]) -> io::Result<Created> {
     let path = root.join(name);
-    let folder = path.parent().unwrap_or(root);
-    create_folders(root, folder)?;
-    let mut file = Builder::new().prefix(INCOMPLETE).tempfile_in(folder)?;
+    let directory = path.parent().unwrap_or(root);
+    create_directories(root, directory)?;
+    let mut file = Builder::new().prefix(INCOMPLETE).tempfile_in(directory)?;
     file.write_all(object)?;
     file.as_file().sync_all()?;
     match file.persist_noclobber(&path) {
-        Ok(_) => sync(folder).map(|()| Created::Now),
-        // The other writer may not have synced the folder yet.
+        Ok(_) => sync(directory).map(|()| Created::Now),
+        // The other writer may not have synced the directory yet.
         Err(error) if error.error.kind() == ErrorKind::AlreadyExists => {
-            sync(folder).map(|()| Created::Before)
+            sync(directory).map(|()| Created::Before)
         }
         Err(error) => Err(error.error),
     }
 }
 
-/// Creates the missing folders between `root` and `folder`, so that they survive a power failure.
-fn create_folders(root: &Path, folder: &Path) -> io::Result<()> {
-    let mut missing: Vec<PathBuf> = folder
+/// Creates the missing directories between `root` and `directory`, so that they survive a power failure.
+fn create_directories(root: &Path, directory: &Path) -> io::Result<()> {
+    let mut missing: Vec<PathBuf> = directory
         .ancestors()
         .take_while(|above| *above != root && !above.is_dir())
         .map(Path::to_owned)
@@ -182,8 +185,8 @@ fn create_folders(root: &Path, folder: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn sync(folder: &Path) -> io::Result<()> {
-    File::open(folder)?.sync_all()
+fn sync(directory: &Path) -> io::Result<()> {
+    File::open(directory)?.sync_all()
 }
 
 #[cfg(test)]
@@ -195,24 +198,27 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let path = place.path().join("new/archive");
         assert!(
-            Folder::open(&path, false)
+            Directory::open(&path, false)
                 .unwrap_err()
                 .to_string()
-                .contains("no such folder")
+                .contains("no such directory")
         );
-        let folder = Folder::open(&path, true).unwrap();
-        assert_eq!(folder.create("a/b/c", "first".into()).await, Ok(Created::Now));
-        assert_eq!(folder.create("a/b/c", "second".into()).await, Ok(Created::Before));
-        assert_eq!(folder.read("a/b/c", 99).await, Ok(Some("first".into())));
-        assert_eq!(folder.read("a/b/c", 3).await, Ok(Some("fir".into())));
-        assert_eq!(folder.read("a/x", 99).await, Ok(None));
+        let directory = Directory::open(&path, true).unwrap();
+        assert_eq!(directory.create("a/b/c", "first".into()).await, Ok(Created::Now));
+        assert_eq!(
+            directory.create("a/b/c", "second".into()).await,
+            Ok(Created::Before)
+        );
+        assert_eq!(directory.read("a/b/c", 99).await, Ok(Some("first".into())));
+        assert_eq!(directory.read("a/b/c", 3).await, Ok(Some("fir".into())));
+        assert_eq!(directory.read("a/x", 99).await, Ok(None));
         // The rest of a write that a crash interrupted.
         fs::write(path.join("a/b/.incomplete-x"), "x").unwrap();
-        assert_eq!(folder.list("a").await, Ok(vec![("a/b/c".to_owned(), 5)]));
-        assert_eq!(folder.list("b").await, Ok(Vec::new()));
-        assert_eq!(folder.folders().await, Ok(vec!["a".to_owned()]));
-        folder.create("a/d/e", "last".into()).await.unwrap();
-        folder.delete("a/d/e").await.unwrap();
+        assert_eq!(directory.list("a").await, Ok(vec![("a/b/c".to_owned(), 5)]));
+        assert_eq!(directory.list("b").await, Ok(Vec::new()));
+        assert_eq!(directory.directories().await, Ok(vec!["a".to_owned()]));
+        directory.create("a/d/e", "last".into()).await.unwrap();
+        directory.delete("a/d/e").await.unwrap();
         assert!(!path.join("a/d").exists());
     }
 }

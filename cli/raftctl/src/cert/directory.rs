@@ -1,4 +1,4 @@
-//! Certificates and keys in a folder: `NAME.crt` and `NAME.key`.
+//! Certificates and keys in a directory: `NAME.crt` and `NAME.key`.
 
 use std::{
     fs::{self, Permissions},
@@ -15,15 +15,15 @@ const PUBLIC: u32 = 0o644;
 /// Only the owner may read a private key.
 const PRIVATE: u32 = 0o600;
 
-/// A folder with certificates. Errors are one line for the user.
+/// A directory with certificates. Errors are one line for the user.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Folder<'a> {
+pub(crate) struct Directory<'a> {
     pub(crate) path: &'a Path,
     /// Whether existing files may be replaced.
     pub(crate) replaces: bool,
 }
 
-impl Folder<'_> {
+impl Directory<'_> {
     pub(crate) fn certificate(&self, name: &str) -> PathBuf {
         self.file(name, "crt")
     }
@@ -37,7 +37,7 @@ impl Folder<'_> {
         file.strip_prefix(".").map(Path::to_owned).unwrap_or(file)
     }
 
-    /// Creates an authority. The name in its certificate is unique, so that a certificate of another authority is recognised as such.
+    /// Creates a CA. The name in its certificate is unique, so that a certificate of another CA is recognised as such.
     pub(crate) fn create_authority(&self, name: &str) -> Result<Authority, String> {
         self.check(name)?;
         let unique = format!("{name} {:08x}", rand::random::<u32>());
@@ -46,12 +46,12 @@ impl Folder<'_> {
         Ok(authority)
     }
 
-    /// The authority that was created under this name.
+    /// The CA that was created under this name.
     pub(crate) fn authority(&self, name: &str) -> Result<Authority, String> {
         let read = |file: PathBuf| {
             fs::read_to_string(&file).map_err(|error| {
                 format!(
-                    "cannot read {}: {error}; create the authority with `raftctl cert ca`, or name another with --ca",
+                    "cannot read {}: {error}; create the CA with `raftctl cert ca`, or name another with --ca",
                     file.display()
                 )
             })

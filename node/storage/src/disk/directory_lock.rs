@@ -1,4 +1,4 @@
-//! The lock that keeps a second process out of a data folder.
+//! The lock that keeps a second process out of a data directory.
 
 use std::fs::{File, OpenOptions, TryLockError};
 use std::io::{self, Read as _, Write as _};
@@ -9,38 +9,40 @@ use std::time::{Duration, Instant};
 
 use crate::error::OpenError;
 
-/// The name of the file that a process locks while it uses the folder.
+/// The name of the file that a process locks while it uses the directory.
 pub const LOCK_FILE: &str = "LOCK";
 /// How long a starting program should wait for the lock: another process may be stopping, and may need this long.
 pub const IN_USE_MAX: Duration = Duration::from_secs(20);
 /// Interval between attempts to take the lock.
 const LOCK_POLL: Duration = Duration::from_millis(50);
 
-/// Keeps other processes out of the folder until it is dropped. Clones share the lock.
+/// Keeps other processes out of the directory until it is dropped. Clones share the lock.
 #[derive(Debug, Clone)]
-pub struct FolderLock(#[expect(dead_code, reason = "the lock is held until the file is dropped")] Arc<File>);
+pub struct DirectoryLock(
+    #[expect(dead_code, reason = "the lock is held until the file is dropped")] Arc<File>,
+);
 
-impl FolderLock {
-    /// Locks an existing folder. Waits up to `patience` if another process has locked it, and calls `waits` once if it
+impl DirectoryLock {
+    /// Locks an existing directory. Waits up to `patience` if another process has locked it, and calls `waits` once if it
     /// has to wait.
     pub(super) fn take(
-        folder: &Path,
+        directory: &Path,
         patience: Duration,
         waits: impl FnOnce(&OpenError),
     ) -> Result<Self, OpenError> {
-        wait_for_lock(folder, patience, waits).map(|file| Self(Arc::new(file)))
+        wait_for_lock(directory, patience, waits).map(|file| Self(Arc::new(file)))
     }
 }
 
 fn wait_for_lock(
-    folder: &Path,
+    directory: &Path,
     patience: Duration,
     waits: impl FnOnce(&OpenError),
 ) -> Result<File, OpenError> {
     let until = Instant::now() + patience;
     let mut waits = Some(waits);
     loop {
-        let taken = take_lock(folder);
+        let taken = take_lock(directory);
         let Err(error @ OpenError::InUse { .. }) = &taken else {
             return taken;
         };
@@ -54,9 +56,9 @@ fn wait_for_lock(
     }
 }
 
-fn take_lock(folder: &Path) -> Result<File, OpenError> {
-    let cannot = |problem: io::Error| OpenError::Folder {
-        folder: folder.display().to_string(),
+fn take_lock(directory: &Path) -> Result<File, OpenError> {
+    let cannot = |problem: io::Error| OpenError::Directory {
+        directory: directory.display().to_string(),
         problem: format!("{LOCK_FILE}: {problem}"),
     };
     let mut file = OpenOptions::new()
@@ -64,13 +66,13 @@ fn take_lock(folder: &Path) -> Result<File, OpenError> {
         .write(true)
         .create(true)
         .truncate(false)
-        .open(folder.join(LOCK_FILE))
+        .open(directory.join(LOCK_FILE))
         .map_err(cannot)?;
     match file.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             return Err(OpenError::InUse {
-                folder: folder.display().to_string(),
+                directory: directory.display().to_string(),
                 holder: name_of_holder(&mut file),
             });
         }

@@ -13,12 +13,12 @@ type Generation = HashMap<u64, u64>;
 
 /// The owners of the sessions that were opened last.
 #[derive(Debug, Default)]
-pub struct Openers {
+pub struct SessionOwners {
     hash: RandomState,
     generations: Mutex<[Generation; 2]>,
 }
 
-impl Openers {
+impl SessionOwners {
     /// Records the client that has opened a session.
     pub fn insert(&self, session: &str, owner: &str) {
         let [recent, older] = &mut *self.lock();
@@ -49,12 +49,12 @@ mod tests {
 
     #[test]
     fn latest_sessions_are_remembered() {
-        let openers = Openers::default();
+        let session_owners = SessionOwners::default();
         for session in 0..=2 * GENERATION_MAX {
-            openers.insert(&session.to_string(), "a");
+            session_owners.insert(&session.to_string(), "a");
         }
         let kept = GENERATION_MAX.to_string();
-        assert!(openers.is_foreign(&kept, "b") && !openers.is_foreign(&kept, "a"));
-        assert!(!openers.is_foreign("0", "b"));
+        assert!(session_owners.is_foreign(&kept, "b") && !session_owners.is_foreign(&kept, "a"));
+        assert!(!session_owners.is_foreign("0", "b"));
     }
 }

@@ -1,4 +1,4 @@
-//! Lost data folders.
+//! Lost data directories.
 
 use processes::cluster::{Cluster, Options};
 use processes::wait::holds_for;
@@ -46,15 +46,15 @@ async fn a_cluster_forms_once_all_nodes_have_started() {
 /// A node that lost its disk is a new member. As the old member, it could vote twice in a term, or lack entries that it
 /// acknowledged.
 #[test_support::test]
-async fn a_node_that_lost_its_folder_does_not_vote() {
+async fn a_node_that_lost_its_directory_does_not_vote() {
     let mut cluster = Cluster::start(Options::quick()).await;
-    let load = cluster.load("folder", 16, 6);
+    let load = cluster.load("directory", 16, 6);
     load.wait_for_acknowledgements(200).await;
     let leader = cluster.leader().await;
     let lost = cluster.others(&[leader])[0];
     let member = cluster.status(lost).await.expect("it runs").member_id;
     cluster.node(lost).kill().await;
-    cluster.node(lost).delete_folder();
+    cluster.node(lost).delete_directory();
     load.wait_for_acknowledgements(200).await;
     cluster.node(lost).start();
     let why = cluster.wait_until_unready(lost, &["does not list member"]).await;
@@ -117,8 +117,8 @@ async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
     let lost = [1, 2, 3];
     cluster.kill_all().await;
     for node in lost {
-        cluster.node(node).delete_folder();
-        cluster.replicator(node).delete_folder();
+        cluster.node(node).delete_directory();
+        cluster.replicator(node).delete_directory();
     }
     // Without the other nodes, they only wait.
     for node in lost {
