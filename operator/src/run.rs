@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::api;
-use crate::controller::observe::watches::Watches;
+use crate::controller::observe::watches::{WatchMetrics, Watches};
 use crate::controller::report::metrics::Metrics;
 use crate::controller::{self, Options};
 use crate::crd::status::Images;
@@ -26,13 +26,17 @@ pub(crate) async fn run(flags: Flags, logging: &Logging) -> Result<(), String> {
     // Several providers are linked, so the default provider has to be selected.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let metrics = Metrics::default();
+    let watch_metrics = WatchMetrics::default();
+    let mut registry = Registry::default();
+    metrics.register(&mut registry);
+    watch_metrics.register(&mut registry);
     let client = api::client(&metrics.calls).await?;
     let leadership = Arc::new(Leadership {
         waits: AtomicBool::new(false),
         leads: AtomicBool::new(false),
-        watches: Watches::new(metrics.watches.clone()),
+        watches: Watches::new(watch_metrics),
     });
-    let http = serve_http(&flags, logging, &metrics, Arc::clone(&leadership)).await?;
+    let http = serve_http(&flags, logging, registry, Arc::clone(&leadership)).await?;
     let namespace = flags.lease_namespace.as_deref();
     let election = flags
         .leader_elect
@@ -128,11 +132,9 @@ async fn lead(
 async fn serve_http(
     flags: &Flags,
     logging: &Logging,
-    metrics: &Metrics,
+    mut registry: Registry,
     leadership: Arc<Leadership>,
 ) -> Result<impl Future<Output = ()> + use<>, String> {
-    let mut registry = Registry::default();
-    metrics.register(&mut registry);
     logging.lines().register(&mut registry);
     process::register(&mut registry);
     let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));

@@ -777,7 +777,7 @@ mod tests {
 
     fn parse(arguments: &[&str]) -> Result<Arguments, String> {
         let all = std::iter::once(&"raftctl").chain(arguments);
-        Arguments::try_parse_from(all).map_err(|error| one_line(&error))
+        Arguments::try_parse_from(all).map_err(|error| describe(&error))
     }
 
     #[test]

@@ -175,7 +175,7 @@ mod tests {
             ("snapshot xyzzy", "no command 'xyzzy'; see"),
         ] {
             let arguments = std::iter::once("raftctl").chain(line.split(' '));
-            let message = one_line(&Arguments::try_parse_from(arguments).unwrap_err());
+            let message = describe(&Arguments::try_parse_from(arguments).unwrap_err());
             assert!(message.contains(suggestion), "{line}: {message}");
         }
     }

@@ -24,14 +24,21 @@ struct Refused {
 }
 
 pub(crate) struct Audit {
-    refused: Family<Refused, Counter>,
+    metrics: Metrics,
     lines: Mutex<Bucket>,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Calls refused because of the client's identity or its permissions, by gRPC code
+        refused: Family<Refused, Counter> = "raftlog_access_refused",
+    }
 }
 
 impl Default for Audit {
     fn default() -> Self {
         Self {
-            refused: Family::default(),
+            metrics: Metrics::default(),
             lines: Mutex::new(Bucket::new(LINES_PER_SECOND, LINES_PER_SECOND)),
         }
     }
@@ -39,11 +46,7 @@ impl Default for Audit {
 
 impl Audit {
     pub(crate) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "raftlog_access_refused",
-            "Calls refused because of the client's identity or its permissions, by gRPC code",
-            self.refused.clone(),
-        );
+        self.metrics.register(registry);
     }
 
     pub(crate) fn refused(&self, method: &str, from: Option<SocketAddr>, status: &Status) {
@@ -52,7 +55,7 @@ impl Audit {
             tonic::Code::Unavailable => "UNAVAILABLE",
             _ => "UNAUTHENTICATED",
         };
-        self.refused.get_or_create(&Refused { code }).inc();
+        self.metrics.refused.get_or_create(&Refused { code }).inc();
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         if lines.take(clock::now()) {
             tracing::warn!(

@@ -72,7 +72,14 @@ struct Shared {
     keys: KeySource,
     session_owners: SessionOwners,
     audit: Audit,
-    has_rules: Gauge,
+    metrics: Metrics,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// 1 if access rules are in force; 0 if every client may do everything
+        has_rules: Gauge = "raftlog_access_rules",
+    }
 }
 
 /// The changed files that are not in force yet.
@@ -102,7 +109,7 @@ impl Guard {
                 files,
                 session_owners: SessionOwners::default(),
                 audit: Audit::default(),
-                has_rules: Gauge::default(),
+                metrics: Metrics::default(),
             }),
         };
         guard.load_rules()?;
@@ -114,11 +121,7 @@ impl Guard {
     pub fn register(&self, registry: &mut Registry) {
         self.shared.security.register(registry);
         self.shared.audit.register(registry);
-        registry.register(
-            "raftlog_access_rules",
-            "1 if access rules are in force; 0 if every client may do everything",
-            self.shared.has_rules.clone(),
-        );
+        self.shared.metrics.register(registry);
     }
 
     /// Whether access rules are in force.
@@ -193,7 +196,7 @@ impl Guard {
         if rules.is_none() && self.has_rules() {
             tracing::warn!("Audit: the access file has no rules any more, so every client may do everything");
         }
-        self.shared.has_rules.set(rules.is_some().into());
+        self.shared.metrics.has_rules.set(rules.is_some().into());
         access.send_replace(Arc::new(Access {
             rules,
             tokens: file.tokens,

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpSocket};
 const BACKLOG: u32 = 1_024;
 
 /// Listens at an address. `[::]` stands for all addresses of the machine, of both versions of IP, or of IPv4 where IPv6 is missing.
-pub(crate) async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
+pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     if address.ip() != Ipv6Addr::UNSPECIFIED {
         return TcpListener::bind(address).await;
     }

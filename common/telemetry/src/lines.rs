@@ -46,10 +46,18 @@ pub struct Lines {
     queue: mpsc::Sender<Item>,
     queued: Arc<AtomicU64>,
     written: Arc<Written>,
-    dropped: Counter<u64, AtomicU64>,
-    failures: Counter<u64, AtomicU64>,
+    metrics: Metrics,
     reader_is_gone: Arc<AtomicBool>,
     problem: watch::Receiver<Option<Problem>>,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Log lines dropped because stdout's reader was too slow
+        dropped: Counter<u64, AtomicU64> = "log_lines_dropped",
+        /// Writes to stdout that failed; they are retried until they succeed or the reader closes stdout
+        failures: Counter<u64, AtomicU64> = "log_write_failures",
+    }
 }
 
 /// A problem with writing, which holds back all lines.
@@ -81,8 +89,7 @@ impl Lines {
             queue,
             queued: Arc::default(),
             written: Arc::default(),
-            dropped: Counter::default(),
-            failures: Counter::default(),
+            metrics: Metrics::default(),
             reader_is_gone: Arc::default(),
             problem,
         };
@@ -91,7 +98,7 @@ impl Lines {
             writer,
             is_terminal,
             buffer: Vec::with_capacity(BUFFER_BYTES),
-            failures: this.failures.clone(),
+            failures: this.metrics.failures.clone(),
             reader_is_gone: Arc::clone(&this.reader_is_gone),
             problem: problem_sender,
         };
@@ -106,7 +113,7 @@ impl Lines {
         match self.queue.try_send(Item::Line(line)) {
             Ok(()) => self.count_queued(),
             Err(_) => {
-                self.dropped.inc();
+                self.metrics.dropped.inc();
             }
         }
     }
@@ -140,7 +147,7 @@ impl Lines {
 
     /// Number of lines dropped because the reader was too slow.
     pub fn dropped(&self) -> u64 {
-        self.dropped.get()
+        self.metrics.dropped.get()
     }
 
     /// Whether the reader has closed stdout. Lines are discarded from then on.
@@ -155,16 +162,7 @@ impl Lines {
 
     /// Adds `log_lines_dropped_total` and `log_write_failures_total` to the registry.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "log_write_failures",
-            "Writes to stdout that failed; they are retried until they succeed or the reader closes stdout",
-            self.failures.clone(),
-        );
-        registry.register(
-            "log_lines_dropped",
-            "Log lines dropped because stdout's reader was too slow",
-            self.dropped.clone(),
-        );
+        self.metrics.register(registry);
     }
 
     /// Waits up to a second until all lines queued so far are written. For the end of the process.
@@ -402,7 +400,7 @@ mod tests {
         written.await.unwrap();
         assert_eq!(*seen.lock().unwrap(), b"the first line\nthe second line\n");
         problem.wait_for(Option::is_none).await.unwrap();
-        assert_eq!((lines.failures.get(), lines.reader_is_gone()), (2, false));
+        assert_eq!((lines.metrics.failures.get(), lines.reader_is_gone()), (2, false));
     }
 
     #[tokio::test]

@@ -2,14 +2,20 @@
 
 use std::fs;
 
-use prometheus_client::collector::Collector;
-use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric as _};
-use prometheus_client::metrics::gauge::ConstGauge;
+use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
+use prometheus_client::metrics::{MetricType, TypedMetric};
 use prometheus_client::registry::Registry;
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Resident memory size in bytes
+        memory: ResidentMemory = "process_resident_memory_bytes",
+    }
+}
 
 /// Adds `process_resident_memory_bytes`, which is read at each scrape, on systems with `/proc`.
 pub fn register(registry: &mut Registry) {
-    registry.register_collector(Box::new(Memory));
+    Metrics::default().register(registry);
 }
 
 /// Resident memory in bytes; `None` without `/proc`.
@@ -24,22 +30,24 @@ pub fn resident_memory_bytes() -> Option<u64> {
     pages.checked_mul(page_bytes)
 }
 
-#[derive(Debug)]
-struct Memory;
+#[derive(Debug, Clone, Default)]
+struct ResidentMemory;
 
-impl Collector for Memory {
-    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
-        let Some(bytes) = resident_memory_bytes() else {
-            return Ok(());
-        };
-        let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
-        let metric = encoder.encode_descriptor(
-            "process_resident_memory_bytes",
-            "Resident memory size in bytes",
-            None,
-            gauge.metric_type(),
-        )?;
-        gauge.encode(metric)
+impl TypedMetric for ResidentMemory {
+    const TYPE: MetricType = MetricType::Gauge;
+}
+
+impl EncodeMetric for ResidentMemory {
+    fn encode(&self, mut encoder: MetricEncoder<'_>) -> std::fmt::Result {
+        resident_memory_bytes().map_or(Ok(()), |bytes| encoder.encode_gauge(&bytes))
+    }
+
+    fn metric_type(&self) -> MetricType {
+        Self::TYPE
+    }
+
+    fn is_empty(&self) -> bool {
+        resident_memory_bytes().is_none()
     }
 }
 

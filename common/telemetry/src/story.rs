@@ -6,7 +6,6 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
-use prometheus_client::registry::Registry;
 use tokio::runtime::Handle;
 
 use raftlog_process::clock;
@@ -17,18 +16,11 @@ const BURST: u32 = 20;
 /// Lines of a kind per second after a burst.
 const PER_SECOND: u32 = 10;
 
-/// Counts the lines that were never printed, for all kinds of lines that share it.
-#[derive(Debug, Clone, Default)]
-pub struct Suppressed(Counter);
-
-impl Suppressed {
-    /// Adds `story_lines_suppressed_total` to the registry.
-    pub fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "story_lines_suppressed",
-            "Log lines that were replaced by a later line of the same kind before they were printed",
-            self.0.clone(),
-        );
+raftlog_metrics::declare! {
+    /// Counts the lines that were never printed, for all kinds of lines that share it.
+    pub struct Suppressed {
+        /// Log lines that were replaced by a later line of the same kind before they were printed
+        lines: Counter = "story_lines_suppressed",
     }
 }
 
@@ -67,7 +59,9 @@ impl<T: Display + Send + 'static> Story<T> {
         let mut gate = self.gate.lock().unwrap_or_else(PoisonError::into_inner);
         let (held_before, suppressed_before) = (gate.due(now).is_some(), gate.suppressed());
         let passed = gate.offer(now, line);
-        self.suppressed.0.inc_by(gate.suppressed() - suppressed_before);
+        self.suppressed
+            .lines
+            .inc_by(gate.suppressed() - suppressed_before);
         let is_logged = passed.is_some();
         // Logged under the lock, so that lines of a kind are printed in order.
         log(passed);
@@ -164,6 +158,6 @@ mod tests {
         .expect("the latest line is printed in the end");
         assert_eq!(lines[..20], (1..=20).collect::<Vec<_>>());
         assert_eq!(lines.last(), Some(&1_000));
-        assert_eq!(suppressed.0.get() + lines.len() as u64, 1_000);
+        assert_eq!(suppressed.lines.get() + lines.len() as u64, 1_000);
     }
 }

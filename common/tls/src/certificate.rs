@@ -1,7 +1,5 @@
 //! Facts about a certificate.
 
-use std::fmt::Write as _;
-
 use rustls::pki_types::CertificateDer;
 use x509_parser::der_parser::{Oid, oid};
 use x509_parser::extensions::GeneralName;

@@ -22,8 +22,16 @@ struct Shared {
     /// The modes of the flags.
     given: Modes,
     state: Mutex<State>,
-    expires: Gauge,
-    failures: Counter,
+    metrics: Metrics,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Earliest end of the validity of this process's certificates, in seconds since 1970; 0 without certificates
+        expires: Gauge = "raftlog_certificate_expiry_seconds",
+        /// Attempts to read changed certificates, keys or access rules that failed; the previous versions stay in force
+        failures: Counter = "raftlog_certificate_reload_failures",
+    }
 }
 
 struct State {
@@ -55,24 +63,14 @@ impl Security {
                     settings: Arc::new(settings),
                     problem: None,
                 }),
-                expires: Gauge::default(),
-                failures: Counter::default(),
+                metrics: Metrics::default(),
             }),
         }
     }
 
     /// Adds the expiry of the certificates, and the number of failed attempts to read them, to the registry.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "raftlog_certificate_expiry_seconds",
-            "Earliest end of the validity of this program's certificates, in seconds since 1970; 0 without certificates",
-            self.shared.expires.clone(),
-        );
-        registry.register(
-            "raftlog_certificate_reload_failures",
-            "Attempts to read changed certificates, keys or access rules that failed; the previous versions stay in force",
-            self.shared.failures.clone(),
-        );
+        self.shared.metrics.register(registry);
     }
 
     /// The paths of all files.
@@ -100,7 +98,7 @@ impl Security {
     /// Takes the result of an attempt to read changed files. Counts and logs a problem, unless it is the same as before.
     pub fn report(&self, result: Result<(), String>) {
         let problem = result.err();
-        self.shared.failures.inc_by(problem.is_some().into());
+        self.shared.metrics.failures.inc_by(problem.is_some().into());
         let mut state = self.lock();
         if let Some(problem) = &problem
             && state.problem.as_ref() != Some(problem)
@@ -139,13 +137,16 @@ impl Security {
     }
 
     fn install(&self, settings: Settings) {
-        self.shared.expires.set(settings.expires().unwrap_or_default());
+        self.shared
+            .metrics
+            .expires
+            .set(settings.expires().unwrap_or_default());
         let now = Arc::new(settings);
         let before = std::mem::replace(&mut self.lock().settings, Arc::clone(&now));
         if let Some(problem) = now.problem()
             && before.problem() != Some(problem)
         {
-            self.shared.failures.inc();
+            self.shared.metrics.failures.inc();
             tracing::warn!("{problem}");
         }
         before.end.cancel();

@@ -37,8 +37,8 @@ impl Exporter {
             let count = u64::try_from(spans.len()).unwrap_or(u64::MAX);
             if count > 0 {
                 let lost = self.export(tracer, spans).await.unwrap_or(count).min(count);
-                tracer.queue.dropped.inc_by(lost);
-                tracer.queue.exported.inc_by(count - lost);
+                tracer.queue.metrics.dropped.inc_by(lost);
+                tracer.queue.metrics.exported.inc_by(count - lost);
             } else if is_stopping {
                 return;
             }
@@ -67,7 +67,7 @@ impl Exporter {
                 }
                 Err(failure) => failure,
             };
-            tracer.queue.failures.inc();
+            tracer.queue.metrics.failures.inc();
             let may_retry = failure.is_transient && !tracer.is_stopping.load(Ordering::SeqCst);
             let Some(wait) = waits.next().filter(|_| may_retry) else {
                 self.report(&failure.why);

@@ -63,16 +63,19 @@ struct Traced {
 pub(crate) struct Contexts {
     /// Ordered by position.
     all: Mutex<VecDeque<Traced>>,
-    count: Gauge,
+    metrics: Metrics,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Trace contexts of recent submissions in memory
+        count: Gauge = "raftlog_trace_contexts",
+    }
 }
 
 impl Contexts {
     pub(crate) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "raftlog_trace_contexts",
-            "Trace contexts of recent submissions in memory",
-            self.count.clone(),
-        );
+        self.metrics.register(registry);
     }
 
     fn insert(&self, first: Position, last_index: u64, context: TraceContext) {
@@ -82,7 +85,7 @@ impl Contexts {
             if all.len() > CONTEXTS_MAX {
                 all.pop_front();
             } else {
-                self.count.inc();
+                self.metrics.count.inc();
             }
         }
     }
@@ -154,7 +157,7 @@ mod tests {
     fn memory_and_messages_are_bounded() {
         let (contexts, last) = (Contexts::default(), CONTEXTS_MAX as u64 + 1);
         (1..=last).for_each(|index| contexts.insert((1, index), index, context(index)));
-        assert_eq!(usize::try_from(contexts.count.get()), Ok(CONTEXTS_MAX));
+        assert_eq!(usize::try_from(contexts.metrics.count.get()), Ok(CONTEXTS_MAX));
         assert_eq!(
             (contexts.get((1, 1)), contexts.get((1, 2))),
             (None, Some(context(2)))

@@ -19,10 +19,20 @@ pub(crate) struct SpanQueue {
     spans_max: usize,
     /// Notified when the exporter should not wait for more spans.
     pub(crate) due: Notify,
-    queued: Gauge,
-    pub(crate) exported: Counter,
-    pub(crate) dropped: Counter,
-    pub(crate) failures: Counter,
+    pub(crate) metrics: Metrics,
+}
+
+raftlog_metrics::declare! {
+    pub(crate) struct Metrics {
+        /// Spans that wait for their export
+        queued: Gauge = "raftlog_trace_spans_queued",
+        /// Spans that the collector has accepted
+        pub(crate) exported: Counter = "raftlog_trace_spans_exported",
+        /// Spans that are lost, because the queue was full or the collector did not accept them
+        pub(crate) dropped: Counter = "raftlog_trace_spans_dropped",
+        /// Failed requests to the collector, including retries
+        pub(crate) failures: Counter = "raftlog_trace_export_failures",
+    }
 }
 
 impl SpanQueue {
@@ -34,36 +44,17 @@ impl SpanQueue {
     }
 
     pub(crate) fn register(&self, registry: &mut Registry) {
-        registry.register(
-            "raftlog_trace_spans_queued",
-            "Spans that wait for their export",
-            self.queued.clone(),
-        );
-        registry.register(
-            "raftlog_trace_spans_exported",
-            "Spans that the collector has accepted",
-            self.exported.clone(),
-        );
-        registry.register(
-            "raftlog_trace_spans_dropped",
-            "Spans that are lost, because the queue was full or the collector did not accept them",
-            self.dropped.clone(),
-        );
-        registry.register(
-            "raftlog_trace_export_failures",
-            "Failed requests to the collector, including retries",
-            self.failures.clone(),
-        );
+        self.metrics.register(registry);
     }
 
     pub(crate) fn push(&self, span: Span) {
         let mut spans = self.spans();
         if spans.len() >= self.spans_max {
-            self.dropped.inc();
+            self.metrics.dropped.inc();
             return;
         }
         spans.push_back(span);
-        self.queued.inc();
+        self.metrics.queued.inc();
         if spans.len() == self.batch_spans() {
             self.due.notify_one();
         }
@@ -74,7 +65,9 @@ impl SpanQueue {
         let mut spans = self.spans();
         let count = spans.len().min(self.batch_spans());
         let batch = spans.drain(..count).collect();
-        self.queued.set(i64::try_from(spans.len()).unwrap_or(i64::MAX));
+        self.metrics
+            .queued
+            .set(i64::try_from(spans.len()).unwrap_or(i64::MAX));
         if spans.len() >= self.batch_spans() {
             self.due.notify_one();
         }
@@ -98,8 +91,11 @@ mod tests {
     fn full_queue_drops_and_counts_spans() {
         let queue = SpanQueue::new(600);
         (0..700).for_each(|_| queue.push(Span::default()));
-        assert_eq!((queue.queued.get(), queue.dropped.get()), (600, 100));
+        assert_eq!(
+            (queue.metrics.queued.get(), queue.metrics.dropped.get()),
+            (600, 100)
+        );
         assert_eq!([(); 3].map(|()| queue.take().len()), [512, 88, 0]);
-        assert_eq!(queue.queued.get(), 0);
+        assert_eq!(queue.metrics.queued.get(), 0);
     }
 }

@@ -247,7 +247,8 @@ fn start(
     guard.register(&mut registry);
     let suppressed = Suppressed::default();
     suppressed.register(&mut registry);
-    let metrics = Metrics::new(&mut registry);
+    let metrics = Metrics::default();
+    metrics.register(&mut registry);
 
     let addresses = Arc::new(Addresses::new(config.peers.clone(), Dialer::new(security)));
     let (engine, core) = start_engine(config, node, disk, &addresses, &metrics)?;

@@ -82,27 +82,23 @@ fn table(root: &Path, name: &str) -> Result<String, String> {
         .filter(|sections| !sections.is_empty())
         .collect::<Vec<_>>()
         .join("\n"),
-        "metrics-raft-node" => metrics::table(
-            root,
-            &[
-                "node/server/src",
-                "common/access/src",
-                "common/tls/src",
-                "common/telemetry/src",
-            ],
-        )?,
-        "metrics-raft-replicator" => metrics::table(
-            root,
-            &[
-                "node/replicator/src",
-                "common/access/src",
-                "common/tls/src",
-                "common/telemetry/src",
-            ],
-        )?,
-        "metrics-raft-operator" => metrics::table(root, &["operator/src", "common/telemetry/src"])?,
-        "metrics-archiver" => metrics::table(root, &["cli/raftctl/src/archive"])?,
-        "metrics-tracing" => metrics::table(root, &["common/trace/src"])?,
+        "metrics-raft-node" => metrics::table(&[
+            "raft-node",
+            "raftlog-access",
+            "raftlog-net",
+            "raftlog-telemetry",
+            "raftlog-tls",
+        ])?,
+        "metrics-raft-replicator" => metrics::table(&[
+            "raft-replicator",
+            "raftlog-access",
+            "raftlog-net",
+            "raftlog-telemetry",
+            "raftlog-tls",
+        ])?,
+        "metrics-raft-operator" => metrics::table(&["raft-operator", "raftlog-net", "raftlog-telemetry"])?,
+        "metrics-archiver" => metrics::table(&["raftctl"])?,
+        "metrics-tracing" => metrics::table(&["raftlog-trace"])?,
         "error-reasons" => {
             let source = fs::read_to_string(root.join("proto/src/reason.rs"));
             reasons::table(&source.map_err(|error| format!("cannot read proto/src/reason.rs: {error}"))?)?

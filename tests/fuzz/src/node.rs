@@ -7,21 +7,21 @@
 
 use bytes::Bytes;
 use prost::Message as _;
+use raftlog_core::{
+    Bounds, Input, InstallSnapshot, Node, NodeConfig, Output, PeerReport, Proposal, Proposed, Query,
+    ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
+};
 use raftlog_proto::v1;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Planted;
 use raftlog_raft::replicated_state::running_hash;
-use raftlog_time::Time;
 use raftlog_raft::{Raft, RoleName};
 use raftlog_server::fuzzing::{self, PeerMessage};
-use raftlog_core::{
-    Bounds, Input, InstallSnapshot, Node, NodeConfig, Output, PeerReport, Proposal, Proposed, Query,
-    ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
-};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, Op, OpId};
+use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::collections::{BTreeMap, VecDeque};

@@ -1,6 +1,6 @@
 //! Explains in a few words why a request to S3 failed, and what to do next.
 
-use std::{error::Error, fmt, io};
+use std::{error::Error, fmt};
 
 use http::{HeaderMap, StatusCode};
 use raftlog_text::causes;
@@ -150,6 +150,8 @@ fn explain(status: StatusCode, code: &str, region: Option<&str>, message: Option
 
 #[cfg(test)]
 mod tests {
+    use std::io;
+
     use super::*;
 
     fn explained(status: u16, body: &str) -> String {

@@ -1,7 +1,5 @@
 //! Copies a snapshot from a node to the archive.
 
-use std::fmt::Write as _;
-
 use bytes::{Bytes, BytesMut};
 use raftlog_proto::v1::SnapshotManifest;
 use raftlog_raft::replicated_state::Decoder;

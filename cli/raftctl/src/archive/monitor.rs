@@ -44,39 +44,31 @@ pub(super) struct Monitor {
     metrics: Metrics,
 }
 
-#[derive(Debug, Default)]
-struct Metrics {
-    index: Gauge<u64, AtomicU64>,
-    bytes: Gauge<u64, AtomicU64>,
-    failing: Gauge<i64, AtomicI64>,
-    missed: Counter,
-    failed_snapshots: Counter,
-    failed_deletions: Counter,
-}
-
-impl Metrics {
-    fn registry(&self) -> Registry {
-        let mut registry = Registry::with_prefix("raftlog_archive");
-        registry.register("index", "Last archived operation", self.index.clone());
-        let help = "Length of all archived objects of the cluster";
-        registry.register("size_bytes", help, self.bytes.clone());
-        registry.register("failing", "1 while nothing can be archived", self.failing.clone());
-        let help = "Operations that replicators dropped before they were archived";
-        registry.register("missed_operations", help, self.missed.clone());
-        let help = "Failed attempts to archive a snapshot";
-        registry.register("snapshot_failures", help, self.failed_snapshots.clone());
-        let help = "Failed attempts to delete old objects";
-        registry.register("retention_failures", help, self.failed_deletions.clone());
-        registry
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Last archived operation
+        index: Gauge<u64, AtomicU64> = "raftlog_archive_index",
+        /// Length of all archived objects of the cluster
+        bytes: Gauge<u64, AtomicU64> = "raftlog_archive_size_bytes",
+        /// 1 while nothing can be archived
+        failing: Gauge<i64, AtomicI64> = "raftlog_archive_failing",
+        /// Operations that replicators dropped before they were archived
+        missed: Counter = "raftlog_archive_missed_operations",
+        /// Failed attempts to archive a snapshot
+        failed_snapshots: Counter = "raftlog_archive_snapshot_failures",
+        /// Failed attempts to delete old objects
+        failed_deletions: Counter = "raftlog_archive_retention_failures",
     }
 }
 
 impl Monitor {
     pub(super) fn new() -> Self {
         let metrics = Metrics::default();
+        let mut registry = Registry::default();
+        metrics.register(&mut registry);
         Self {
             state: Mutex::default(),
-            registry: metrics.registry(),
+            registry,
             metrics,
         }
     }

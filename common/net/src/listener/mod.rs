@@ -83,11 +83,22 @@ type Numbers = Family<Name, Gauge<u64, AtomicU64>>;
 #[derive(Debug, Clone)]
 pub struct Connections {
     max: usize,
-    open: Numbers,
-    internal: Numbers,
-    limit: Numbers,
-    reserved: Numbers,
-    refused: Family<Name, Counter>,
+    metrics: Metrics,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Open connections, by port
+        open: Numbers = "connections_open",
+        /// Open connections of the cluster itself, such as those between nodes, by port
+        internal: Numbers = "raftlog_connections_internal",
+        /// Maximum number of open connections, by port
+        limit: Numbers = "raftlog_connections_limit",
+        /// Connections within the limit that only the cluster itself can use, by port
+        reserved: Numbers = "raftlog_connections_reserved",
+        /// Connections closed because the port had too many, by port
+        refused: Family<Name, Counter> = "connections_refused",
+    }
 }
 
 impl Connections {
@@ -95,37 +106,13 @@ impl Connections {
     pub fn new(max: usize) -> Self {
         Self {
             max,
-            open: Family::default(),
-            internal: Family::default(),
-            limit: Family::default(),
-            reserved: Family::default(),
-            refused: Family::default(),
+            metrics: Metrics::default(),
         }
     }
 
     /// Adds the numbers of connections by port, their limits, and `connections_refused_total` to the registry.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register("connections_open", "Open connections, by port", self.open.clone());
-        registry.register(
-            "connections_refused",
-            "Connections closed because the port had too many, by port",
-            self.refused.clone(),
-        );
-        registry.register(
-            "raftlog_connections_internal",
-            "Open connections of the cluster itself, such as those between nodes, by port",
-            self.internal.clone(),
-        );
-        registry.register(
-            "raftlog_connections_limit",
-            "Maximum number of open connections, by port",
-            self.limit.clone(),
-        );
-        registry.register(
-            "raftlog_connections_reserved",
-            "Connections within the limit that only the cluster itself can use, by port",
-            self.reserved.clone(),
-        );
+        self.metrics.register(registry);
     }
 
     /// Limits the connections of `listener`. `port` is its name in metrics and log lines.
@@ -141,13 +128,13 @@ impl Connections {
 
     fn bound_with(&self, reserved: usize, name: &'static str, listener: TcpListener) -> BoundedListener {
         let label = Name { port: name };
-        self.limit.get_or_create(&label).set(number(self.max));
-        self.reserved.get_or_create(&label).set(number(reserved));
+        self.metrics.limit.get_or_create(&label).set(number(self.max));
+        self.metrics.reserved.get_or_create(&label).set(number(reserved));
         let port = Port {
             slots: Mutex::new(Slots::new(self.max, reserved)),
-            open: self.open.get_or_create_owned(&label),
-            internal: self.internal.get_or_create_owned(&label),
-            refused: self.refused.get_or_create_owned(&label),
+            open: self.metrics.open.get_or_create_owned(&label),
+            internal: self.metrics.internal.get_or_create_owned(&label),
+            refused: self.metrics.refused.get_or_create_owned(&label),
         };
         BoundedListener {
             listener,

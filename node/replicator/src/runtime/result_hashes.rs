@@ -23,8 +23,16 @@ const UNKNOWN: u64 = 0;
 #[derive(Debug, Clone, Default)]
 pub(in crate::runtime) struct ResultHashes {
     kept: Arc<Mutex<RecentHashes>>,
-    changed: Counter,
-    may_differ: Gauge,
+    metrics: Metrics,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Times that the state machine applied operations again with other results than before
+        changed: Counter = "raft_replicator_results_changed",
+        /// 1 if the state machine declares that the results of members may differ
+        may_differ: Gauge = "raft_replicator_results_may_differ",
+    }
 }
 
 /// The hashes that a client asked for.
@@ -144,7 +152,7 @@ impl ResultHashes {
 
     /// The state machine has connected.
     pub(in crate::runtime) fn attach(&self, attached: Attached) {
-        self.may_differ.set(i64::from(attached.may_differ));
+        self.metrics.may_differ.set(i64::from(attached.may_differ));
         self.kept().attach(attached);
     }
 
@@ -164,7 +172,7 @@ impl ResultHashes {
         let hashes: Vec<u64> = results.iter().map(|(_, result)| xxh3_64(result)).collect();
         let changed = self.kept().put(applied, &hashes);
         changed.inspect(|_| {
-            self.changed.inc();
+            self.metrics.changed.inc();
         })
     }
 
@@ -192,14 +200,7 @@ impl ResultHashes {
     }
 
     pub(in crate::runtime) fn register(&self, registry: &mut Registry) {
-        let help = "Times that the state machine applied operations again with other results than before";
-        registry.register("raft_replicator_results_changed", help, self.changed.clone());
-        let help = "1 if the state machine declares that the results of members may differ";
-        registry.register(
-            "raft_replicator_results_may_differ",
-            help,
-            self.may_differ.clone(),
-        );
+        self.metrics.register(registry);
     }
 }
 
@@ -278,7 +279,7 @@ mod tests {
         assert_eq!(put(&hashes, 1, &["b"]), None);
         assert_eq!(put(&hashes, 2, &["x", "y"]), Some(3));
         assert_eq!(runs(&hashes, 0), [(1, hashed(&["a", "b", "x", "y"]))]);
-        assert_eq!(hashes.changed.get(), 1);
+        assert_eq!(hashes.metrics.changed.get(), 1);
         hashes.attach(attached(2));
         hashes.put(3, &[]);
         assert_eq!(put(&hashes, 3, &["y"]), None);

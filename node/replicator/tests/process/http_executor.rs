@@ -10,7 +10,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::{Leading, OperationPosition, QueryRefusal, ResultsWanted};
+use raftlog_proto::v1::{Leading, Place, QueryRefusal, ResultsWanted};
 use rand::{Rng, RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use rcgen::{BasicConstraints, CertificateParams, IsCa, Issuer, KeyPair};
@@ -587,7 +587,7 @@ async fn after_a_kill_only_unrecorded_operations_are_repeated_and_none_is_lost()
         let run = executed_before.len();
         let program = start(directory.path(), &format!("{}?run={run}", serving.url()), &[]);
         let (mut node, position) = MockNode::start(program.clients, 6_000).await;
-        let at = |place: Option<OperationPosition>| place.unwrap_or_default().index;
+        let at = |place: Option<Place>| place.unwrap_or_default().index;
         executed_before.push(at(position.executed));
         let feeding = async {
             for batch in log.missing_at(&position).chunks(50) {

@@ -3,9 +3,7 @@
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
 use raftlog_proto::v1::replicate_log_request::Message;
-use raftlog_proto::v1::{
-    OperationPosition, ReadRequest, Snapshot, SnapshotChunk, SnapshotKept, WatchRequest,
-};
+use raftlog_proto::v1::{Place, ReadRequest, Snapshot, SnapshotChunk, SnapshotKept, WatchRequest};
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -23,7 +21,7 @@ async fn snapshot_of(log: &Log) -> SnapshotChunk {
         .await;
     let chunk = node.take_snapshot(7).await;
     let last = log.0.last().unwrap();
-    let expected = OperationPosition {
+    let expected = Place {
         index: end,
         term: last.term,
         running_hash: last.running_hash,
@@ -158,9 +156,9 @@ async fn an_invalid_snapshot_ends_only_its_stream() {
     node.feed(&Log::numbered(3).0, 3).await;
     node.progress(|progress| progress.durable_executed_index == 3)
         .await;
-    let place = |index| OperationPosition {
+    let place = |index| Place {
         index,
-        ..OperationPosition::default()
+        ..Place::default()
     };
     for (place, size, state) in [
         (Some(place(3)), 2, &b""[..]),

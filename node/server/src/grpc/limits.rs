@@ -78,13 +78,12 @@ fn weight(bytes: usize) -> u32 {
 
 #[cfg(test)]
 mod tests {
-    use prometheus_client::registry::Registry;
 
     use super::*;
 
     #[test]
     fn room_is_limited_and_released_when_reservations_are_dropped() {
-        let limits = Limits::new(&Metrics::new(&mut Registry::default()));
+        let limits = Limits::new(&Metrics::default());
         let reservations: Vec<Reservation> = std::iter::from_fn(|| limits.try_reserve(1 << 20)).collect();
         assert_eq!(reservations.len(), 63);
         assert!(limits.in_flight.get() <= BYTES_MAX as u64);

@@ -39,7 +39,7 @@ impl OperationsService {
             return Ok(Claim(None));
         }
         match self.owner(origin) {
-            Some(owner) if self.guard.openers().is_foreign(client_id, &owner) => {
+            Some(owner) if self.guard.session_owners().is_foreign(client_id, &owner) => {
                 Err(self.refused(Refusal::ForeignSession, origin))
             }
             owner => Ok(Claim(owner.map(|owner| owner::claim(client_id, &owner)))),
@@ -49,7 +49,7 @@ impl OperationsService {
     /// Reserves a new session for the client that has opened it.
     pub(crate) fn reserve_session(&self, client_id: &str, origin: &Origin) {
         if let Some(owner) = self.owner(origin).filter(|owner| !owner.is_empty()) {
-            self.guard.openers().insert(client_id, &owner);
+            self.guard.session_owners().insert(client_id, &owner);
         }
     }
 

@@ -7,7 +7,7 @@ use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{ClusterId, MemberId};
 use tonic::transport::Channel;
 
-use crate::peers::{connect, header};
+use crate::peers::header;
 use crate::wire;
 use raftlog_core::Input;
 

@@ -171,7 +171,6 @@ impl Outbox {
 
 #[cfg(test)]
 mod tests {
-    use prometheus_client::registry::Registry;
     use raftlog_process::volume::Volume;
     use tokio::sync::watch;
 
@@ -195,7 +194,7 @@ mod tests {
         let (commands, _core) = mpsc::channel(100);
         let (_publisher, published) = watch::channel(Arc::new(follower()));
         let core = Handle::new(commands, published, Volume::default());
-        let metrics = Metrics::new(&mut Registry::default());
+        let metrics = Metrics::default();
         let mut outbox = Outbox::new(core, Arc::default(), metrics, Duration::from_secs(1));
         let mut queues_after = |configuration: &Arc<Configuration>| -> Vec<u64> {
             outbox.set_configuration(configuration);

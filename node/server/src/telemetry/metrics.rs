@@ -8,7 +8,6 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
-use prometheus_client::registry::Registry;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::NodeNumber;
 
@@ -47,445 +46,138 @@ pub(crate) struct QueryOutcome {
     pub(crate) outcome: String,
 }
 
-/// All metrics of a node. Clones share them.
-#[derive(Debug, Clone)]
-pub(crate) struct Metrics {
-    term: Level,
-    feature_level: Level,
-    feature_level_supported: Level,
-    is_leader: Level,
-    has_live_leader: Level,
-    unreachable_members: Level,
-    replicator_connected: Level,
-    commit_index: Level,
-    progress_mark_index: Level,
-    last_index: Level,
-    persisted_index: Level,
-    replicator_executed_index: Level,
-    memory_bytes: Level,
-    disk_bytes: Level,
-    disk_segments: Level,
-    pending_bytes: Level,
-    disk_full: Level,
-    volume_bytes: Level,
-    volume_free_bytes: Level,
-    log_bytes: Level,
-    log_full: Level,
-    log_first_index: Level,
-    snapshot_index: Level,
-    snapshot_bytes: Level,
-    snapshots_failing: Level,
-    snapshot_failures: Counter,
-    snapshots_taken: Counter,
-    snapshot_seconds: Histogram,
-    disk_stalled: Level,
-    lacks_room: Level,
-    follower_in_flight_bytes: Family<Peer, Level>,
-    follower_log_kept_entries: Family<Peer, Level>,
-    follower_execution_fails: Family<Peer, Level>,
-    elections: Counter,
-    leader_changes: Counter,
-    reads: Family<AnsweredBy, Counter>,
-    sessions: Level,
-    session_bytes: Level,
-    sessions_evicted: Counter,
-    session_answers_forgotten: Counter,
-    pub(crate) proposals: Counter,
-    pub(crate) refusals: Family<Reason, Counter>,
-    queries: Family<QueryOutcome, Counter>,
-    query_seconds: Histogram,
-    pub(crate) commit_seconds: Histogram,
-    pub(crate) queries_in_flight: Level,
-    pub(crate) forwards: Counter,
-    pub(crate) requests_in_flight_bytes: Level,
-    pub(crate) messages_refused: Family<Reason, Counter>,
-    pub(crate) messages_dropped: Family<Peer, Counter>,
-    pub(crate) responses_dropped: Counter,
-    pub(crate) snapshot_bytes_sent: Family<Peer, Counter>,
-    pub(crate) snapshot_bytes_received: Counter,
-    pub(crate) snapshot_bytes_downloaded: Counter,
-    pub(crate) peer_connects: Family<Peer, Counter>,
-    pub(crate) peer_breaks: Family<Peer, Counter>,
-    pub(crate) replicator_connects: Counter,
-    /// Clients that wait for the results of their operations.
-    pub(crate) results_waiting: Level,
-    pub(crate) batch_inputs: Histogram,
-    pub(crate) queued_inputs: Level,
-    pub(crate) queued_disk_ops: Level,
-    disk_seconds: Family<DiskOp, Histogram>,
+raftlog_metrics::declare! {
+    /// All metrics of a node.
+    pub(crate) struct Metrics {
+        /// Current term
+        term: Level = "raftlog_node_term",
+        /// Feature level of the cluster, as known to this node; 0 while unformed
+        feature_level: Level = "raftlog_node_feature_level",
+        /// Highest feature level that this node supports
+        feature_level_supported: Level = "raftlog_node_feature_level_supported",
+        /// 1 while this node leads
+        is_leader: Level = "raftlog_node_is_leader",
+        /// 1 while this node hears from an elected leader, or leads with the contact of a majority
+        has_live_leader: Level = "raftlog_node_has_live_leader",
+        /// Members that this node fails to reach, or whose names cannot be resolved
+        unreachable_members: Level = "raftlog_node_unreachable_members",
+        /// 1 while the replicator is connected
+        replicator_connected: Level = "raftlog_node_replicator_connected",
+        /// Last committed operation index
+        commit_index: Level = "raftlog_node_commit_index",
+        /// Last operation index that the leaders' replicators have executed, according to the log; 0 if every replicator executes
+        progress_mark_index: Level = "raftlog_node_progress_mark_index",
+        /// Last operation index in the log
+        last_index: Level = "raftlog_node_last_index",
+        /// Last operation index on this node's disk
+        persisted_index: Level = "raftlog_node_persisted_index",
+        /// Last operation index that the replicator has executed
+        replicator_executed_index: Level = "raftlog_node_replicator_executed_index",
+        /// Bytes of the log's entries kept in memory
+        memory_bytes: Level = "raftlog_node_log_memory_bytes",
+        /// Bytes of the log on disk
+        disk_bytes: Level = "raftlog_node_log_disk_bytes",
+        /// Segments of the log on disk
+        disk_segments: Level = "raftlog_node_log_disk_segments",
+        /// Bytes appended to the log that are not on disk yet
+        pending_bytes: Level = "raftlog_node_log_pending_bytes",
+        /// 1 while this node's disk is full
+        disk_full: Level = "raftlog_node_disk_full",
+        /// Size of the volume with the data directory
+        volume_bytes: Level = "raftlog_node_disk_bytes",
+        /// Bytes on the volume with the data directory that processes can still use
+        volume_free_bytes: Level = "raftlog_node_disk_free_bytes",
+        /// Approximate bytes of the log on disk, which decide when snapshots are taken and when the log is full
+        log_bytes: Level = "raftlog_node_log_bytes",
+        /// 1 while submissions are refused because the log cannot be compacted until the replicator has executed more
+        log_full: Level = "raftlog_node_log_full",
+        /// First operation index in the log; earlier operations are in a snapshot
+        log_first_index: Level = "raftlog_node_log_first_index",
+        /// Last operation index in the newest snapshot
+        snapshot_index: Level = "raftlog_node_snapshot_index",
+        /// Bytes of snapshots on disk
+        snapshot_bytes: Level = "raftlog_node_snapshot_bytes",
+        /// 1 while this node gets no new snapshots, because the executor's state cannot be copied or stored; then the log grows until it
+        /// is full
+        snapshots_failing: Level = "raftlog_node_snapshots_failing",
+        /// Attempts at a snapshot that failed
+        snapshot_failures: Counter = "raftlog_node_snapshot_failures",
+        /// Snapshots taken
+        snapshots_taken: Counter = "raftlog_node_snapshots_taken",
+        /// Time from the replicator's answer until a snapshot is on disk
+        snapshot_seconds: Histogram = "raftlog_node_snapshot_seconds" with Histogram::new(exponential_buckets(0.001, 4.0, 10)),
+        /// 1 while this node's disk has completed no operation for longer than the minimum election timeout
+        disk_stalled: Level = "raftlog_node_disk_stalled",
+        /// 1 while this node leads and refuses submissions because its disk is full, or those of too many other members
+        lacks_room: Level = "raftlog_node_lacks_room",
+        /// Bytes of entries sent to a follower and not acknowledged yet
+        follower_in_flight_bytes: Family<Peer, Level> = "raftlog_node_follower_in_flight_bytes",
+        /// Entries that the leader does not compact because a follower still needs them to catch up
+        follower_log_kept_entries: Family<Peer, Level> = "raftlog_node_follower_log_kept_entries",
+        /// 1 while a follower reports to the leader that its replicator cannot execute operations
+        follower_execution_fails: Family<Peer, Level> = "raftlog_node_follower_execution_fails",
+        /// Elections in which this node was a candidate
+        elections: Counter = "raftlog_node_elections",
+        /// Times that this node learned of a new leader
+        leader_changes: Counter = "raftlog_node_leader_changes",
+        /// Linearizable reads answered as leader, by lease or after a round to a majority
+        reads: Family<AnsweredBy, Counter> = "raftlog_node_reads",
+        /// Client sessions in the cluster
+        sessions: Level = "raftlog_node_sessions",
+        /// Approximate memory that client sessions take on this node
+        session_bytes: Level = "raftlog_node_session_bytes",
+        /// Client sessions evicted because others were used more recently
+        sessions_evicted: Counter = "raftlog_node_sessions_evicted",
+        /// Times that a client session forgot all but its last answers, because the sessions reached their memory limit
+        session_answers_forgotten: Counter = "raftlog_node_session_answers_forgotten",
+        /// Proposals passed to the consensus core
+        pub(crate) proposals: Counter = "raftlog_node_proposals",
+        /// Client requests that failed, by reason
+        pub(crate) refusals: Family<Reason, Counter> = "raftlog_node_refusals",
+        /// Queries answered by the replicator's executor, or refused, by reason
+        queries: Family<QueryOutcome, Counter> = "raftlog_node_queries",
+        /// Duration of queries, including refused queries
+        query_seconds: Histogram = "raftlog_node_query_seconds" with Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
+        /// Time from append to commit on the leader, for each batch of operations
+        pub(crate) commit_seconds: Histogram = "raftlog_node_commit_seconds" with Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
+        /// Queries in progress
+        pub(crate) queries_in_flight: Level = "raftlog_node_queries_in_flight",
+        /// Client requests forwarded to the leader
+        pub(crate) forwards: Counter = "raftlog_node_forwards",
+        /// Bytes of client requests in progress
+        pub(crate) requests_in_flight_bytes: Level = "raftlog_node_requests_in_flight_bytes",
+        /// Raft messages refused, by reason
+        pub(crate) messages_refused: Family<Reason, Counter> = "raftlog_node_messages_refused",
+        /// Raft messages dropped because the queue was full, by peer
+        pub(crate) messages_dropped: Family<Peer, Counter> = "raftlog_node_messages_dropped",
+        /// Raft responses dropped because the leader did not read them
+        pub(crate) responses_dropped: Counter = "raftlog_node_responses_dropped",
+        /// Bytes of snapshots sent, by peer
+        pub(crate) snapshot_bytes_sent: Family<Peer, Counter> = "raftlog_node_snapshot_bytes_sent",
+        /// Bytes of snapshots received
+        pub(crate) snapshot_bytes_received: Counter = "raftlog_node_snapshot_bytes_received",
+        /// Bytes of snapshots that clients downloaded
+        pub(crate) snapshot_bytes_downloaded: Counter = "raftlog_node_snapshot_bytes_downloaded",
+        /// Connections made to a peer
+        pub(crate) peer_connects: Family<Peer, Counter> = "raftlog_node_peer_connects",
+        /// Connections to a peer that broke or failed
+        pub(crate) peer_breaks: Family<Peer, Counter> = "raftlog_node_peer_breaks",
+        /// Streams opened to the replicator
+        pub(crate) replicator_connects: Counter = "raftlog_node_replicator_connects",
+        /// Clients that wait for the results of their operations
+        pub(crate) results_waiting: Level = "raftlog_node_results_waiting",
+        /// Inputs that the consensus core processed in a batch
+        pub(crate) batch_inputs: Histogram = "raftlog_node_batch_inputs" with Histogram::new(exponential_buckets(1.0, 2.0, 12)),
+        /// Inputs queued for the consensus core
+        pub(crate) queued_inputs: Level = "raftlog_node_queued_inputs",
+        /// Disk operations that are not completed yet
+        pub(crate) queued_disk_ops: Level = "raftlog_node_queued_disk_ops",
+        /// Duration of disk operations, including fsync
+        disk_seconds: Family<DiskOp, Histogram> = "raftlog_node_disk_seconds" with Family::new_with_constructor(disk_histogram),
+    }
 }
 
 impl Metrics {
-    /// Registers all metrics.
-    pub(crate) fn new(registry: &mut Registry) -> Self {
-        let registry = registry.sub_registry_with_prefix("raftlog_node");
-        let metrics = Self {
-            term: Level::default(),
-            feature_level: Level::default(),
-            feature_level_supported: Level::default(),
-            is_leader: Level::default(),
-            has_live_leader: Level::default(),
-            unreachable_members: Level::default(),
-            replicator_connected: Level::default(),
-            commit_index: Level::default(),
-            progress_mark_index: Level::default(),
-            last_index: Level::default(),
-            persisted_index: Level::default(),
-            replicator_executed_index: Level::default(),
-            memory_bytes: Level::default(),
-            disk_bytes: Level::default(),
-            disk_segments: Level::default(),
-            pending_bytes: Level::default(),
-            disk_full: Level::default(),
-            volume_bytes: Level::default(),
-            volume_free_bytes: Level::default(),
-            log_bytes: Level::default(),
-            log_full: Level::default(),
-            log_first_index: Level::default(),
-            snapshot_index: Level::default(),
-            snapshot_bytes: Level::default(),
-            snapshots_failing: Level::default(),
-            snapshot_failures: Counter::default(),
-            snapshots_taken: Counter::default(),
-            snapshot_seconds: Histogram::new(exponential_buckets(0.001, 4.0, 10)),
-            disk_stalled: Level::default(),
-            lacks_room: Level::default(),
-            follower_in_flight_bytes: Family::default(),
-            follower_log_kept_entries: Family::default(),
-            follower_execution_fails: Family::default(),
-            elections: Counter::default(),
-            leader_changes: Counter::default(),
-            reads: Family::default(),
-            sessions: Level::default(),
-            session_bytes: Level::default(),
-            sessions_evicted: Counter::default(),
-            session_answers_forgotten: Counter::default(),
-            proposals: Counter::default(),
-            refusals: Family::default(),
-            queries: Family::default(),
-            query_seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
-            commit_seconds: Histogram::new(exponential_buckets(0.000_1, 2.0, 18)),
-            queries_in_flight: Level::default(),
-            forwards: Counter::default(),
-            requests_in_flight_bytes: Level::default(),
-            messages_refused: Family::default(),
-            messages_dropped: Family::default(),
-            responses_dropped: Counter::default(),
-            snapshot_bytes_sent: Family::default(),
-            snapshot_bytes_received: Counter::default(),
-            snapshot_bytes_downloaded: Counter::default(),
-            peer_connects: Family::default(),
-            peer_breaks: Family::default(),
-            replicator_connects: Counter::default(),
-            results_waiting: Gauge::default(),
-            batch_inputs: Histogram::new(exponential_buckets(1.0, 2.0, 12)),
-            queued_inputs: Level::default(),
-            queued_disk_ops: Level::default(),
-            disk_seconds: Family::new_with_constructor(|| {
-                Histogram::new(exponential_buckets(0.000_05, 2.0, 18))
-            }),
-        };
-        metrics.register_state(registry);
-        metrics.register_traffic(registry);
-        metrics
-    }
-
-    fn register_state(&self, registry: &mut Registry) {
-        for (name, help, level) in [
-            ("term", "Current term", &self.term),
-            (
-                "feature_level",
-                "Feature level of the cluster, as known to this node; 0 while unformed",
-                &self.feature_level,
-            ),
-            (
-                "feature_level_supported",
-                "Highest feature level that this node supports",
-                &self.feature_level_supported,
-            ),
-            ("is_leader", "1 while this node leads", &self.is_leader),
-            (
-                "has_live_leader",
-                "1 while this node hears from an elected leader, or leads with the contact of a majority",
-                &self.has_live_leader,
-            ),
-            (
-                "unreachable_members",
-                "Members that this node fails to reach, or whose names cannot be resolved",
-                &self.unreachable_members,
-            ),
-            (
-                "replicator_connected",
-                "1 while the replicator is connected",
-                &self.replicator_connected,
-            ),
-            (
-                "commit_index",
-                "Last committed operation index",
-                &self.commit_index,
-            ),
-            (
-                "progress_mark_index",
-                "Last operation index that the leaders' replicators have executed, according to the log; 0 if every replicator executes",
-                &self.progress_mark_index,
-            ),
-            ("last_index", "Last operation index in the log", &self.last_index),
-            (
-                "persisted_index",
-                "Last operation index on this node's disk",
-                &self.persisted_index,
-            ),
-            (
-                "replicator_executed_index",
-                "Last operation index that the replicator has executed",
-                &self.replicator_executed_index,
-            ),
-            (
-                "log_memory_bytes",
-                "Bytes of the log's entries kept in memory",
-                &self.memory_bytes,
-            ),
-            ("log_disk_bytes", "Bytes of the log on disk", &self.disk_bytes),
-            (
-                "log_disk_segments",
-                "Segments of the log on disk",
-                &self.disk_segments,
-            ),
-            (
-                "log_pending_bytes",
-                "Bytes appended to the log that are not on disk yet",
-                &self.pending_bytes,
-            ),
-            ("disk_full", "1 while this node's disk is full", &self.disk_full),
-            (
-                "disk_bytes",
-                "Size of the volume with the data directory",
-                &self.volume_bytes,
-            ),
-            (
-                "disk_free_bytes",
-                "Bytes on the volume with the data directory that programs can still use",
-                &self.volume_free_bytes,
-            ),
-            (
-                "disk_stalled",
-                "1 while this node's disk has completed no operation for longer than the minimum election timeout",
-                &self.disk_stalled,
-            ),
-            (
-                "lacks_room",
-                "1 while this node leads and refuses submissions because its disk is full, or those of too many other members",
-                &self.lacks_room,
-            ),
-            (
-                "log_bytes",
-                "Approximate bytes of the log on disk, which decide when snapshots are taken and when the log is full",
-                &self.log_bytes,
-            ),
-            (
-                "log_full",
-                "1 while submissions are refused because the log cannot be compacted until the replicator has executed more",
-                &self.log_full,
-            ),
-            (
-                "log_first_index",
-                "First operation index in the log; earlier operations are in a snapshot",
-                &self.log_first_index,
-            ),
-            (
-                "snapshot_index",
-                "Last operation index in the newest snapshot",
-                &self.snapshot_index,
-            ),
-            (
-                "snapshot_bytes",
-                "Bytes of snapshots on disk",
-                &self.snapshot_bytes,
-            ),
-            ("sessions", "Client sessions in the cluster", &self.sessions),
-            (
-                "session_bytes",
-                "Approximate memory that client sessions take on this node",
-                &self.session_bytes,
-            ),
-            (
-                "snapshots_failing",
-                "1 while this node gets no new snapshots, because the executor's state cannot be copied or stored; then the log grows until it is full",
-                &self.snapshots_failing,
-            ),
-        ] {
-            registry.register(name, help, level.clone());
-        }
-        for (name, help, family) in [
-            (
-                "follower_in_flight_bytes",
-                "Bytes of entries sent to a follower and not acknowledged yet",
-                &self.follower_in_flight_bytes,
-            ),
-            (
-                "follower_log_kept_entries",
-                "Entries that the leader does not compact because a follower still needs them to catch up",
-                &self.follower_log_kept_entries,
-            ),
-            (
-                "follower_execution_fails",
-                "1 while a follower reports to the leader that its replicator cannot execute operations",
-                &self.follower_execution_fails,
-            ),
-        ] {
-            registry.register(name, help, family.clone());
-        }
-        registry.register(
-            "snapshot_failures",
-            "Attempts at a snapshot that failed",
-            self.snapshot_failures.clone(),
-        );
-        registry.register("snapshots_taken", "Snapshots taken", self.snapshots_taken.clone());
-        registry.register(
-            "snapshot_seconds",
-            "Time from the replicator's answer until a snapshot is on disk",
-            self.snapshot_seconds.clone(),
-        );
-        registry.register(
-            "elections",
-            "Elections in which this node was a candidate",
-            self.elections.clone(),
-        );
-        registry.register(
-            "leader_changes",
-            "Times that this node learned of a new leader",
-            self.leader_changes.clone(),
-        );
-        registry.register(
-            "reads",
-            "Linearizable reads answered as leader, by lease or after a round to a majority",
-            self.reads.clone(),
-        );
-        registry.register(
-            "sessions_evicted",
-            "Client sessions evicted because others were used more recently",
-            self.sessions_evicted.clone(),
-        );
-        registry.register(
-            "session_answers_forgotten",
-            "Times that a client session forgot all but its last answers, because the sessions reached their memory limit",
-            self.session_answers_forgotten.clone(),
-        );
-    }
-
-    fn register_traffic(&self, registry: &mut Registry) {
-        registry.register(
-            "proposals",
-            "Proposals passed to the consensus core",
-            self.proposals.clone(),
-        );
-        registry.register(
-            "refusals",
-            "Client requests that failed, by reason",
-            self.refusals.clone(),
-        );
-        registry.register(
-            "queries",
-            "Queries answered by the replicator's executor, or refused, by reason",
-            self.queries.clone(),
-        );
-        registry.register(
-            "query_seconds",
-            "Duration of queries, including refused queries",
-            self.query_seconds.clone(),
-        );
-        registry.register(
-            "commit_seconds",
-            "Time from append to commit on the leader, for each batch of operations",
-            self.commit_seconds.clone(),
-        );
-        registry.register(
-            "queries_in_flight",
-            "Queries in progress",
-            self.queries_in_flight.clone(),
-        );
-        registry.register(
-            "forwards",
-            "Client requests forwarded to the leader",
-            self.forwards.clone(),
-        );
-        registry.register(
-            "requests_in_flight_bytes",
-            "Bytes of client requests in progress",
-            self.requests_in_flight_bytes.clone(),
-        );
-        registry.register(
-            "messages_refused",
-            "Raft messages refused, by reason",
-            self.messages_refused.clone(),
-        );
-        registry.register(
-            "messages_dropped",
-            "Raft messages dropped because the queue was full, by peer",
-            self.messages_dropped.clone(),
-        );
-        registry.register(
-            "responses_dropped",
-            "Raft responses dropped because the leader did not read them",
-            self.responses_dropped.clone(),
-        );
-        registry.register(
-            "snapshot_bytes_sent",
-            "Bytes of snapshots sent, by peer",
-            self.snapshot_bytes_sent.clone(),
-        );
-        registry.register(
-            "snapshot_bytes_received",
-            "Bytes of snapshots received",
-            self.snapshot_bytes_received.clone(),
-        );
-        registry.register(
-            "snapshot_bytes_downloaded",
-            "Bytes of snapshots that clients downloaded",
-            self.snapshot_bytes_downloaded.clone(),
-        );
-        registry.register(
-            "peer_connects",
-            "Connections made to a peer",
-            self.peer_connects.clone(),
-        );
-        registry.register(
-            "peer_breaks",
-            "Connections to a peer that broke or failed",
-            self.peer_breaks.clone(),
-        );
-        registry.register(
-            "replicator_connects",
-            "Streams opened to the replicator",
-            self.replicator_connects.clone(),
-        );
-        registry.register(
-            "results_waiting",
-            "Clients that wait for the results of their operations",
-            self.results_waiting.clone(),
-        );
-        registry.register(
-            "batch_inputs",
-            "Inputs that the consensus core processed in a batch",
-            self.batch_inputs.clone(),
-        );
-        registry.register(
-            "queued_inputs",
-            "Inputs queued for the consensus core",
-            self.queued_inputs.clone(),
-        );
-        registry.register(
-            "queued_disk_ops",
-            "Disk operations that are not completed yet",
-            self.queued_disk_ops.clone(),
-        );
-        registry.register(
-            "disk_seconds",
-            "Duration of disk operations, including syncs",
-            self.disk_seconds.clone(),
-        );
-    }
-
     /// Sets the gauges of the volume with the data directory.
     pub(crate) fn observe_space(&self, space: VolumeSpace) {
         self.volume_bytes.set(space.bytes);
@@ -615,6 +307,10 @@ impl Metrics {
     }
 }
 
+fn disk_histogram() -> Histogram {
+    Histogram::new(exponential_buckets(0.000_05, 2.0, 18))
+}
+
 fn reason_of(status: &tonic::Status) -> String {
     raftlog_proto::error::reason_of(status).unwrap_or_else(|| format!("{:?}", status.code()))
 }
@@ -626,8 +322,9 @@ mod tests {
 
     #[test]
     fn events_are_counted_once() {
-        let mut registry = Registry::default();
-        let metrics = Metrics::new(&mut registry);
+        let mut registry = prometheus_client::registry::Registry::default();
+        let metrics = Metrics::default();
+        metrics.register(&mut registry);
         let follows = follower();
         let mut stands = follower();
         (stands.role, stands.term, stands.leader) = (Role::Candidate, 4, None);

@@ -47,13 +47,14 @@ pub struct WatchFailureLabel {
     verb: &'static str,
 }
 
-/// Metrics of watches. Clones share their values.
-#[derive(Debug, Clone, Default)]
-pub struct WatchMetrics {
-    /// Watches that fail now.
-    pub failing: Family<WatchLabel, Gauge>,
-    /// Failed attempts to list or watch.
-    pub failures: Family<WatchFailureLabel, Counter>,
+raftlog_metrics::declare! {
+    /// Metrics of watches.
+    pub struct WatchMetrics {
+        /// Watches that fail now, by kind; after 30 s the operator changes nothing until they work
+        pub failing: Family<WatchLabel, Gauge> = "raftlog_operator_watches_failing",
+        /// Failed attempts to list or watch
+        pub failures: Family<WatchFailureLabel, Counter> = "raftlog_operator_watch_failures",
+    }
 }
 
 /// The objects of one watch.

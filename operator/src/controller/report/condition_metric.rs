@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use prometheus_client::encoding::{EncodeMetric, MetricEncoder};
-use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::{MetricType, TypedMetric};
 
 use crate::controller::observe::listener::Key;
 
@@ -35,6 +35,10 @@ impl ConditionMetric {
     }
 }
 
+impl TypedMetric for ConditionMetric {
+    const TYPE: MetricType = MetricType::Gauge;
+}
+
 impl EncodeMetric for ConditionMetric {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
         for (Key { namespace, name }, conditions) in &*self.clusters() {
@@ -55,7 +59,7 @@ impl EncodeMetric for ConditionMetric {
     }
 
     fn metric_type(&self) -> MetricType {
-        MetricType::Gauge
+        Self::TYPE
     }
 
     fn is_empty(&self) -> bool {

@@ -4,11 +4,9 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 
 use super::condition_metric::ConditionMetric;
 use crate::api::Calls;
-use crate::controller::observe::watches::WatchMetrics;
 use crate::controller::view::results::ComparisonLabel;
 
 /// Label `step`.
@@ -36,78 +34,27 @@ pub struct ClusterLabel {
     pub raftcluster: String,
 }
 
-/// Counters and gauges. Clones share their values.
-#[derive(Debug, Clone, Default)]
-pub struct Metrics {
-    /// Calls to the API server.
-    pub calls: Calls,
-    /// Successful steps.
-    pub steps: Family<StepLabel, Counter>,
-    /// Failed steps.
-    pub errors: Family<ErrorLabel, Counter>,
-    /// Reconciliations of all clusters.
-    pub reconciliations: Counter,
-    /// Comparisons of the results of state machines.
-    pub comparisons: Family<ComparisonLabel, Counter>,
-    /// When the first certificate of a RaftCluster expires.
-    pub certificates: Family<ClusterLabel, Gauge>,
-    /// Conditions of all RaftClusters.
-    pub conditions: ConditionMetric,
-    /// RaftClusters that have a task.
-    pub clusters: Gauge,
-    /// 1 while this process is the active operator.
-    pub leads: Gauge,
-    /// Health of watches.
-    pub watches: WatchMetrics,
-}
-
-impl Metrics {
-    /// Adds all metrics to the registry.
-    pub fn register(&self, registry: &mut Registry) {
-        let registry = registry.sub_registry_with_prefix("raftlog_operator");
-        registry.register("api_calls", "Calls to the API server by verb", self.calls.clone());
-        registry.register("steps", "Successful steps", self.steps.clone());
-        registry.register("step_errors", "Failed steps by reason", self.errors.clone());
-        registry.register(
-            "reconciliations",
-            "Reconciliations of all clusters",
-            self.reconciliations.clone(),
-        );
-        registry.register(
-            "state_comparisons",
-            "Comparisons of the state machines of a cluster by result: equal, different, allowed (the program declares that results may \
-             differ) or unknown",
-            self.comparisons.clone(),
-        );
-        registry.register(
-            "certificate_expiry_seconds",
-            "When the first certificate of a RaftCluster expires, in seconds since 1970",
-            self.certificates.clone(),
-        );
-        registry.register(
-            "cluster_condition",
-            "1 for the present status of each condition of a RaftCluster, which is true, false or unknown, and 0 for the others",
-            self.conditions.clone(),
-        );
-        registry.register(
-            "clusters",
-            "RaftClusters that the operator manages",
-            self.clusters.clone(),
-        );
-        registry.register(
-            "leads",
-            "1 while this process is the active operator",
-            self.leads.clone(),
-        );
-        registry.register(
-            "watches_failing",
-            "Watches that fail now, by kind; after 30 s the operator changes nothing until they work",
-            self.watches.failing.clone(),
-        );
-        registry.register(
-            "watch_failures",
-            "Failed attempts to list or watch",
-            self.watches.failures.clone(),
-        );
+raftlog_metrics::declare! {
+    /// The metrics of reconciliation and leadership.
+    pub struct Metrics {
+        /// Calls to the API server by verb
+        pub calls: Calls = "raftlog_operator_api_calls",
+        /// Successful steps
+        pub steps: Family<StepLabel, Counter> = "raftlog_operator_steps",
+        /// Failed steps by reason
+        pub errors: Family<ErrorLabel, Counter> = "raftlog_operator_step_errors",
+        /// Reconciliations of all clusters
+        pub reconciliations: Counter = "raftlog_operator_reconciliations",
+        /// Comparisons of the state machines of a cluster by result: equal, different, allowed (the application declares that results may
+        /// differ) or unknown
+        pub comparisons: Family<ComparisonLabel, Counter> = "raftlog_operator_state_comparisons",
+        /// When the first certificate of a RaftCluster expires, in seconds since 1970
+        pub certificates: Family<ClusterLabel, Gauge> = "raftlog_operator_certificate_expiry_seconds",
+        /// 1 for the present status of each condition of a RaftCluster, which is true, false or unknown, and 0 for the others
+        pub conditions: ConditionMetric = "raftlog_operator_cluster_condition",
+        /// RaftClusters that the operator manages
+        pub clusters: Gauge = "raftlog_operator_clusters",
+        /// 1 while this process is the active operator
+        pub leads: Gauge = "raftlog_operator_leads",
     }
 }

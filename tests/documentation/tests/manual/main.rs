@@ -41,7 +41,7 @@ fn every_environment_variable_is_documented() {
     let words: BTreeSet<&str> = manual
         .split(|letter: char| !letter.is_ascii_uppercase() && letter != '_')
         .collect();
-    let code = sources::read(&root(), &["node", "operator/src"])
+    let code = sources::read(&root(), &["cli", "common", "node", "operator/src", "sdk"])
         .unwrap()
         .concat();
     let names: BTreeSet<&str> = variable

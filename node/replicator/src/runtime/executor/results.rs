@@ -27,11 +27,15 @@ pub(in crate::runtime) struct Results {
     metrics: Metrics,
 }
 
-#[derive(Debug, Clone, Default)]
-struct Metrics {
-    bytes: Gauge,
-    dropped: Counter,
-    too_long: Counter,
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Bytes of the results that are kept for clients
+        bytes: Gauge = "raft_replicator_results_bytes",
+        /// Results dropped to make room for newer results
+        dropped: Counter = "raft_replicator_results_dropped",
+        /// Results not kept because they were too long
+        too_long: Counter = "raft_replicator_results_too_long",
+    }
 }
 
 /// Ascending by index, with gaps for operations without a result.
@@ -117,15 +121,7 @@ impl Results {
     }
 
     pub(in crate::runtime) fn register(&self, registry: &mut Registry) {
-        let help = "Bytes of the results that are kept for clients";
-        let bytes = self.metrics.bytes.clone();
-        registry.register("raft_replicator_results_bytes", help, bytes);
-        let help = "Results dropped to make room for newer results";
-        let dropped = self.metrics.dropped.clone();
-        registry.register("raft_replicator_results_dropped", help, dropped);
-        let help = "Results not kept because they were too long";
-        let too_long = self.metrics.too_long.clone();
-        registry.register("raft_replicator_results_too_long", help, too_long);
+        self.metrics.register(registry);
     }
 }
 

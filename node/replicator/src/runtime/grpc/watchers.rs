@@ -30,11 +30,22 @@ const QUANTILES: [(usize, &str); 3] = [(50, "0.5"), (90, "0.9"), (100, "1")];
 pub(in crate::runtime) struct Watchers {
     places: Arc<Semaphore>,
     watches: Arc<Mutex<Watches>>,
-    connected: Gauge,
-    refused: Counter,
-    overtaken: Counter,
-    without_contact: Counter,
-    lags: Family<Quantile, Gauge>,
+    metrics: Metrics,
+}
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Clients that watch or read operations
+        connected: Gauge = "raft_replicator_watchers",
+        /// Watches and reads that were refused because there were too many
+        refused: Counter = "raft_replicator_watchers_refused",
+        /// Watches and reads that ended because their next operation was compacted
+        overtaken: Counter = "raft_replicator_watchers_overtaken",
+        /// Watches that ended because the replicator had lost contact with the leader, so that they continue at another replicator
+        without_contact: Counter = "raftlog_replicator_watchers_without_contact",
+        /// Committed operations that a watch has not received yet, as quantiles over all watches; 1 is the slowest watch
+        lags: Family<Quantile, Gauge> = "raft_replicator_watch_lag_operations",
+    }
 }
 
 #[derive(Debug, Default)]
@@ -86,45 +97,28 @@ impl Default for Watchers {
         Self {
             places: Arc::new(Semaphore::new(READERS_MAX)),
             watches: Arc::default(),
-            connected: Gauge::default(),
-            refused: Counter::default(),
-            overtaken: Counter::default(),
-            without_contact: Counter::default(),
-            lags: Family::default(),
+            metrics: Metrics::default(),
         }
     }
 }
 
 impl Watchers {
     pub(in crate::runtime) fn register(&self, registry: &mut Registry) {
-        let help = "Clients that watch or read operations";
-        registry.register("raft_replicator_watchers", help, self.connected.clone());
-        let help = "Watches and reads that were refused because there were too many";
-        registry.register("raft_replicator_watchers_refused", help, self.refused.clone());
-        let help = "Watches and reads that ended because their next operation was compacted";
-        registry.register("raft_replicator_watchers_overtaken", help, self.overtaken.clone());
-        let help = "Watches that ended because the replicator had lost contact with the leader, so that they continue at another replicator";
-        registry.register(
-            "raftlog_replicator_watchers_without_contact",
-            help,
-            self.without_contact.clone(),
-        );
-        let help = "Committed operations that a watch has not received yet, as quantiles over all watches; 1 is the slowest watch";
-        registry.register("raft_replicator_watch_lag_operations", help, self.lags.clone());
+        self.metrics.register(registry);
     }
 
     /// Reserves a slot for a client, if any is free.
     pub(in crate::runtime) fn reader(&self) -> Result<Reader, Status> {
         let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
-            self.refused.inc();
+            self.metrics.refused.inc();
             let message = format!(
                 "too many clients: {READERS_MAX} watch or read; try again later, or ask another replicator"
             );
             return Err(status(Code::ResourceExhausted, reason::BACKPRESSURE, message));
         };
-        self.connected.inc();
+        self.metrics.connected.inc();
         Ok(Reader {
-            connected: self.connected.clone(),
+            connected: self.metrics.connected.clone(),
             _place: place,
         })
     }
@@ -149,8 +143,8 @@ impl Watchers {
     /// Counts a watch or read that ended with this error.
     pub(in crate::runtime) fn ended(&self, error: &Status) {
         match reason_of(error).as_deref() {
-            Some(reason::OUT_OF_RANGE) => self.overtaken.inc(),
-            Some(reason::NO_LEADER) => self.without_contact.inc(),
+            Some(reason::OUT_OF_RANGE) => self.metrics.overtaken.inc(),
+            Some(reason::NO_LEADER) => self.metrics.without_contact.inc(),
             _ => return,
         };
     }
@@ -185,7 +179,7 @@ impl Watchers {
         lags.reverse();
         for (per_cent, quantile) in QUANTILES {
             let lag = i64::try_from(at_quantile(&lags, per_cent)).unwrap_or(i64::MAX);
-            self.lags.get_or_create(&Quantile { quantile }).set(lag);
+            self.metrics.lags.get_or_create(&Quantile { quantile }).set(lag);
         }
     }
 }
@@ -270,7 +264,10 @@ mod tests {
         let refused = watchers.reader().unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted);
         assert!(refused.message().contains("another replicator"), "{refused:?}");
-        assert_eq!((watchers.connected.get(), watchers.refused.get()), (128, 1));
+        assert_eq!(
+            (watchers.metrics.connected.get(), watchers.metrics.refused.get()),
+            (128, 1)
+        );
         readers.pop();
         assert!(watchers.reader().is_ok());
     }

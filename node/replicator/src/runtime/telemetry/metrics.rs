@@ -1,187 +1,80 @@
 //! The metrics of the replicator. Names include the unit, and all indexes are operation indexes.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use prometheus_client::registry::Registry;
 use raftlog_process::volume::VolumeSpace;
 
 use crate::core::Status;
 
-/// Clones share their values.
-#[derive(Debug, Clone, Default)]
-pub(in crate::runtime) struct Metrics {
-    gauges: Arc<Gauges>,
-    executed: Counter,
-    queries: Counter,
-    snapshots_taken: Counter,
-    snapshots_restored: Counter,
-    results_waiting: Gauge,
-}
-
-#[derive(Debug, Default)]
-struct Gauges {
-    first: Gauge,
-    snapshot_kept: Gauge,
-    last: Gauge,
-    commit: Gauge,
-    executed: Gauge,
-    durable_executed: Gauge,
-    progress_mark: Gauge,
-    executes_for_all: Gauge,
-    persisted: Gauge,
-    executing: Gauge,
-    waits_for_executor: Gauge,
-    unpersisted_bytes: Gauge,
-    cached_bytes: Gauge,
-    wal_bytes: Gauge,
-    wal_segments: Gauge,
-    disk_full: Gauge,
-    history_room_bytes: Gauge,
-    history_cut_short: Gauge,
-    disk_bytes: Gauge,
-    disk_free_bytes: Gauge,
-    node_connected: Gauge,
-    node_disconnected: Gauge<f64, AtomicU64>,
-    ready: Gauge,
+raftlog_metrics::declare! {
+    pub(in crate::runtime) struct Metrics {
+        /// First operation index in the log; 0 if the log is empty
+        first: Gauge = "raft_replicator_first_index",
+        /// The node has snapshots up to this operation index, and needs no earlier operation
+        snapshot_kept: Gauge = "raft_replicator_snapshot_kept_index",
+        /// Last operation index in the log
+        last: Gauge = "raft_replicator_last_index",
+        /// Last operation index known to be committed
+        commit: Gauge = "raft_replicator_commit_index",
+        /// Last executed operation index
+        executed: Gauge = "raft_replicator_executed_index",
+        /// Executed index that would survive a crash
+        durable_executed: Gauge = "raft_replicator_durable_executed_index",
+        /// Execution mark: the last operation index that leaders' replicators have executed, as recorded in the log; 0 if every
+        /// replicator executes
+        progress_mark: Gauge = "raft_replicator_progress_mark_index",
+        /// 1 while the node leads and this replicator executes on behalf of all
+        executes_for_all: Gauge = "raft_replicator_executes_for_all",
+        /// Last operation index on this replicator's disk
+        persisted: Gauge = "raft_replicator_persisted_index",
+        /// Operations at the executor
+        executing: Gauge = "raft_replicator_executing_operations",
+        /// 1 while the replicator takes nothing from the node, because too many operations wait for the executor
+        waits_for_executor: Gauge = "raft_replicator_waits_for_executor",
+        /// Size of operations that are not on disk yet
+        unpersisted_bytes: Gauge = "raft_replicator_feed_buffered_bytes",
+        /// Size of operations in memory
+        cached_bytes: Gauge = "raft_replicator_cached_bytes",
+        /// Size of the log on disk
+        wal_bytes: Gauge = "raft_replicator_wal_bytes",
+        /// Segments of the log on disk
+        wal_segments: Gauge = "raft_replicator_wal_segments",
+        /// 1 while the disk is full
+        disk_full: Gauge = "raft_replicator_disk_full",
+        /// Maximum size of the log that is kept for clients that watch, even if the limits allow more
+        history_room_bytes: Gauge = "raft_replicator_history_room_bytes",
+        /// 1 while the log is shorter than the limits allow, because the disk has no room for more
+        history_cut_short: Gauge = "raft_replicator_history_cut_short",
+        /// Size of the volume with the data directory
+        disk_bytes: Gauge = "raft_replicator_disk_bytes",
+        /// Bytes on the volume with the data directory that processes can still use
+        disk_free_bytes: Gauge = "raft_replicator_disk_free_bytes",
+        /// 1 while the node is connected
+        node_connected: Gauge = "raft_replicator_node_connected",
+        /// Time since the replicator lost its node; 0 while they are connected. Meanwhile it receives no operations
+        node_disconnected: Gauge<f64, AtomicU64> = "raftlog_replicator_node_disconnected_seconds",
+        /// 1 while the replicator is ready
+        ready: Gauge = "raft_replicator_ready",
+        /// Operations executed by this process
+        operations_executed: Counter = "raft_replicator_operations_executed",
+        /// Queries of the node to the executor
+        queries: Counter = "raft_replicator_queries",
+        /// Snapshots that this process sent to the node
+        snapshots_taken: Counter = "raft_replicator_snapshots_taken",
+        /// Snapshots of the node that replaced this replicator's log
+        snapshots_restored: Counter = "raft_replicator_snapshots_restored",
+        /// Results that the node waits for, of operations that are not executed yet
+        results_waiting: Gauge = "raft_replicator_results_waiting",
+    }
 }
 
 impl Metrics {
-    pub(in crate::runtime) fn register(&self, registry: &mut Registry) {
-        let gauges = &self.gauges;
-        for (name, help, gauge) in [
-            (
-                "first_index",
-                "First operation index in the log; 0 if the log is empty",
-                &gauges.first,
-            ),
-            ("last_index", "Last operation index in the log", &gauges.last),
-            (
-                "snapshot_kept_index",
-                "The node has snapshots up to this operation index, and needs no earlier operation",
-                &gauges.snapshot_kept,
-            ),
-            (
-                "commit_index",
-                "Last operation index known to be committed",
-                &gauges.commit,
-            ),
-            (
-                "executed_index",
-                "Last executed operation index",
-                &gauges.executed,
-            ),
-            (
-                "durable_executed_index",
-                "Executed index that would survive a crash",
-                &gauges.durable_executed,
-            ),
-            (
-                "progress_mark_index",
-                "Execution mark: the last operation index that leaders' replicators have executed, as recorded in the log; 0 if every replicator executes",
-                &gauges.progress_mark,
-            ),
-            (
-                "executes_for_all",
-                "1 while the node leads and this replicator executes on behalf of all",
-                &gauges.executes_for_all,
-            ),
-            (
-                "persisted_index",
-                "Last operation index on this replicator's disk",
-                &gauges.persisted,
-            ),
-            (
-                "executing_operations",
-                "Operations at the executor",
-                &gauges.executing,
-            ),
-            (
-                "waits_for_executor",
-                "1 while the replicator takes nothing from the node, because too many operations wait for the executor",
-                &gauges.waits_for_executor,
-            ),
-            (
-                "feed_buffered_bytes",
-                "Size of operations that are not on disk yet",
-                &gauges.unpersisted_bytes,
-            ),
-            (
-                "cached_bytes",
-                "Size of operations in memory",
-                &gauges.cached_bytes,
-            ),
-            ("wal_bytes", "Size of the log on disk", &gauges.wal_bytes),
-            (
-                "wal_segments",
-                "Segments of the log on disk",
-                &gauges.wal_segments,
-            ),
-            ("disk_full", "1 while the disk is full", &gauges.disk_full),
-            (
-                "disk_bytes",
-                "Size of the volume with the data directory",
-                &gauges.disk_bytes,
-            ),
-            (
-                "disk_free_bytes",
-                "Bytes on the volume with the data directory that programs can still use",
-                &gauges.disk_free_bytes,
-            ),
-            (
-                "node_connected",
-                "1 while the node is connected",
-                &gauges.node_connected,
-            ),
-            ("ready", "1 while the replicator is ready", &gauges.ready),
-            (
-                "history_room_bytes",
-                "Maximum size of the log that is kept for clients that watch, even if the limits allow more",
-                &gauges.history_room_bytes,
-            ),
-            (
-                "history_cut_short",
-                "1 while the log is shorter than the limits allow, because the disk has no room for more",
-                &gauges.history_cut_short,
-            ),
-            (
-                "results_waiting",
-                "Results that the node waits for, of operations that are not executed yet",
-                &self.results_waiting,
-            ),
-        ] {
-            registry.register(format!("raft_replicator_{name}"), help, gauge.clone());
-        }
-        let help = "Time since the replicator lost its node; 0 while they are connected. Meanwhile it receives no operations";
-        registry.register(
-            "raftlog_replicator_node_disconnected_seconds",
-            help,
-            gauges.node_disconnected.clone(),
-        );
-        let help = "Operations executed by this process";
-        registry.register("raft_replicator_operations_executed", help, self.executed.clone());
-        let help = "Queries of the node to the executor";
-        registry.register("raft_replicator_queries", help, self.queries.clone());
-        let help = "Snapshots that this process sent to the node";
-        registry.register(
-            "raft_replicator_snapshots_taken",
-            help,
-            self.snapshots_taken.clone(),
-        );
-        let help = "Snapshots of the node that replaced this replicator's log";
-        registry.register(
-            "raft_replicator_snapshots_restored",
-            help,
-            self.snapshots_restored.clone(),
-        );
-    }
-
     /// Counts executed operations.
     pub(in crate::runtime) fn executed(&self, operations: u64) {
-        self.executed.inc_by(operations);
+        self.operations_executed.inc_by(operations);
     }
 
     /// Counts a query.
@@ -207,35 +100,30 @@ impl Metrics {
 
     /// Updates the gauges.
     pub(in crate::runtime) fn refresh(&self, status: &Status, disconnected: Duration, space: VolumeSpace) {
-        let gauges = &self.gauges;
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let size = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
-        gauges.first.set(number(status.first_index));
-        gauges.snapshot_kept.set(number(status.snapshot_kept));
-        gauges.last.set(number(status.last.index));
-        gauges.commit.set(number(status.commit.index));
-        gauges.executed.set(number(status.executed.index));
-        gauges.durable_executed.set(number(status.durable_executed));
-        gauges.progress_mark.set(number(status.mark.unwrap_or(0)));
-        gauges
-            .executes_for_all
-            .set(i64::from(status.executes_in.is_some()));
-        gauges.persisted.set(number(status.persisted));
-        gauges.executing.set(size(status.executing_operations));
-        gauges
-            .waits_for_executor
-            .set(i64::from(status.waits_for_executor));
-        gauges.unpersisted_bytes.set(size(status.unpersisted_bytes));
-        gauges.cached_bytes.set(size(status.cached_bytes));
-        gauges.wal_bytes.set(number(status.wal_bytes));
-        gauges.wal_segments.set(size(status.wal_segments));
-        gauges.disk_full.set(i64::from(status.disk_full));
-        gauges.history_room_bytes.set(number(status.history_room_bytes));
-        gauges.history_cut_short.set(i64::from(status.history_cut_short));
-        gauges.node_connected.set(i64::from(status.connected.is_some()));
-        gauges.node_disconnected.set(disconnected.as_secs_f64());
-        gauges.disk_bytes.set(number(space.bytes));
-        gauges.disk_free_bytes.set(number(space.free_bytes));
-        gauges.ready.set(i64::from(status.readiness.ready));
+        self.first.set(number(status.first_index));
+        self.snapshot_kept.set(number(status.snapshot_kept));
+        self.last.set(number(status.last.index));
+        self.commit.set(number(status.commit.index));
+        self.executed.set(number(status.executed.index));
+        self.durable_executed.set(number(status.durable_executed));
+        self.progress_mark.set(number(status.mark.unwrap_or(0)));
+        self.executes_for_all.set(i64::from(status.executes_in.is_some()));
+        self.persisted.set(number(status.persisted));
+        self.executing.set(size(status.executing_operations));
+        self.waits_for_executor.set(i64::from(status.waits_for_executor));
+        self.unpersisted_bytes.set(size(status.unpersisted_bytes));
+        self.cached_bytes.set(size(status.cached_bytes));
+        self.wal_bytes.set(number(status.wal_bytes));
+        self.wal_segments.set(size(status.wal_segments));
+        self.disk_full.set(i64::from(status.disk_full));
+        self.history_room_bytes.set(number(status.history_room_bytes));
+        self.history_cut_short.set(i64::from(status.history_cut_short));
+        self.node_connected.set(i64::from(status.connected.is_some()));
+        self.node_disconnected.set(disconnected.as_secs_f64());
+        self.disk_bytes.set(number(space.bytes));
+        self.disk_free_bytes.set(number(space.free_bytes));
+        self.ready.set(i64::from(status.readiness.ready));
     }
 }

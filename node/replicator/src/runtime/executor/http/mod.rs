@@ -5,7 +5,6 @@ mod file;
 pub(in crate::runtime) mod headers;
 pub(in crate::runtime) mod url;
 
-use std::error::Error;
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
