@@ -1,4 +1,4 @@
-# The commands that a contributor needs: https://just.systems. docs/development.md has the rest.
+# The commands that a contributor needs: https://just.systems. docs/internals/development.md has the rest.
 
 _list:
     @just --list --unsorted

@@ -12,7 +12,7 @@ if [[ ! ${KUBECONFIG-} ]]; then export CI_OWN_CLUSTER=1; fi
 step_cluster() {
   if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
   if [ ! -x "$k8s/up" ]; then
-    echo "no cluster for tests/kubernetes: set KUBECONFIG and RAFT_TEST_IMAGES, as docs/development.md says" >&2
+    echo "no cluster for tests/kubernetes: set KUBECONFIG and RAFT_TEST_IMAGES, as docs/internals/testing.md says" >&2
     return 1
   fi
   start_cluster

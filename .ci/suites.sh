@@ -4,7 +4,7 @@
 cluster_paths='operator/|charts/|deploy/|proto/|tests/kubernetes/'
 suites=(
   "kubernetes_operator 19 ^($cluster_paths)"
-  "kubernetes_storage  14 ^($cluster_paths|docs/(kubernetes|backup)\.md|cli/archive/|node/storage/)"
+  "kubernetes_storage  14 ^($cluster_paths|docs/operating/(backup|recovery)\.md|cli/archive/|node/storage/)"
   "kubernetes_security 12 ^($cluster_paths|common/(net|tls|access)/)"
   "kubernetes_others   12 ^($cluster_paths|cli/raftctl/|node/replicator/|sdk/)"
   'planted             12 ^(node|tests/simulation)/'

@@ -1,4 +1,4 @@
-# The pod in which deploy/recover reads a volume, or turns it into a cluster with a single voter: see "Lost majority" in docs/kubernetes.md.
+# The pod in which deploy/recover reads a volume, or turns it into a cluster with a single voter: see "Lost majority" in docs/operating/recovery.md.
 # The script sets the name, the PVC, the image and the user.
 apiVersion: v1
 kind: Pod

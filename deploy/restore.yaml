@@ -1,4 +1,4 @@
-# The pod in which deploy/recover restores a backup: see "Restore a backup on Kubernetes" in docs/backup.md.
+# The pod in which deploy/recover restores a backup: see "Restore a backup on Kubernetes" in docs/operating/backup.md.
 # The script sets the name, the PVC, the image and the user.
 apiVersion: v1
 kind: Pod

@@ -50,7 +50,7 @@ spec:
       labelSelector:
         matchLabels: {app.kubernetes.io/instance: production, app.kubernetes.io/component: node}
   #priorityClassName: important
-  # Clients need TLS and a permission. Pods authenticate by a token of their ServiceAccount: see docs/security.md. While all rules name
+  # Clients need TLS and a permission. Pods authenticate by a token of their ServiceAccount: see docs/operating/kubernetes-tls.md. While all rules name
   # ServiceAccounts, the NetworkPolicy below admits clients from their namespaces only.
   tls:
     clients: Require

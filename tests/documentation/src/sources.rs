@@ -1,4 +1,4 @@
-//! Reads the source code of the programs.
+//! Reads the source code of the binaries.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -33,7 +33,7 @@ pub fn binary(name: &str) -> PathBuf {
 pub fn go_binary(name: &str) -> PathBuf {
     let installed = std::env::home_dir().map(|home| home.join("go/bin").join(name));
     let found = find_on_path(name).or(installed.filter(|path| path.is_file()));
-    found.unwrap_or_else(|| skip(&format!("{name} is not on PATH: see docs/development.md")))
+    found.unwrap_or_else(|| skip(&format!("{name} is not on PATH: see docs/internals/testing.md")))
 }
 
 /// Skips the test unless this process is root. `purpose` completes "root is needed to".

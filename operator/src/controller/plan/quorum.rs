@@ -42,7 +42,7 @@ pub(super) fn lost(observed: &Observed, raft: &Raft<'_>) -> Option<Trouble> {
         reason: "QuorumLost",
         message: format!(
             "no leader without a majority of {} voters: {}. Restore them; if their data is permanently lost, follow 'Lost majority' in \
-             docs/kubernetes.md",
+             docs/operating/recovery.md",
             voters.len(),
             missing.join("; ")
         ),

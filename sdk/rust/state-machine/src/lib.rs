@@ -94,7 +94,7 @@
 //!
 //! [`Batch::following`] makes batches, so a state machine can be tested without a replicator.
 //!
-//! For other languages, see `docs/state-machines.md` in the repository, which describes the protocol.
+//! For other languages, see `docs/reference/state-machines.md` in the repository, which describes the protocol.
 
 mod apply;
 mod failure;

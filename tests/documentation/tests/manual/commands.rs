@@ -30,13 +30,13 @@ fn commands_of_the_readme_pass() {
 #[test_support::test]
 fn commands_of_the_quickstart_pass() {
     let _network = network();
-    let blocks = blocks("docs/quickstart.md");
+    let blocks = blocks("docs/start/quickstart.md");
     assert_eq!(blocks[0], DEMO);
     let demo = Demo::start();
-    run("docs/quickstart.md", &blocks[1]);
+    run("docs/start/quickstart.md", &blocks[1]);
     demo.stop();
     // In one shell, as functions and variables are used again.
-    run("docs/quickstart.md", &blocks[2..].concat());
+    run("docs/start/quickstart.md", &blocks[2..].concat());
 }
 
 /// A network for this thread and its child processes, so that the default ports are free.

@@ -53,7 +53,7 @@ fn every_environment_variable_is_documented() {
         .difference(&words)
         .filter(|name| **name != INTERNAL)
         .collect();
-    assert!(missing.is_empty(), "no page in docs/ names {missing:?}");
+    assert!(missing.is_empty(), "no page in docs/ mentions {missing:?}");
 }
 
 #[test_support::test]

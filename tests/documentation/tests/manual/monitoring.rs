@@ -66,7 +66,7 @@ fn queries() -> Vec<String> {
 #[test_support::test]
 fn alerts_and_dashboard_use_documented_metrics() {
     let rows = Regex::new(r"(?m)^\| `([a-z_]+)` \|").unwrap();
-    let page = read("docs/monitoring.md");
+    let page = read("docs/reference/metrics.md");
     let documented: BTreeSet<&str> = rows
         .captures_iter(&page)
         .filter_map(|found| Some(found.get(1)?.as_str()))
@@ -84,7 +84,7 @@ fn alerts_and_dashboard_use_documented_metrics() {
             let bare = name.strip_suffix("_bucket").unwrap_or(name);
             assert!(
                 documented.contains(bare),
-                "docs/monitoring.md lists no metric {name}: {expression}"
+                "docs/reference/metrics.md lists no metric {name}: {expression}"
             );
         }
     }

@@ -1,4 +1,4 @@
-//! Backup and restore by the commands in docs/kubernetes.md and docs/backup.md.
+//! Backup and restore by the commands in docs/operating/backup.md.
 
 use kubernetes_tests::installation::Installation;
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
@@ -24,10 +24,10 @@ pub(crate) fn a_cluster_without_volumes_is_restored_by_the_documented_commands(i
     let terminal = Terminal::open(&installed, &[("RECOVER_SHELL_IMAGE", shell)]);
 
     execute(&toolbox, "put greeting saved");
-    let saved = terminal.paste("docs/kubernetes.md", "## Backup");
+    let saved = terminal.paste("docs/operating/backup.md", "## Take a backup on Kubernetes");
     assert!(saved.contains("operations      1 to 1,"), "{saved}");
     execute(&toolbox, "put greeting lost");
-    let restore = blocks("docs/backup.md", "### Restore a backup on Kubernetes").concat();
+    let restore = blocks("docs/operating/backup.md", "## Restore a backup on Kubernetes").concat();
     eventually("both operations in the status", || {
         let status = cluster.object()?["status"].clone();
         (status["commitIndex"] == 2)

@@ -1,4 +1,4 @@
-//! The permanent loss of a majority: how it is reported, and the recovery that docs/kubernetes.md describes.
+//! The permanent loss of a majority: how it is reported, and the recovery that docs/operating/recovery.md describes.
 
 use kubernetes_tests::history::faults;
 use kubernetes_tests::installation::Installation;
@@ -20,7 +20,7 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     let told = Writer::start(&toolbox, &cluster).check(&[], REPLICAS);
     let before = cluster.text("/status/clusterId").unwrap();
     let terminal = Terminal::open(&installed, &[]);
-    let [inspect, keep] = &blocks("docs/kubernetes.md", "## Lost majority")[..] else {
+    let [inspect, keep] = &blocks("docs/operating/recovery.md", "## Lost majority")[..] else {
         panic!("the recipe has two steps");
     };
     let refuses = |commands: &str, why: &str| {

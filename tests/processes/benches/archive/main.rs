@@ -47,7 +47,8 @@ async fn main() -> ExitCode {
 }
 
 async fn start_s3(cluster: &Cluster) -> Result<S3, String> {
-    requirements::find_on_path("versitygw").ok_or("versitygw is not on PATH: see docs/development.md")?;
+    requirements::find_on_path("versitygw")
+        .ok_or("versitygw is not on PATH: see docs/internals/testing.md")?;
     Ok(S3::start(cluster, &cluster.directory().join("s3"), &[]).await)
 }
 

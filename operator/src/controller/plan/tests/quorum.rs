@@ -17,7 +17,7 @@ fn a_lost_quorum_is_reported_with_missing_voters_and_advice() {
     for part in [
         "node 2 has lost its data",
         "node 3 has no pod",
-        "docs/kubernetes.md",
+        "docs/operating/recovery.md",
     ] {
         assert!(trouble.message.contains(part), "{trouble:?}");
     }

@@ -47,7 +47,7 @@ impl Context<'_> {
             Some(error) => format!("as the operator does not know whether the volume can move: {error}"),
             None => "as the operator does not know whether the volume can move".to_owned(),
         };
-        format!("follow 'Lost machines' in docs/kubernetes.md, {why}")
+        format!("follow 'Lost Kubernetes nodes' in docs/operating/volumes.md, {why}")
     }
 
     /// The next step if the pod is unschedulable because its volume is on a machine that is not available.
