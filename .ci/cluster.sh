@@ -8,7 +8,7 @@ k8s=$shared/k8s
 images=target/ci/images
 if [[ ! ${KUBECONFIG-} ]]; then export CI_OWN_CLUSTER=1; fi
 
-# Starts a cluster with the images that every test needs, made of the programs in target/debug. It is left running.
+# Starts a cluster with the images that every test needs, made of the binaries in target/debug. It is left running.
 step_cluster() {
   if [[ ! ${CI_OWN_CLUSTER-} ]]; then return; fi
   if [ ! -x "$k8s/up" ]; then
@@ -34,7 +34,7 @@ step_more_images() {
   debian_image
   build_image "$programs" key-value key-value
   build_image "$programs" ledger ledger
-  # The same programs under another name: pods change to it when a test changes their image.
+  # The same binaries under another name: pods change to it when a test changes their image.
   build_image "$programs" raft-node node-next
   build_released_images "$programs"
   rm -r "$programs"
@@ -42,7 +42,7 @@ step_more_images() {
 }
 
 # Images of the first release, from which a test upgrades.
-build_released_images() { # PROGRAMS
+build_released_images() { # BINARIES
   local released="$shared/released/5b0c534/bin"
   xz --decompress --stdout "$released/raftctl.xz" >"$1/raftctl"
   xz --decompress --stdout "$released/raft-replicator.xz" >"$1/raft-replicator"
@@ -51,7 +51,7 @@ build_released_images() { # PROGRAMS
   build_image "$1" raft-replicator replicator-released
 }
 
-# A machine that is busy with something else can be too slow for the limits of "up", which begins anew when called again.
+# A host that is busy with something else can be too slow for the limits of "up", which begins anew when called again.
 start_cluster() {
   local try state
   # shellcheck disable=SC1091,SC2153
@@ -66,15 +66,15 @@ start_cluster() {
   return 1
 }
 
-# Prints a new directory with these programs, without their symbols.
-stripped() { # PROGRAM...
+# Prints a new directory with these binaries, without their symbols.
+stripped() { # BINARY...
   local directory name
   directory=$(mktemp -d)
   for name in "$@"; do strip -o "$directory/$name" "target/debug/$name" || return; done
   echo "$directory"
 }
 
-build_image() { # PROGRAMS TARGET NAME
+build_image() { # BINARIES TARGET NAME
   local image=localhost/$2:ci-$3
   buildah bud --quiet --isolation chroot --pull-never --build-context build="$1" -f deploy/Dockerfile \
     --build-arg DEBIAN_IMAGE=localhost/debian:ci --target "$2" -t "$image" . >/dev/null
@@ -84,7 +84,7 @@ build_image() { # PROGRAMS TARGET NAME
   echo "$image" >"$images/$3.name"
 }
 
-# Copies images to the cluster's machines, and names them in RAFT_TEST_IMAGES.
+# Copies images to the Kubernetes nodes, and lists them in RAFT_TEST_IMAGES.
 load_images() { # NAME...
   local name
   for name in "$@"; do
@@ -94,7 +94,7 @@ load_images() { # NAME...
   export RAFT_TEST_IMAGES
 }
 
-# The base of the ledger's image: the public Debian image, or an image of the packages in this machine's mirror.
+# The base of the ledger's image: the public Debian image, or an image of the packages in this host's mirror.
 debian_image() {
   local image=localhost/debian:ci sources container
   buildah inspect --type image "$image" >/dev/null 2>&1 && return

@@ -63,7 +63,7 @@ prometheus_tools() {
   rm target/ci/prometheus/prometheus_*.deb
 }
 
-# The images' base is public; a machine that cannot pull may bring a local stand-in of the same name.
+# The images' base is public; a host that cannot pull may bring a local stand-in of the same name.
 base_image() {
   # shellcheck disable=SC2154
   local stand_in=$shared/k8s/base-image image=gcr.io/distroless/cc-debian12:nonroot

@@ -11,11 +11,11 @@
 #
 # Add --build-arg RAFTLOG_COMMIT="$(git rev-parse HEAD)", or --version and the status report the commit as unknown.
 #
-# Stage `build` has the programs in `/`. If they are compiled already, give their directory instead:
+# Stage `build` has the binaries in `/`. If they are compiled already, give their directory instead:
 #
 #   buildah bud -f deploy/Dockerfile --build-context build=target/dist --target raft-node -t raft-node .
 
-# Has to be of the same Debian release as RUST_IMAGE: the programs are linked against its glibc.
+# Has to be of the same Debian release as RUST_IMAGE: the binaries are linked against its glibc.
 ARG BASE_IMAGE=gcr.io/distroless/cc-debian12:nonroot
 ARG RUST_IMAGE=docker.io/library/rust:1.95-bookworm
 # Base of images with Python: Debian or Ubuntu, for its package python3-grpcio.
@@ -45,7 +45,7 @@ LABEL org.opencontainers.image.title="raft-node" \
 # raftctl contains the node, and runs it when it is called by that name.
 COPY --from=build /raftctl /
 COPY deploy/links /
-# The directory belongs to the program's user; a named volume that is mounted there inherits its owner.
+# The directory belongs to the process's user; a named volume that is mounted there inherits its owner.
 COPY --chown=65532:65532 deploy/volume /var/lib
 ENV RAFT_DATA_DIR=/var/lib/raftlog
 USER 65532:65532
@@ -58,7 +58,7 @@ FROM ${BASE_IMAGE} AS raft-replicator
 ARG VERSION
 LABEL org.opencontainers.image.title="raft-replicator" \
       org.opencontainers.image.version="${VERSION}" \
-      org.opencontainers.image.description="Log replicator beside one server of the Raft Log Replicator" \
+      org.opencontainers.image.description="Log replicator, the sidecar of one server of the Raft Log Replicator" \
       org.opencontainers.image.licenses="Apache-2.0"
 COPY --from=build /raft-replicator /
 COPY --chown=65532:65532 deploy/volume /var/lib

@@ -1,4 +1,4 @@
-# Five nodes, a replicator beside each, and a client that submits operation-1, operation-2, ... every ten seconds:
+# Five nodes, a replicator next to each, and a client that submits operation-1, operation-2, ... every ten seconds:
 #
 #   docker compose -f deploy/compose.yaml up --build
 #

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: raft-operator
-description: Operator of the Raft Log Replicator, a replicated operation log for any program on Kubernetes
+description: Operator of the Raft Log Replicator, a replicated operation log for any application on Kubernetes
 type: application
 version: 0.2.0-dev
 appVersion: 0.2.0-dev

@@ -13,7 +13,7 @@ image:
 # PodDisruptionBudget.
 replicas: 1
 
-# Namespaces to manage; all if it is empty. With a list, the operator has no cluster-wide permissions.
+# Namespaces to manage; all if it is empty. With a list, the operator has no cluster-wide RBAC permissions.
 watchNamespaces: []
 
 # Images for RaftClusters that name none. The defaults are raft-node and raft-replicator with the chart's appVersion as tag.
@@ -28,7 +28,7 @@ crds:
   keep: true
 
 tls:
-  # Whether nodes use TLS between them. For their certificates, the operator may get, create and patch Secrets in the namespaces that it
+  # Whether nodes use mTLS between them. For their certificates, the operator may get, create and patch Secrets in the namespaces that it
   # manages. With false, it may not: before, set tls.peers and tls.clients of all RaftClusters to Off, and wait until their status shows it.
   enabled: true
 

@@ -1,5 +1,5 @@
 # Three nodes. Each replicator runs a command for every committed operation, in order. The replicator's image has to contain the command,
-# and the default image has no other programs. Build an image of your own, such as:
+# and the default image has no other binaries. Build an image of your own, such as:
 #
 #   FROM debian:bookworm-slim
 #   RUN apt-get update && apt-get install --yes --no-install-recommends python3 && rm -rf /var/lib/apt/lists/*

@@ -22,8 +22,8 @@ spec:
         retry:
           # A failed operation is retried, and later operations wait. Without maxAttempts, retries are unlimited.
           backoff: {min: 100ms, max: 10s}
-          # An operation that the endpoint rejects permanently (status 400) is recorded beside the replicator's data and skipped. With Stop, the
-          # default, execution would stop there.
+          # An operation that the endpoint rejects permanently (status 400) is recorded next to the replicator's data and skipped. With
+          # Stop, the default, execution would stop there.
           onFailure: Skip
     # By default, every replicator sends each operation: the endpoint receives it three times with the same Idempotency-Key. With leader,
     # only the leader's replicator sends it, and repeats it only after a failure.

@@ -4,7 +4,7 @@ kind: RaftCluster
 metadata:
   name: production
 spec:
-  # Tolerates two failures at once, such as the loss of a machine during the upgrade of another machine.
+  # Tolerates two failures at once, such as the loss of a Kubernetes node during the upgrade of another.
   replicas: 5
   # By default, the cluster uses the images that the operator was installed with, and keeps them when the operator is upgraded. Prefer
   # digests to tags.
@@ -14,7 +14,7 @@ spec:
   #  pullSecrets: [{name: registry}]
   storage:
     size: 10Gi
-    # Each acknowledgement waits for a disk sync, so the latency of the storage class determines that of the cluster. It cannot change later.
+    # Each acknowledgement waits for an fsync, so the latency of the storage class determines that of the cluster. It cannot change later.
     #storageClassName: fast-ssd
     retention:
       # A new RaftCluster of the same name adopts retained volumes.
@@ -33,9 +33,9 @@ spec:
     replicator:
       requests: {cpu: 100m, memory: 128Mi}
       limits: {memory: 512Mi}
-  # Pods are spread over zones if possible, and over machines strictly: with at least three machines, none runs a majority of pods. A drained
-  # machine is ignored, and its pods move to the others. With minDomains: 3, these pods would wait for the machine, and the drain for the
-  # pods. If only two machines were available for a while, delete a pod on the fuller machine when the third machine returns.
+  # Pods are spread over zones if possible, and over Kubernetes nodes strictly: with at least three, none runs a majority of pods. A drained
+  # Kubernetes node is ignored, and its pods move to the others. With minDomains: 3, these pods would wait for it, and the drain for the
+  # pods. If only two Kubernetes nodes were available for a while, delete a pod on the fuller one when the third returns.
   topologySpreadConstraints:
     - topologyKey: topology.kubernetes.io/zone
       maxSkew: 1

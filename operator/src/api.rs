@@ -15,7 +15,6 @@ use raftlog_tls::secrets::pem_problem;
 use thiserror::Error;
 use tower::util::MapRequestLayer;
 
-/// Timeout of a call.
 const CALL_MAX: Duration = Duration::from_secs(10);
 /// Timeout for connecting.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
@@ -74,7 +73,7 @@ fn message(error: &kube::Error) -> String {
     }
 }
 
-/// A client for the Kubernetes cluster that this pod runs in, or that KUBECONFIG names.
+/// A client for the Kubernetes cluster that this pod runs in, or that KUBECONFIG points to.
 pub async fn client(calls: &Calls) -> Result<Client, String> {
     let mut config = Config::infer().await.map_err(|error| {
         let error = match error.source().and_then(|source| source.downcast_ref()) {

@@ -1,6 +1,6 @@
 //! Leader election among several replicas of the operator by a Lease, with the algorithm of client-go. A Lease is replaced only at the
 //! resourceVersion that was read. It expires when it has not changed for its duration by this process's own clock: wall clocks of
-//! different machines are never compared.
+//! different hosts are never compared.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,6 @@ use tokio::time::Instant;
 use crate::api::{CallError, call};
 use crate::own_namespace::FILE;
 
-/// The Lease's name.
 const NAME: &str = "raft-operator";
 /// A Lease that was not renewed for this time expires.
 const DURATION: Duration = Duration::from_secs(12);
@@ -215,7 +214,6 @@ fn decide(exists: bool, seen: Option<&Seen>, identity: &str, now: Instant) -> Mo
     }
 }
 
-/// The new content of the Lease.
 fn new_record(next: Move, last: Option<&LeaseSpec>, identity: &str, now: Timestamp) -> LeaseSpec {
     let mut spec = last.cloned().unwrap_or_default();
     if next != Move::Renew {

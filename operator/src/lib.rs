@@ -38,7 +38,7 @@ const PROGRAM: &str = "raft-operator";
 /// Threads of the runtime. The operator waits most of the time.
 const WORKERS: usize = 2;
 
-/// Runs the program. Exit codes: 0 stopped, 1 failed, 2 wrong usage.
+/// Runs the binary. Exit codes: 0 stopped, 1 failed, 2 wrong usage.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let flags = match Flags::try_parse_from(arguments) {
         Ok(flags) => flags,

@@ -1,4 +1,4 @@
-//! The program `raft-operator`.
+//! The binary `raft-operator`.
 
 fn main() -> std::process::ExitCode {
     raft_operator::main(std::env::args_os())

@@ -1,4 +1,4 @@
-//! Texts of other programs, shortened for messages.
+//! Texts of other processes, shortened for messages.
 
 /// `text` as one line that fits into a condition next to others.
 pub(crate) fn excerpt(text: &str) -> String {

@@ -103,11 +103,11 @@ be in the same.
 - apiGroups: [""]
   resources: [configmaps]
   verbs: [get, list, watch, create, patch]
-# Programs beside the cluster, such as the console, have their own, which are deleted when the spec disables them.
+# Workloads next to the cluster, such as the console, have their own, which are deleted when the spec disables them.
 - apiGroups: [""]
   resources: [serviceaccounts, services]
   verbs: [get, list, watch, create, patch, delete]
-# A StatefulSet's claim template is immutable: for another size, the StatefulSet is deleted without its pods and created again.
+# A StatefulSet's PVC template is immutable: for another size, the StatefulSet is deleted without its pods and created again.
 - apiGroups: [apps]
   resources: [statefulsets]
   verbs: [get, list, watch, create, patch, delete]
@@ -121,7 +121,7 @@ be in the same.
 - apiGroups: [policy]
   resources: [poddisruptionbudgets]
   verbs: [get, list, watch, create, patch, delete]
-# Claims are looked up by name before a StatefulSet adopts them, and deleted after scaling down, which the StatefulSet does not do.
+# PVCs are looked up by name before a StatefulSet adopts them, and deleted after scaling down, which the StatefulSet does not do.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, watch, patch, delete]

@@ -38,7 +38,7 @@ metadata:
     {{- include "raft-operator.labels" . | nindent 4 }}
 rules:
   {{- include "raft-operator.rules" . | nindent 2 }}
-  # Whether the machine of a volume still exists.
+  # Whether the Kubernetes node of a volume still exists.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list]

@@ -13,7 +13,7 @@ function elections(before, now) {
     .filter((member) => member.error === null && member.role === 'candidate')
     .filter((member) => !before.members.some((other) => other.node === member.node && other.role === 'candidate' && other.term === member.term))
     .map((member) => `${nameOf(member)} asks for votes in term ${member.term}`);
-  // The program was started again.
+  // The process was started again.
   if (now.at < before.at) leaderlessSince = null;
   if (before.leader !== null && now.leader === null) {
     leaderlessSince = now.at;

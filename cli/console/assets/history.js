@@ -9,7 +9,7 @@ export function remember(cluster) {
   const last = samples.at(-1);
   if (!answering.length || last?.at === cluster.at) return;
   const committed = Math.max(...answering.map((member) => member.committed));
-  // The program was started again, or the cluster is another.
+  // The process was started again, or the cluster is another.
   if (last && (cluster.at < last.at || committed < last.committed)) samples.length = 0;
   const waiting = answering.map((member) => (member.executed === null ? 0 : committed - member.executed));
   samples.push({

@@ -27,7 +27,7 @@ function describe(member, committed) {
 
 function row() {
   const item = make('li');
-  // The numbers beside it say the same.
+  // The numbers next to it say the same.
   const bar = draw('svg', { class: 'bar', viewBox: `0 0 ${CELLS} 1`, preserveAspectRatio: 'none', 'aria-hidden': 'true' });
   const gaps = Array.from({ length: CELLS - 1 }, (_, cell) => `M${cell + 1},0v1`).join('');
   bar.append(

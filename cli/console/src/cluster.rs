@@ -54,7 +54,7 @@ pub struct Member {
     pub disk_bytes: u64,
     /// Free bytes on that volume.
     pub disk_free_bytes: u64,
-    /// Version of the program.
+    /// Version of the binary.
     pub version: String,
 }
 
@@ -76,7 +76,7 @@ pub struct Operation {
 pub struct Details {
     /// Its index.
     pub index: u64,
-    /// A name for programs, such as `committed`.
+    /// A name for scripts, such as `committed`.
     pub state: String,
     /// The state in a few sentences.
     pub explanation: String,
@@ -95,7 +95,7 @@ pub struct Details {
 /// Something that is wrong.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Finding {
-    /// A name for programs.
+    /// A name for scripts.
     pub problem: String,
     /// The cause.
     pub cause: String,

@@ -1,4 +1,4 @@
-//! The files of the page. They are part of the program.
+//! The files of the page. They are part of the binary.
 
 /// A file: its path, media type and content.
 type File = (&'static str, &'static str, &'static str);

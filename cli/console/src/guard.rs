@@ -14,7 +14,7 @@ pub(crate) fn refusal(headers: &HeaderMap, names: &[String]) -> Option<&'static 
     let host = text("host").unwrap_or_default();
     if hosts != 1 || !is_known(host, names) {
         return Some(
-            "this server is not known by that host name: open the address that the program printed, or add the name with --host",
+            "this server is not known by that host name: open the address that the process printed, or add the name with --host",
         );
     }
     // A proxy in front of this server may add TLS.

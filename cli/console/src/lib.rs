@@ -1,6 +1,6 @@
 //! A read-only web page that shows a cluster: its leader, the log of each member, the latest operations, and what is wrong.
 //!
-//! [`serve`] answers with the page, which is part of the program, and with the [`Cluster`] that a [`Source`] returns. Only pages of this
+//! [`serve`] answers with the page, which is part of the binary, and with the [`Cluster`] that a [`Source`] returns. Only pages of this
 //! server can read it. However many pages are open and however fast the cluster is, the source is asked at most once per interval.
 
 mod cluster;

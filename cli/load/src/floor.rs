@@ -1,4 +1,4 @@
-//! The lowest latency of a replicated commit on this machine: the sum of its unavoidable parts, each measured separately.
+//! The lowest latency of a replicated commit on this host: the sum of its unavoidable parts, each measured separately.
 
 use std::{
     io,
@@ -99,7 +99,7 @@ impl Server {
                 .enable_all()
                 .build()?;
             runtime.block_on(async {
-                // The first that this machine has.
+                // The first that this host has.
                 let local = [Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into()];
                 let local = local.map(|address: IpAddr| SocketAddr::new(address, 0));
                 let listener = TcpListener::bind(&local[..]).await?;

@@ -3,7 +3,7 @@
 //! - [`closed`] runs clients that each write one operation after the other. [`open`] writes at a fixed rate, regardless of answers, and
 //!   measures each latency from the time at which the operation was due. [`streamed`] pipelines operations.
 //! - They write to any system through a [`Connection`] during a [`Span`], and return an [`Outcome`] with a histogram of [`latency`].
-//! - [`floor`] measures the lowest latency that a replicated commit can have on this machine. [`echo`] is a server that only answers, for
+//! - [`floor`] measures the lowest latency that a replicated commit can have on this host. [`echo`] is a server that only answers, for
 //!   the highest rate that a server can reach.
 //!
 //! ```

@@ -1,4 +1,4 @@
-//! Measures how long a majority of concurrent syncs takes.
+//! Measures how long a majority of concurrent fsyncs takes.
 
 use std::{
     fs::{File, OpenOptions},
@@ -37,13 +37,13 @@ impl CreatedDirectories {
 impl Drop for CreatedDirectories {
     fn drop(&mut self) {
         for directory in &self.0 {
-            // This fails if another program has put files there meanwhile.
+            // This fails if another process has put files there meanwhile.
             let _ = std::fs::remove_dir(directory);
         }
     }
 }
 
-/// The median time until a majority of `disks` concurrent syncs has completed, in microseconds.
+/// The median time until a majority of `disks` concurrent fsyncs has completed, in microseconds.
 pub(crate) fn measure(disks: usize, directory: &Path) -> io::Result<f64> {
     let _created = CreatedDirectories::create(directory)?;
     let scratch = tempfile::Builder::new()
@@ -113,7 +113,7 @@ fn majority_latency(times: Vec<(Instant, Instant)>) -> Option<Duration> {
     ends.get(place).map(|end| end.duration_since(first))
 }
 
-/// Creates a file whose blocks are already written, so that a sync does not flush metadata.
+/// Creates a file whose blocks are already written, so that an fsync does not flush metadata.
 fn preallocated(path: PathBuf) -> io::Result<File> {
     let file = OpenOptions::new().create_new(true).write(true).open(path)?;
     for round in 0..ROUNDS {
@@ -176,6 +176,6 @@ mod tests {
         let created = CreatedDirectories::create(&inner).unwrap();
         std::fs::write(inner.join("file"), "").unwrap();
         drop(created);
-        assert!(inner.join("file").exists(), "files of other programs remain");
+        assert!(inner.join("file").exists(), "files of other processes remain");
     }
 }

@@ -16,7 +16,7 @@ pub(crate) struct Call {
     caller: Option<Caller>,
     /// Another node forwards the call, or so it says.
     pub(crate) is_forwarded: bool,
-    /// The client's identity, as the forwarding node names it.
+    /// The client's identity, as the forwarding node reports it.
     forwarded: Option<Identity>,
     /// The identity that a valid token shows, and the audience of the token.
     pub(crate) by_token: Option<(Identity, String)>,
@@ -36,7 +36,6 @@ impl Call {
         }
     }
 
-    /// The name of the method.
     pub(crate) fn method(&self) -> &str {
         name(&self.path)
     }
@@ -46,7 +45,6 @@ impl Call {
         self.caller.as_ref()?.address()
     }
 
-    /// Closes the connection of the call.
     pub(crate) fn close(&self) {
         if let Some(caller) = &self.caller {
             caller.close();
@@ -111,7 +109,7 @@ impl Call {
         let is_member = matches!(&channel, Channel::Tls(presented) if **presented == Presented::Member);
         if self.forwarded.is_some() && !is_member {
             return Err(
-                "the request names the identity of another client, which only members of the cluster may do"
+                "the request gives the identity of another client, which only members of the cluster may do"
                     .to_owned(),
             );
         }

@@ -19,7 +19,7 @@ pub fn add_identity(metadata: &mut MetadataMap, identity: &Identity) {
     }
 }
 
-/// The identity in a forwarded request, if it names any. An identity that cannot be read counts as anonymous.
+/// The identity in a forwarded request, if it contains any. An identity that cannot be read counts as anonymous.
 pub(crate) fn identity(headers: &HeaderMap) -> Option<Identity> {
     let value = headers.get(KEY)?;
     // gRPC sends binary metadata as Base64 without padding, and accepts both forms.

@@ -36,7 +36,7 @@ pub struct AccessFiles {
     pub rules: Option<PathBuf>,
     /// The file in which the latest keys for tokens are kept.
     pub token_keys: PathBuf,
-    /// Whether the program is a member of the cluster. The field `peers` of the access file is for members only: a replicator has a mode of
+    /// Whether the process is a member of the cluster. The field `peers` of the access file is for members only: a replicator has a mode of
     /// its own for its node.
     pub for_member: bool,
 }

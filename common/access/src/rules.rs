@@ -36,7 +36,6 @@ impl fmt::Display for Permission {
     }
 }
 
-/// A set of permissions.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct Permissions(u8);
 
@@ -138,7 +137,6 @@ impl Subject {
         given.next().filter(|_| given.next().is_none())
     }
 
-    /// All names of an identity.
     fn names(identity: &Identity) -> Vec<Self> {
         match identity {
             Identity::Anonymous | Identity::Member => Vec::new(),

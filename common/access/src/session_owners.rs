@@ -1,4 +1,4 @@
-//! The clients that have opened sessions at this leader. The log names the owner of a session from its first operation on; until then,
+//! The clients that have opened sessions at this leader. The log records the owner of a session from its first operation on; until then,
 //! this table keeps other clients from taking it.
 
 use std::collections::HashMap;

@@ -1,4 +1,4 @@
-//! Addresses on machines that have IPv4, IPv6 or both.
+//! Addresses on hosts that have IPv4, IPv6 or both.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
@@ -10,7 +10,7 @@ use tokio::net::{TcpListener, TcpSocket};
 /// Maximum number of connections that wait until they are accepted.
 const BACKLOG: u32 = 1_024;
 
-/// Listens at an address. `[::]` stands for all addresses of the machine, of both versions of IP, or of IPv4 where IPv6 is missing.
+/// Listens at an address. `[::]` stands for all addresses of the host, of both versions of IP, or of IPv4 where IPv6 is missing.
 pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     if address.ip() != Ipv6Addr::UNSPECIFIED {
         return TcpListener::bind(address).await;
@@ -25,26 +25,26 @@ pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
 
 fn listen_at_all(address: SocketAddr) -> io::Result<TcpListener> {
     let socket = TcpSocket::new_v6()?;
-    // As `TcpListener::bind` does, so that a restarted program can listen at once.
+    // As `TcpListener::bind` does, so that a restarted process can listen at once.
     socket.set_reuseaddr(true)?;
     SockRef::from(&socket).set_only_v6(false)?;
     socket.bind(address)?;
     socket.listen(BACKLOG)
 }
 
-/// Whether an error means that the machine lacks this version of IP.
+/// Whether an error means that the host lacks this version of IP.
 fn lacks_version(error: &io::Error) -> bool {
     error.kind() == io::ErrorKind::AddrNotAvailable
         || error.raw_os_error() == Some(Errno::AFNOSUPPORT.raw_os_error())
 }
 
-/// Whether a program that listens at `own` also listens at `other`, so that one port serves both. Only `[::]` includes another address.
+/// Whether a process that listens at `own` also listens at `other`, so that one port serves both. Only `[::]` includes another address.
 pub fn includes(own: SocketAddr, other: SocketAddr) -> bool {
     let is_any = own.ip() == Ipv6Addr::UNSPECIFIED && other.ip().is_unspecified();
     own == other || (is_any && own.port() == other.port())
 }
 
-/// The address of this machine for its own programs: `127.0.0.1`, or `::1` where IPv4 is missing.
+/// The address of this host for its own processes: `127.0.0.1`, or `::1` where IPv4 is missing.
 pub fn loopback() -> IpAddr {
     let exists = |address: IpAddr| UdpSocket::bind((address, 0)).is_ok();
     let (v4, v6) = (Ipv4Addr::LOCALHOST.into(), Ipv6Addr::LOCALHOST.into());
@@ -62,7 +62,7 @@ mod tests {
         let listener = listen("[::]:0".parse().unwrap()).await.unwrap();
         let port = listener.local_addr().unwrap().port();
         for address in [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()] {
-            // A machine may lack one of them.
+            // A host may lack one of them.
             if UdpSocket::bind((address, 0)).is_ok() {
                 TcpStream::connect((address, port)).await.unwrap();
             }

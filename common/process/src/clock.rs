@@ -3,7 +3,7 @@
 use raftlog_time::Time;
 use rustix::time::{ClockId, clock_gettime};
 
-/// The current time of a clock that also runs while the machine is suspended: after a suspension, a node must not take its lease or its
+/// The current time of a clock that also runs while the host is suspended: after a suspension, a node must not take its lease or its
 /// leader for current. The clock starts at an arbitrary time and never goes back.
 pub fn now() -> Time {
     #[cfg(target_os = "linux")]

@@ -1,4 +1,4 @@
-//! The end of a program: one line on stderr, and an exit code that scripts can rely on.
+//! The end of a process: one line on stderr, and an exit code that scripts can rely on.
 
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use raftlog_tls::secrets::{HIDDEN, shown_value};
 
-/// The program failed.
+/// The process failed.
 pub const FAILED: u8 = 1;
 /// The command line is invalid.
 pub const USAGE: u8 = 2;
@@ -29,7 +29,7 @@ fn say(program: &str, message: &str) {
     let _ = writeln!(std::io::stderr(), "{program}: {line}");
 }
 
-/// Ends a program whose command line clap did not accept: help and version go to stdout with success, errors to stderr as one line with
+/// Ends a process whose command line clap did not accept: help and version go to stdout with success, errors to stderr as one line with
 /// [`USAGE`].
 pub fn refused_flags(command: &clap::Command, error: &clap::Error) -> ExitCode {
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) {
@@ -43,7 +43,8 @@ pub fn refused_flags(command: &clap::Command, error: &clap::Error) -> ExitCode {
     )
 }
 
-/// The message of clap, without the secrets in the argument that it quotes. The value of a flag with `hide_env_values` is secret as a whole.
+/// The message of clap, without the secrets in the argument that it quotes. The value of a flag with `hide_env_values` is secret as a
+/// whole.
 pub fn without_secrets(command: &clap::Command, error: &clap::Error) -> String {
     let quoted = |kind| match error.get(kind) {
         Some(ContextValue::String(text)) if !text.is_empty() => Some(text.as_str()),

@@ -1,4 +1,4 @@
-//! Tunes the allocator of glibc for programs that allocate a buffer for each batch.
+//! Tunes the allocator of glibc for binaries that allocate a buffer for each batch.
 
 /// Makes glibc reuse freed blocks of up to this size, and keep twice as much free memory at the end of a heap. By default it returns
 /// them to the kernel, and the next batch takes a page fault for every 4 KiB. Other allocators are not affected.

@@ -12,7 +12,7 @@ pub fn node_number(hostname: &str) -> Result<u32, String> {
         })
 }
 
-/// This machine's host name.
+/// The name of this host.
 pub fn hostname() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

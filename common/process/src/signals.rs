@@ -1,4 +1,4 @@
-//! The signals that stop a program.
+//! The signals that stop a process.
 
 use std::fs;
 use std::future::poll_fn;
@@ -21,7 +21,7 @@ const STOPPING: [(&str, Signal); 7] = [
 /// Signals that a user sends again to end a graceful stop early.
 const URGENT: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::QUIT];
 
-/// Receives the signals that stop a program. Signals that arrive before the first call of [`Signals::next`] are not lost.
+/// Receives the signals that stop a process. Signals that arrive before the first call of [`Signals::next`] are not lost.
 #[derive(Debug)]
 pub struct Signals {
     listening: Vec<(&'static str, Signal, unix::Signal)>,
@@ -30,7 +30,7 @@ pub struct Signals {
 }
 
 impl Signals {
-    /// Starts to listen. Must be called in a tokio runtime. SIGHUP stays ignored if the program was started with `nohup`. The others
+    /// Starts to listen. Must be called in a tokio runtime. SIGHUP stays ignored if the process was started with `nohup`. The others
     /// are always received, although shells start background jobs with SIGINT and SIGQUIT ignored.
     pub fn listen() -> io::Result<Self> {
         // Without /proc, no signal counts as ignored.

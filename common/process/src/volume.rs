@@ -16,7 +16,7 @@ const INTERVAL: Duration = Duration::from_secs(5);
 pub struct VolumeSpace {
     /// Its size in bytes.
     pub bytes: u64,
-    /// The bytes that programs without special rights can still use.
+    /// The bytes that processes without special privileges can still use.
     pub free_bytes: u64,
 }
 

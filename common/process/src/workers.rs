@@ -1,4 +1,4 @@
-//! The tokio runtime of a program.
+//! The tokio runtime of a process.
 
 use std::io;
 use std::thread::available_parallelism;
@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 /// The largest usual buffer of a server.
 const BATCH_BYTES: usize = 4 << 20;
 
-/// A runtime with a worker for every second CPU of the machine, because node and replicator share it, and with at most `workers_max`.
+/// A runtime with a worker for every second CPU of the host, because node and replicator share it, and with at most `workers_max`.
 ///
 /// A single worker runs tasks in the order in which they were woken: it reads all requests that have arrived before the task that
 /// batches them runs, and produces all answers before the connection writes them. Runtimes with several workers run the task that was

@@ -1,6 +1,6 @@
 //! The metrics as text, in the format that the reader accepts.
 //!
-//! All names begin with `raftlog_`, except for metrics of the process, which have the same names in all programs. A metric that is
+//! All names begin with `raftlog_`, except for metrics of the process, which have the same names in all processes. A metric that is
 //! registered under another name, because it was released under it, appears under both names.
 
 use std::borrow::Cow;
@@ -9,7 +9,6 @@ use std::fmt::{self, Write as _};
 use prometheus_client::encoding::text;
 use prometheus_client::registry::Registry;
 
-/// The prefix of all names.
 const PREFIX: &str = "raftlog_";
 
 /// A format of metrics.

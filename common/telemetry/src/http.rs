@@ -33,7 +33,7 @@ pub struct Answer {
     pub why: String,
 }
 
-/// The state that a program reports over HTTP. The methods are called for each request and must not block.
+/// The state that a process reports over HTTP. The methods are called for each request and must not block.
 pub trait Probe: Send + Sync + 'static {
     /// Whether the process works; if not, a restart may help (`/livez`).
     fn live(&self) -> Answer {
@@ -43,7 +43,7 @@ pub trait Probe: Send + Sync + 'static {
         }
     }
 
-    /// Whether the program can serve requests (`/readyz`).
+    /// Whether the process can serve requests (`/readyz`).
     fn ready(&self) -> Answer;
 
     /// The complete status (`/status`).
@@ -56,13 +56,13 @@ pub trait Probe: Send + Sync + 'static {
     fn refresh_metrics(&self) {}
 }
 
-/// Binds `address`; the error names the flag that gave the address, and what to do.
+/// Binds `address`; the error mentions the flag that gave the address, and says what to do.
 pub async fn bind(flag: &str, address: SocketAddr) -> Result<TcpListener, String> {
     address::listen(address).await.map_err(|error| {
         let hint = match error.kind() {
             io::ErrorKind::AddrInUse => "stop the process that listens there, or give another address",
             io::ErrorKind::PermissionDenied => "give a port above 1023",
-            _ => "give an address of this machine",
+            _ => "give an address of this host",
         };
         format!("cannot listen on {address} ({flag}): {error}; {hint}")
     })

@@ -1,5 +1,5 @@
 //! Writes lines to stdout in order, through a bounded queue and on a separate thread, so that a slow reader of stdout does not block the
-//! program. If a write fails, for example because the disk is full, the thread retries it, and the queue fills up as with a slow
+//! process. If a write fails, for example because the disk is full, the thread retries it, and the queue fills up as with a slow
 //! reader.
 
 use std::io::{self, ErrorKind, IsTerminal as _, Write};
@@ -24,7 +24,6 @@ const RETRY_FIRST: Duration = Duration::from_millis(20);
 /// Longest wait after a failed write.
 const RETRY_LONGEST: Duration = Duration::from_secs(1);
 
-/// An item in the queue.
 enum Item {
     /// One or more lines, without the last newline.
     Line(String),

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use crate::Time;
 
-/// Microseconds in a second.
 const SECOND: u64 = 1_000_000;
 
 /// A token bucket. It counts in millionths of a token, so that no time is lost to rounding.

@@ -3,7 +3,7 @@
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Microseconds on a clock that also counts while the machine is suspended (`CLOCK_BOOTTIME`).
+/// Microseconds on a clock that also counts while the host is suspended (`CLOCK_BOOTTIME`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub struct Time(pub u64);
 

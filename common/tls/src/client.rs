@@ -23,7 +23,7 @@ use tower::Service;
 use crate::files::provider;
 use crate::server::PROTOCOL;
 
-/// How a program connects with TLS. Clones share it.
+/// How a process connects with TLS. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Client {
     config: Arc<ClientConfig>,
@@ -95,17 +95,23 @@ fn explained(expected: &str, error: io::Error) -> io::Error {
     let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<Error>());
     let message = match inner {
         Some(Error::InvalidCertificate(why)) => match why {
-            Why::UnknownIssuer => "the server's certificate is signed by a CA that is not trusted here: give its CA (--cacert or --tls-ca)".to_owned(),
+            Why::UnknownIssuer => "the server's certificate is signed by a CA that is not trusted here: \
+                give its CA (--cacert or --tls-ca)"
+                .to_owned(),
             Why::NotValidForName | Why::NotValidForNameContext { .. } => {
-                format!("the server's certificate is not for {expected}: connect by a name in it, or give --server-name")
+                format!(
+                    "the server's certificate is not for {expected}: connect by a name in it, or give --server-name"
+                )
             }
             Why::Expired | Why::ExpiredContext { .. } => "the server's certificate has expired".to_owned(),
             Why::NotValidYet | Why::NotValidYetContext { .. } => {
-                "the server's certificate is not valid yet: check the clocks of both machines".to_owned()
+                "the server's certificate is not valid yet: check the clocks of both hosts".to_owned()
             }
             other => format!("the server's certificate is invalid: {other}"),
         },
-        Some(Error::InvalidMessage(_)) => "the server answers without TLS: connect without TLS, or enable TLS there".to_owned(),
+        Some(Error::InvalidMessage(_)) => {
+            "the server answers without TLS: connect without TLS, or enable TLS there".to_owned()
+        }
         _ if error.kind() == io::ErrorKind::UnexpectedEof => {
             "the server closed the connection during the TLS handshake: it may not support TLS".to_owned()
         }

@@ -12,18 +12,18 @@ use rustls::sign::CertifiedKey;
 use crate::certificate::has_p521_key;
 use crate::secrets::{pem_problem, shown_path};
 
-/// The keys that this program can use, for messages.
+/// The keys that this binary can use, for messages.
 pub(crate) const USABLE_KEYS: &str =
     "use RSA with 2048 to 4096 bits, ECDSA with curve P-256 or P-384, or Ed25519";
 /// Maximum size of a file: a bundle of hundreds of certificates.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// The only cryptography of all programs.
+/// The only cryptography of all binaries.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 
-/// The certificates in a file, such as those of trusted CAs; at least one. The error names the file and says what to do.
+/// The certificates in a file, such as those of trusted CAs; at least one. The error contains the path and says what to do.
 pub fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let text = read(path)?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();

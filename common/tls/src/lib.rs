@@ -1,9 +1,9 @@
-//! TLS 1.3 for connections between nodes, replicators and clients.
+//! TLS 1.3 for connections between nodes, replicators and clients. Members of a cluster use mutual TLS (mTLS).
 //!
 //! Two CAs are kept apart. The peer CA signs only the certificates of the members of one cluster; the client CA signs
 //! those of its clients. A server accepts the handshake of every client that holds the key of its certificate, and decides afterwards
-//! whether to trust the certificate ([`Presented`]): so a call is refused with a message that says why, and a connection can be judged again
-//! when trust changes.
+//! whether to trust the certificate ([`Presented`]): so a call is refused with a message that says why, and a connection can be judged
+//! again when trust changes.
 //!
 //! ```
 //! use raftlog_tls::Mode;

@@ -1,4 +1,4 @@
-//! Which connections a program accepts, and how it connects to the members of its cluster.
+//! Which connections a process accepts, and how it connects to the members of its cluster.
 
 use std::fmt;
 

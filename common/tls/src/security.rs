@@ -1,4 +1,4 @@
-//! The TLS settings of a running program, which follow their files.
+//! The TLS settings of a running process, which follow their files.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -21,12 +21,11 @@ pub(crate) const PROTOCOL: &[u8] = b"h2";
 /// A certificate with the names of all issuers in its chain.
 type Issued = (Vec<Vec<u8>>, Arc<CertifiedKey>);
 
-/// The certificates of a server.
 #[derive(Debug)]
 pub(crate) struct Certificates {
     /// The certificate for members of the cluster, and then those for clients.
     all: Vec<Issued>,
-    /// For clients that name no CA, or none of these.
+    /// For clients that list no CA, or none of these.
     default: Arc<CertifiedKey>,
 }
 
@@ -50,8 +49,8 @@ impl Certificates {
     }
 }
 
-/// Programs of this project name the CAs that they trust in their greeting. So a member gets the certificate for members, on a port that
-/// serves clients as well.
+/// Clients of this project list the CAs that they trust in their `ClientHello`. So a member gets the certificate for members, on a port
+/// that serves clients as well.
 impl ResolvesServerCert for Certificates {
     fn resolve(&self, greeting: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let accepted = greeting.certificate_authorities().unwrap_or_default();

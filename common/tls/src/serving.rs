@@ -17,9 +17,9 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    /// Reads the pairs. A single pair has to be usable. Of several, those that cannot be read keep their previous version or are left out, if
-    /// any other can be read. Then a wrong certificate of a user does not keep a program from starting, nor from renewing other certificates.
-    /// With `may_lack`, missing files count as not given.
+    /// Reads the pairs. A single pair has to be usable. Of several, those that cannot be read keep their previous version or are left out,
+    /// if any other can be read. Then a wrong certificate of a user does not keep a process from starting, nor from renewing other
+    /// certificates. With `may_lack`, missing files count as not given.
     pub(crate) fn read(
         pairs: &[(&PathBuf, &PathBuf)],
         may_lack: bool,

@@ -1,4 +1,4 @@
-//! The TLS settings of a program, as its files say at one moment.
+//! The TLS settings of a process, as its files say at one moment.
 
 use std::cmp::Ordering;
 use std::path::PathBuf;
@@ -25,14 +25,14 @@ pub struct Files {
     pub peer_key: Option<PathBuf>,
     /// The CA of members.
     pub peer_ca: Option<PathBuf>,
-    /// The certificates for clients, if they get others. A client gets the first of a CA that it names, or else the first that can be
+    /// The certificates for clients, if they get others. A client gets the first of a CA that it lists, or else the first that can be
     /// used.
     pub serving_cert: Vec<PathBuf>,
     /// Their keys.
     pub serving_key: Vec<PathBuf>,
     /// The CA of clients.
     pub client_ca: Option<PathBuf>,
-    /// Whether the program connects to members, and needs a certificate for that.
+    /// Whether the process connects to members, and needs a certificate for that.
     pub for_dialing: bool,
 }
 
@@ -92,8 +92,8 @@ pub(crate) struct Material {
 }
 
 impl Material {
-    /// Reads the files. Files that do not exist count as not given if `may_lack` says so: Kubernetes adds them later. `previous` is the material
-    /// in force.
+    /// Reads the files. Files that do not exist count as not given if `may_lack` says so: Kubernetes adds them later. `previous` is the
+    /// material in force.
     pub(crate) fn read(files: &Files, may_lack: bool, previous: &Self) -> Result<Self, String> {
         let exists = |path: &&PathBuf| !may_lack || path.exists();
         let pair = |cert: &Option<PathBuf>, key: &Option<PathBuf>| {

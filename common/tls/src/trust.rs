@@ -95,7 +95,7 @@ impl Trust {
             (Ok(()), Err(why)) => Presented::Rejected(format!("the client's certificate is refused: {why}")),
             (Err(as_client), _) => {
                 let errors = [as_member.err(), Some(as_client)].into_iter().flatten();
-                // A CA that knows the certificate tells more than a CA that does not.
+                // The error of a CA that knows the certificate is more informative.
                 let why = errors.max_by_key(|error| !is_unknown(error));
                 Presented::Rejected(refusal(&label, why.as_ref()))
             }
@@ -140,7 +140,7 @@ fn refusal(label: &str, why: Option<&Error>) -> String {
                 "has expired: use a new certificate".to_owned()
             }
             CertificateError::NotValidYet | CertificateError::NotValidYetContext { .. } => {
-                "is not valid yet: check the clocks of both machines".to_owned()
+                "is not valid yet: check the clocks of both hosts".to_owned()
             }
             CertificateError::UnknownIssuer => {
                 "is signed by no CA that this server trusts (--client-ca): use a certificate of the client CA"

@@ -1,4 +1,4 @@
-//! The TLS mode between nodes, which changes by one step at a time: nodes with neighbouring modes understand each other.
+//! The mTLS mode between nodes, which changes by one step at a time: nodes with neighbouring modes understand each other.
 
 use std::cmp::Ordering;
 
@@ -21,7 +21,7 @@ impl From<PeerTls> for Mode {
     }
 }
 
-/// The mode that a status names.
+/// The mode that a status reports.
 pub fn parse(text: &str) -> Option<Mode> {
     MODES.into_iter().find(|mode| mode.as_str() == text)
 }
@@ -37,8 +37,8 @@ fn step(from: Mode, target: Mode) -> Mode {
     MODES.get(next).copied().unwrap_or(from)
 }
 
-/// The next mode of a cluster on its way from `current` to `target`. `is_final` is whether all pods keep their template: a pod that returned
-/// to a template without certificates could not connect by TLS.
+/// The next mode of a cluster on its way from `current` to `target`. `is_final` is whether all pods keep their template: a pod that
+/// returned to a template without certificates could not connect by TLS.
 pub fn next(current: Mode, target: Mode, members: &[Member], is_final: bool) -> Mode {
     if current == Mode::Require && most_lack_tls(members) {
         return Mode::Allow;

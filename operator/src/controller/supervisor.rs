@@ -92,7 +92,6 @@ async fn supervise<W: Work>(work: &W, key: &Key, wake: &Arc<Notify>, state: &Mut
     }
 }
 
-/// The message of a panic.
 fn message(panic: &(dyn Any + Send)) -> &str {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied())

@@ -1,4 +1,4 @@
-//! Programs that the operator runs beside a cluster, as its clients.
+//! Workloads that the operator runs next to a cluster, as its clients.
 
 use kube::KubeSchema;
 use schemars::JsonSchema;
@@ -10,8 +10,8 @@ use super::duration::DurationText;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ConsoleSpec {
-    /// Whether the page is served. There is no login: all who can connect to the Service can read it. With access rules, it shows operations
-    /// only if a rule grants `read` to `ServiceAccount` `NAME-console`.
+    /// Whether the page is served. There is no login: all who can connect to the Service can read it. With access rules, it shows
+    /// operations only if a rule grants `read` to `ServiceAccount` `NAME-console`.
     #[serde(default)]
     pub enabled: bool,
     /// Host names by which browsers open the page besides those of the Service, such as that of an Ingress.
@@ -27,7 +27,7 @@ pub struct ConsoleSpec {
 const BUCKET: &str = "self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')";
 /// The same, or an empty text.
 const BUCKET_OR_NONE: &str = "self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')";
-/// No directory of a URL is `.` or `..`.
+/// No path segment of a URL is `.` or `..`.
 const PLAIN_DIRECTORIES: &str = "!self.matches('/[.][.]?(/|$)')";
 /// The longest interval that `raftctl archive` accepts: 366 days.
 const INTERVAL: &str = "duration(self) <= duration('8784h')";
@@ -38,12 +38,12 @@ const ENDPOINT: &str = "self.matches('^(https?://[^@?# ]+)?$')";
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveSpec {
-    /// The bucket and a directory in it, such as `s3://backups/raftlog`. Several clusters can share it.
+    /// The bucket and a key prefix, such as `s3://backups/raftlog`. Several clusters can share it.
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new(BUCKET).message(
         "archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _ ="
     ))]
-    #[x_kube(validation = Rule::new(PLAIN_DIRECTORIES).message("archive.url must have no directory . or ..: remove it"))]
+    #[x_kube(validation = Rule::new(PLAIN_DIRECTORIES).message("archive.url must have no path segment . or ..: remove it"))]
     pub url: String,
     /// The URL of the S3 store, if it is not that of AWS, such as <https://s3.example.org>.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -109,13 +109,13 @@ impl BootstrapSpec {
 ))]
 #[serde(rename_all = "camelCase")]
 pub struct BootstrapArchiveSpec {
-    /// The bucket and the directory of the archive, such as `s3://backups/raftlog`; empty for no archive.
+    /// The bucket and the key prefix of the archive, such as `s3://backups/raftlog`; empty for no archive.
     #[serde(default)]
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new(BUCKET_OR_NONE).message(
         "bootstrap.archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _ ="
     ))]
-    #[x_kube(validation = Rule::new(PLAIN_DIRECTORIES).message("bootstrap.archive.url must have no directory . or ..: remove it"))]
+    #[x_kube(validation = Rule::new(PLAIN_DIRECTORIES).message("bootstrap.archive.url must have no path segment . or ..: remove it"))]
     pub url: String,
     /// The URL of the S3 store, if it is not that of AWS.
     #[serde(default, skip_serializing_if = "String::is_empty")]

@@ -71,8 +71,8 @@ pub struct HttpExecutor {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 253))]
     pub headers_secret_name: Option<String>,
-    /// A Secret in the RaftCluster's namespace with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take effect
-    /// without a restart.
+    /// A Secret in the RaftCluster's namespace with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take
+    /// effect without a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 253))]
     pub token_secret_name: Option<String>,
@@ -106,14 +106,14 @@ pub enum KeyFormat {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExecExecutor {
-    /// The program and its arguments. No shell interprets them.
+    /// The executable and its arguments. No shell interprets them.
     #[schemars(length(min = 1, max = 64), inner(length(max = bounds::ARGUMENT_MAX)))]
     #[x_kube(
         validation = Rule::new("self.size() == 0 || self[0] != ''").message(
-            "replicator.executor.exec.command must begin with a program: write for example ['/usr/bin/python3', '/apply.py']"
+            "replicator.executor.exec.command must begin with an executable: write for example ['/usr/bin/python3', '/apply.py']"
         ),
         validation = Rule::new(FITS_INTO_A_VARIABLE).message(
-            "replicator.executor.exec.command has more than 128 KiB, which Linux does not pass to a program: put a longer script into a \
+            "replicator.executor.exec.command has more than 128 KiB, which Linux does not pass to a process: put a longer script into a \
              file of the image or of spec.volumes"
         )
     )]
@@ -174,7 +174,7 @@ pub struct RetrySpec {
     #[serde(default)]
     pub backoff: BackoffSpec,
     /// The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-    /// 404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation beside the
+    /// 404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation next to the
     /// replicator's data and continues with the next operation.
     #[serde(default)]
     pub on_failure: OnFailure,

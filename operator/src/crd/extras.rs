@@ -120,11 +120,11 @@ pub struct EmptyDirVolume {
     pub size_limit: Option<Quantity>,
 }
 
-/// The volume of a claim in the RaftCluster's namespace.
+/// The volume of a PVC in the RaftCluster's namespace.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ClaimVolume {
-    /// The claim's name.
+    /// The PVC's name.
     #[schemars(length(min = 1, max = 253))]
     pub claim_name: String,
     /// Whether pods can only read it.

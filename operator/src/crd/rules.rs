@@ -61,7 +61,7 @@ fn valid_specs_are_accepted() {
         "replicator: {executor: {exec: {command: [/a, '', b], mode: Lines}}, executeOn: leader}",
         "replicator: {executor: {stateMachine: {image: kv}}, executeOn: everyNode}",
         "replicator: {executor: {stateMachine: {image: kv, port: 7001, env: [{name: A}], livenessProbe: {exec: {command: [/kv]}}}}}",
-        // A program may open more than the port for its replicator, also at the same number, or leave its check to something else.
+        // An application may open more than the port for its replicator, also at the same number, or leave its check to something else.
         "replicator: {executor: {stateMachine: {image: kv, port: 7001, livenessProbe: {httpGet: {port: 7001}}}}}",
         "replicator: {executor: {stateMachine: {image: kv, startupProbe: {grpc: {port: 7001}}, livenessProbe: {tcpSocket: {port: '1'}}}}}",
         "replicator: {executor: {stateMachine: {image: kv, livenessProbe: {httpGet: {port: 10248, host: 127.0.0.1}}}}}",
@@ -111,10 +111,10 @@ fn invalid_specs_are_refused_with_advice() {
         ),
         ("storage: {size: 1Mi}", "at least 32Mi"),
         ("archive: {url: 'file:///a'}", "archive.url must be s3://"),
-        ("archive: {url: 's3://bbb/../x'}", "no directory . or .."),
+        ("archive: {url: 's3://bbb/../x'}", "no path segment . or .."),
         (
             "bootstrap: {archive: {url: 's3://bbb/.'}}",
-            "no directory . or ..",
+            "no path segment . or ..",
         ),
         (
             "archive: {url: 's3://backups', snapshotEvery: 9000h}",
@@ -193,7 +193,7 @@ fn invalid_specs_are_refused_with_advice() {
         ),
         (
             "replicator: {executor: {exec: {command: ['', b]}}}",
-            "must begin with a program",
+            "must begin with an executable",
         ),
         (
             "replicator: {executor: {stateMachine: {image: kv, port: 6001}}}",

@@ -35,8 +35,8 @@ fn every_sample_is_valid() {
     }
 }
 
-/// Schedules a pod to one of the machines as the scheduler does under that constraint; returns whether there is a place. `machines` are
-/// the numbers of pods on all machines that are not cordoned.
+/// Schedules a pod to one of the Kubernetes nodes as the scheduler does under that constraint; returns whether there is a place. `machines`
+/// are the numbers of pods on all Kubernetes nodes that are not cordoned.
 fn place(constraint: &TopologySpreadConstraint, machines: &mut [i32]) -> bool {
     let enough = i32::try_from(machines.len()).unwrap() >= constraint.min_domains.unwrap_or(1);
     let least = machines.iter().min().copied().unwrap();
@@ -62,17 +62,20 @@ fn the_production_sample_tolerates_the_loss_and_the_drain_of_a_machine() {
     for count in 3..=5 {
         let mut machines = vec![0; count];
         for _ in 0..spec.replicas {
-            assert!(place(hosts, &mut machines), "{count} machines: {machines:?}");
+            assert!(
+                place(hosts, &mut machines),
+                "{count} Kubernetes nodes: {machines:?}"
+            );
         }
         assert!(
             machines.iter().all(|pods| *pods < majority),
-            "{count} machines: {machines:?}"
+            "{count} Kubernetes nodes: {machines:?}"
         );
         let evicted = machines.remove(0);
         for _ in 0..evicted {
             assert!(
                 place(hosts, &mut machines),
-                "the drain of one of {count} machines never ends: {machines:?}"
+                "the drain of one of {count} Kubernetes nodes never ends: {machines:?}"
             );
         }
     }

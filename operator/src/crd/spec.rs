@@ -71,7 +71,7 @@ pub struct RaftClusterSpec {
     ))]
     pub replicas: i32,
 
-    /// The programs' images. An omitted image is the operator's default at the first deployment, and does not change with a new operator;
+    /// The container images. An omitted image is the operator's default at the first deployment, and does not change with a new operator;
     /// status.images has the images in use.
     #[serde(default)]
     pub image: ImageSpec,
@@ -166,7 +166,7 @@ pub struct RaftClusterSpec {
     #[schemars(length(max = 32))]
     pub tolerations: Vec<Toleration>,
 
-    /// Labels that a machine must have to run pods.
+    /// Labels that a Kubernetes node must have to run pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 32), transform = bounds::label_values)]
     pub node_selector: BTreeMap<String, String>,
@@ -209,7 +209,7 @@ pub struct RaftClusterSpec {
     #[serde(default)]
     pub network_policy: NetworkPolicySpec,
 
-    /// TLS between nodes and for clients.
+    /// mTLS between nodes, and TLS for clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "TlsSpec")]
     pub tls: Option<TlsSpec>,
@@ -219,7 +219,7 @@ pub struct RaftClusterSpec {
     #[schemars(with = "AccessSpec")]
     pub access: Option<AccessSpec>,
 
-    /// Format and level of the programs' logs.
+    /// Format and level of the logs of nodes and replicators.
     #[serde(default)]
     pub log: LogSpec,
 
@@ -244,7 +244,7 @@ fn replicas() -> i32 {
     3
 }
 
-/// The programs' images.
+/// The container images.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ImageSpec {
@@ -319,11 +319,11 @@ pub struct StorageSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub storage_class_name: Option<String>,
-    /// How long the machine of a volume that cannot move has to be gone, or silent, before a new member with an empty volume takes the place
-    /// of its member, such as 1h. By default, this never happens.
+    /// How long the Kubernetes node of a volume that cannot move has to be gone, or silent, before a new member with an empty volume takes
+    /// the place of its member, such as 1h. By default, this never happens.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = Rule::new("duration(self) >= duration('5m')").message(
-        "storage.replaceLostAfter must be at least 5m, as a machine may restart"
+        "storage.replaceLostAfter must be at least 5m, as a Kubernetes node may restart"
     ))]
     pub replace_lost_after: Option<DurationText>,
     /// Whether volumes are retained.
@@ -608,7 +608,7 @@ pub struct NetworkPolicySpec {
     pub enabled: bool,
 }
 
-/// Format and level of the programs' logs.
+/// Format and level of the logs of nodes and replicators.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogSpec {
     /// The format of log lines. json writes one object per line.
@@ -647,7 +647,7 @@ pub enum LogFormat {
 }
 
 impl LogFormat {
-    /// The value of the programs' flag.
+    /// The value of the command-line flag.
     pub fn name(self) -> &'static str {
         match self {
             Self::Plain => "plain",

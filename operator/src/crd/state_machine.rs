@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::bounds;
 use super::resources::ComputeResources;
 
-/// A container beside node and replicator that serves the gRPC service `raftlog.v1.StateMachine` at the address in
-/// `STATE_MACHINE_LISTEN`, and keeps its state in the directory `STATE_MACHINE_DATA_DIR` of the pod's volume. It runs as the pod's user, and can
-/// write to that directory, to /tmp and to spec.volumes only. Pull policy and pull secrets are those of spec.image.
+/// A sidecar container that serves the gRPC service `raftlog.v1.StateMachine` at the address in
+/// `STATE_MACHINE_LISTEN`, and keeps its state in the directory `STATE_MACHINE_DATA_DIR` of the pod's volume. It runs as the pod's user,
+/// and can write to that directory, to /tmp and to spec.volumes only. Pull policy and pull secrets are those of spec.image.
 // There is no readiness probe: problems of execution must not remove a pod from its Service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
@@ -43,7 +43,7 @@ pub struct StateMachine {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16))]
     pub env_from: Vec<EnvFromSource>,
-    /// The port to listen on at 127.0.0.1, for a program that cannot listen on a unix socket.
+    /// The port to listen on at 127.0.0.1, for an application that cannot listen on a unix socket.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_024, max = 65_535))]
     #[x_kube(validation = Rule::new("!(self in [5001, 5002, 6001, 8001, 9001])").message(
@@ -53,9 +53,9 @@ pub struct StateMachine {
     /// Its resource requests and limits.
     #[serde(default)]
     pub resources: ComputeResources,
-    /// Kubernetes restarts the container when this probe fails. To check the program at its socket or port, use exec with a command of its
-    /// image. grpc, httpGet and tcpSocket connect from the machine to the pod's address: they reach only ports that the program opens at
-    /// 0.0.0.0, given by number. With host 127.0.0.1, they check the machine instead of the program.
+    /// Kubernetes restarts the container when this probe fails. To check the application at its socket or port, use exec with a command of
+    /// its image. grpc, httpGet and tcpSocket connect from the Kubernetes node to the pod's address: they reach only ports that the
+    /// application opens at 0.0.0.0, given by number. With host 127.0.0.1, they check the Kubernetes node instead of the application.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(transform = bounds::probe)]
     #[x_kube(validation = Rule::new(ONE_HANDLER).message(
@@ -73,8 +73,8 @@ pub struct StateMachine {
 }
 
 impl StateMachine {
-    /// Its probes that connect to the pod's address, such as `livenessProbe.httpGet`. They cannot reach a program that listens where the
-    /// operator tells it to. They are valid, because a program may open other ports, or the same port at all addresses.
+    /// Its probes that connect to the pod's address, such as `livenessProbe.httpGet`. They cannot reach an application that listens where
+    /// the operator tells it to. They are valid, because an application may open other ports, or the same port at all addresses.
     pub fn connecting_probes(&self) -> Vec<String> {
         let probes = [
             ("startupProbe", &self.startup_probe),

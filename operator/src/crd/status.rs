@@ -52,7 +52,7 @@ pub struct RaftClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["memberId"]))]
     pub members: Vec<MemberStatus>,
-    /// TLS between nodes and for clients.
+    /// mTLS between nodes, and TLS for clients.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tls: Option<TlsStatus>,
     /// The archive.
@@ -76,7 +76,7 @@ pub struct Images {
     pub replicator: String,
 }
 
-/// TLS between nodes and for clients.
+/// mTLS between nodes, and TLS for clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsStatus {
@@ -85,7 +85,7 @@ pub struct TlsStatus {
     /// When the certificate between nodes expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_certificate_expires: Option<String>,
-    /// When the operator's certificate for clients expires; absent if the spec names another certificate.
+    /// When the operator's certificate for clients expires; absent if the spec provides another certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serving_certificate_expires: Option<String>,
 }

@@ -1,15 +1,15 @@
-//! TLS between nodes and for clients.
+//! mTLS between nodes, and TLS for clients.
 
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Value, json};
 
-/// TLS between nodes and for clients.
+/// mTLS between nodes, and TLS for clients.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct TlsSpec {
-    /// Connections between nodes: Off, Allow, Prefer or Require. The operator moves a running cluster there step by step, without a restart.
-    /// Allow accepts plaintext, too: write it before you return to a version without TLS.
+    /// Connections between nodes: Off, Allow, Prefer or Require. The operator moves a running cluster there step by step, without a
+    /// restart. Allow accepts plaintext, too: write it before you return to a version without TLS.
     #[serde(default, deserialize_with = "off_may_be_false")]
     #[schemars(schema_with = "peer_modes")]
     pub peers: PeerTls,
@@ -17,8 +17,8 @@ pub struct TlsSpec {
     #[serde(default, deserialize_with = "off_may_be_false")]
     #[schemars(schema_with = "client_modes")]
     pub clients: ClientTls,
-    /// A Secret with your own certificate for clients, with the keys tls.crt and tls.key. Until it exists and its key matches, nodes use the
-    /// operator's certificate.
+    /// A Secret with your own certificate for clients, with the keys tls.crt and tls.key. Until it exists and its key matches, nodes use
+    /// the operator's certificate.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 253))]
     pub secret_name: String,
@@ -52,7 +52,7 @@ pub struct ClientCaSpec {
     pub config_map_name: String,
 }
 
-/// TLS between nodes.
+/// Mutual TLS (mTLS) between nodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PeerTls {
     /// Plaintext only.

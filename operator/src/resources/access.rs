@@ -74,7 +74,6 @@ pub fn audience(cluster: &RaftCluster) -> String {
     format!("raftlog.io/{namespace}/{}", cluster.name_any())
 }
 
-/// Permissions of the test client.
 const TEST_CLIENT: [Permission; 2] = [Permission::Submit, Permission::Read];
 /// Permissions of the archiver.
 pub const ARCHIVER: [Permission; 2] = [Permission::Read, Permission::Backup];
@@ -95,7 +94,7 @@ pub fn test_client_needs_token(cluster: &RaftCluster) -> bool {
     cluster.spec.test_client.enabled && needs_token(cluster, &TEST_CLIENT)
 }
 
-/// A rule for a program of the operator. The test client has the `ServiceAccount` of the cluster's pods, which nobody else gets a token of
+/// A rule for a workload of the operator. The test client has the `ServiceAccount` of the cluster's pods, which nobody else gets a token of
 /// without the permission to run pods.
 fn own(cluster: &RaftCluster, account: &str, permissions: &[Permission]) -> AccessRule {
     let namespace = cluster.namespace().unwrap_or_default();
@@ -118,8 +117,8 @@ fn clients(cluster: &RaftCluster) -> ClientTls {
         .unwrap_or_default()
 }
 
-/// Permissions of clients that do not authenticate. A cluster that does not restrict them behaves like the first release, unless it requires
-/// TLS.
+/// Permissions of clients that do not authenticate. A cluster that does not restrict them behaves like the first release, unless it
+/// requires TLS.
 pub fn anonymous(cluster: &RaftCluster) -> Vec<Permission> {
     let given = cluster
         .spec

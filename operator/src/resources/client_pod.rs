@@ -1,4 +1,4 @@
-//! Deployments of programs that are clients of their cluster: the test client and the console.
+//! Deployments of workloads that are clients of their cluster: the test client and the console.
 
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
@@ -18,7 +18,7 @@ const VOLUME: &str = "raftlog-access";
 const DIRECTORY: &str = "/etc/raftlog/access";
 const TOKEN: &str = "token";
 
-/// A program of the image of nodes.
+/// A binary of the image of nodes.
 #[derive(Debug)]
 pub(super) struct Client {
     pub(super) component: Component,

@@ -41,7 +41,7 @@ fn service(cluster: &RaftCluster, name: &str) -> Resource {
 }
 
 fn deployment(cluster: &RaftCluster, images: &Images, name: String) -> Resource {
-    // A request that names another host is refused, so that web pages of other sites cannot read this page.
+    // A request for another host is refused, so that web pages of other sites cannot read this page.
     let probe = json!({
         "httpGet": {"path": "/", "port": CONSOLE_PORT, "httpHeaders": [{"name": "Host", "value": "localhost"}]},
         "timeoutSeconds": 5,

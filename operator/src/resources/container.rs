@@ -23,7 +23,6 @@ pub(super) fn flag_bytes(quantity: &str) -> String {
     }
 }
 
-/// An environment variable.
 pub(super) fn variable(name: &str, value: &str) -> Value {
     json!({"name": name, "value": value})
 }

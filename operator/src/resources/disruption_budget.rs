@@ -15,7 +15,7 @@ use crate::crd::RaftCluster;
 /// have a quorum.
 const UNHEALTHY_POD_EVICTION_POLICY: &str = "IfHealthyBudget";
 
-/// PodDisruptionBudget `demo`. A single replica has none: its machine could never be drained.
+/// PodDisruptionBudget `demo`. A single replica has none: its Kubernetes node could never be drained.
 pub fn build(cluster: &RaftCluster) -> Resource {
     let name = cluster.name_any();
     let wanted = cluster.spec.pod_disruption_budget.enabled && cluster.spec.replicas > 1;

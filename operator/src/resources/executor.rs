@@ -94,7 +94,7 @@ pub(super) fn arguments(spec: &ReplicatorSpec) -> Vec<String> {
     .collect()
 }
 
-/// The volume with the files of the executor http, and its mount in the replicator's container, if the spec names any. The pod starts
+/// The volume with the files of the executor http, and its mount in the replicator's container, if the spec has any. The pod starts
 /// without the files too: its node needs no executor to vote.
 pub(super) fn files(spec: &ReplicatorSpec) -> Option<(Value, Value)> {
     let http = spec.executor().http?;

@@ -31,9 +31,9 @@ pub const REVISION: &str = "raftlog.io/revision";
 pub const RESTARTED_AT: &str = "kubectl.kubernetes.io/restartedAt";
 /// Annotation of an object: the digest of the manifest that was applied last.
 pub const APPLIED: &str = "raftlog.io/applied";
-/// Annotation of a claim that is retained after its member has left.
+/// Annotation of a PVC that is retained after its member has left.
 pub const KEPT: &str = "raftlog.io/kept";
-/// Annotation of a claim: the ID of the cluster whose data it holds.
+/// Annotation of a PVC: the ID of the cluster whose data it holds.
 pub const CLUSTER_ID: &str = "raftlog.io/cluster-id";
 /// Annotation of a RaftCluster: certificates from before this time are renewed, such as 2027-01-31T12:00:00Z.
 pub const RENEW: &str = "raftlog.io/renew-certificates";
@@ -100,7 +100,7 @@ const DOMAINS_OF_TOOLS: [&str; 9] = [
 const DESCRIPTIVE: &str = "app.kubernetes.io";
 
 /// Labels of the RaftCluster that its objects inherit. Pods do not: selectors of other objects could then match them, and a change would
-/// restart them. They have `spec.podLabels`. Claims do not, as tools could delete them, with their data. Other clients may change these
+/// restart them. They have `spec.podLabels`. PVCs do not, as tools could delete them, with their data. Other clients may change these
 /// labels: they are no reason to write an object.
 pub fn inherited(cluster: &RaftCluster) -> BTreeMap<String, String> {
     let labels = cluster.labels().iter();
@@ -202,7 +202,7 @@ mod tests {
                 None,
                 "pods of {object}"
             );
-            // The claim template of a StatefulSet is immutable, and so are selectors.
+            // The PVC template of a StatefulSet is immutable, and so are selectors.
             let fixed = ["/spec/volumeClaimTemplates/0/metadata/labels", "/spec/selector"];
             for labels in fixed.iter().filter_map(|pointer| body.pointer(pointer)) {
                 assert!(!labels.to_string().contains("team"), "{object}");

@@ -59,7 +59,7 @@ impl fmt::Display for Resource {
 }
 
 /// All objects except the StatefulSet and the record, which depend on the cluster's state. `publish_unready`: whether Services
-/// publish pods that are not ready. The operator's own namespace, which the NetworkPolicy names, is constant.
+/// publish pods that are not ready. The operator's own namespace, which the NetworkPolicy refers to, is constant.
 pub fn supporting(cluster: &RaftCluster, images: &Images, publish_unready: bool) -> Vec<Resource> {
     let [peers, clients, leader] = services::all(cluster, publish_unready);
     let mut all = vec![
@@ -87,7 +87,6 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A RaftCluster with that spec.
     pub(crate) fn cluster(spec: &str) -> RaftCluster {
         let indented = spec.replace('\n', "\n  ");
         let yaml = format!(

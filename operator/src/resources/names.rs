@@ -93,12 +93,12 @@ pub fn pod(cluster: &str, node: u32) -> String {
     format!("{cluster}-{}", node.saturating_sub(1))
 }
 
-/// The claim of a node number.
+/// The PVC of a node number.
 pub fn claim(cluster: &str, node: u32) -> String {
     format!("{VOLUME}-{}", pod(cluster, node))
 }
 
-/// The node number of the pod or claim with that name.
+/// The node number of the pod or PVC with that name.
 pub fn node_of(name: &str) -> Option<u32> {
     let (_, ordinal) = name.rsplit_once('-')?;
     ordinal.parse::<u32>().ok()?.checked_add(1)

@@ -1,10 +1,10 @@
-//! CPU time and memory that containers request if `spec.resources` does not say. Pods without requests are the first that a machine
+//! CPU and memory that containers request if `spec.resources` does not say. Pods without requests are the first that a Kubernetes node
 //! without memory ends, and a namespace with a quota refuses them.
 
 /// Resources with their amounts.
 pub(super) type Requests = &'static [(&'static str, &'static str)];
 
-/// Those of a node: enough for an idle cluster, so that a small machine has room for all pods.
+/// Those of a node: enough for an idle cluster, so that a small Kubernetes node has room for all pods.
 pub(super) const NODE: Requests = &[("cpu", "20m"), ("memory", "32Mi")];
 /// Those of a replicator, and of a state machine.
 pub(super) const OTHERS: Requests = &[("cpu", "10m"), ("memory", "32Mi")];

@@ -49,7 +49,6 @@ pub(super) fn volume() -> Value {
     json!({"name": TEMPORARY_VOLUME, "emptyDir": {"sizeLimit": TEMPORARY_SIZE}})
 }
 
-/// The container.
 pub(super) fn container(
     cluster: &RaftCluster,
     machine: &StateMachine,

@@ -9,7 +9,7 @@ use super::{Kind, Resource};
 use crate::crd::RaftCluster;
 use crate::crd::spec::Retention;
 
-/// StatefulSet `demo`. `size` is that of new claims. It is immutable in a StatefulSet, so the operator resizes each claim by itself.
+/// StatefulSet `demo`. `size` is that of new PVCs. It is immutable in a StatefulSet, so the operator resizes each PVC by itself.
 pub fn build(cluster: &RaftCluster, template: &Value, replicas: u32, size: &str) -> Resource {
     let name = cluster.name_any();
     let labels = selector(cluster, Component::Node);
@@ -23,11 +23,11 @@ pub fn build(cluster: &RaftCluster, template: &Value, replicas: u32, size: &str)
             "selector": {"matchLabels": labels},
             // A node becomes ready only with a leader, so pods cannot start one after another.
             "podManagementPolicy": "Parallel",
-            // The operator orders restarts.
+            // The operator decides the order of restarts.
             "updateStrategy": {"type": "OnDelete"},
             "revisionHistoryLimit": 3,
             // With Delete, `kubectl delete statefulset` or `kubectl scale statefulset --replicas=0` would delete all volumes. The
-            // RaftCluster owns the claims that are deleted with it, and the operator deletes those of removed members.
+            // RaftCluster owns the PVCs that are deleted with it, and the operator deletes those of removed members.
             "persistentVolumeClaimRetentionPolicy": {
                 "whenDeleted": Retention::Retain.name(),
                 "whenScaled": Retention::Retain.name(),

@@ -23,7 +23,7 @@ pub fn replicator_lingers_seconds(raft: &RaftSpec) -> u64 {
     whole_seconds(transfer.max(FORWARDS).saturating_add(DRAINS))
 }
 
-/// How long a state machine continues to serve its replicator, so that pending operations are applied. A user's program may exit
+/// How long a state machine continues to serve its replicator, so that pending operations are applied. An application may exit
 /// immediately on SIGTERM, so the signal has to be delayed.
 pub fn machine_lingers_seconds(raft: &RaftSpec) -> u64 {
     replicator_lingers_seconds(raft).saturating_add(LETS_GO_SECONDS)

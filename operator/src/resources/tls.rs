@@ -21,7 +21,7 @@ const ACCESS: &str = "access.yaml";
 const REPLICATOR_ACCESS: &str = "replicator.yaml";
 /// The directory with the certificate of the spec, within [`DIRECTORY`].
 const OWN: &str = "own";
-/// Keys of Secrets with a certificate, as cert-manager names them.
+/// Keys of Secrets with a certificate, as cert-manager calls them.
 pub const CERTIFICATE: &str = "tls.crt";
 /// Its private key.
 pub const KEY: &str = "tls.key";
@@ -73,7 +73,6 @@ impl Volumes {
     }
 }
 
-/// The volumes of a pod.
 pub(super) fn volumes(cluster: &RaftCluster) -> Vec<Value> {
     let names = Volumes::of(cluster);
     let mut volumes = vec![
@@ -120,19 +119,18 @@ fn config_map(name: &str, key: &str, path: &str) -> Value {
     json!({"configMap": {"name": name, "optional": true, "items": [{"key": key, "path": path}]}})
 }
 
-/// The mounts of the container `node`.
 pub(super) fn node_mounts(cluster: &RaftCluster) -> Vec<Value> {
     let peer = mount(&Volumes::of(cluster).peer, PEER_DIRECTORY);
     std::iter::once(peer).chain(mounts(cluster)).collect()
 }
 
-/// The mounts of the container `replicator`. The executor `exec` runs any program there, so it has no peer certificate.
+/// The mounts of the container `replicator`. The executor `exec` runs arbitrary commands there, so it has no peer certificate.
 pub(super) fn mounts(cluster: &RaftCluster) -> Vec<Value> {
     let files = mount(&Volumes::of(cluster).files, DIRECTORY);
     std::iter::once(files).chain(token_mount(cluster)).collect()
 }
 
-/// With this token, programs read the keys by which they check the tokens of clients. A volume of the spec may have its place.
+/// With this token, processes read the keys by which they check the tokens of clients. A volume of the spec may have its place.
 fn token_mount(cluster: &RaftCluster) -> Option<Value> {
     let mut volumes = cluster.spec.volumes.iter();
     let is_free = volumes.all(|volume| volume.mount_path != TOKEN_DIRECTORY);
@@ -143,7 +141,6 @@ fn mount(volume: &str, directory: &str) -> Value {
     json!({"name": volume, "mountPath": directory, "readOnly": true})
 }
 
-/// Variables of the container `node`.
 pub(super) fn node_variables(cluster: &RaftCluster) -> Vec<Value> {
     let mut variables = vec![
         variable("RAFT_TLS_CERT", &format!("{PEER_DIRECTORY}/{CERTIFICATE}")),
@@ -153,7 +150,6 @@ pub(super) fn node_variables(cluster: &RaftCluster) -> Vec<Value> {
     variables
 }
 
-/// Variables of the container `replicator`.
 pub(super) fn replicator_variables(cluster: &RaftCluster) -> Vec<Value> {
     let mut variables = variables_of("REPLICATOR", REPLICATOR_ACCESS, cluster);
     // Nodes connect by a socket. By default, a CA would make TLS a requirement, and the files may not exist yet.
@@ -162,8 +158,8 @@ pub(super) fn replicator_variables(cluster: &RaftCluster) -> Vec<Value> {
 }
 
 /// The modes are in the access file: a variable could not change without a restart. The operator never reads the Secret of the spec, so the
-/// programs choose: they use the operator's certificate if the other is missing or does not match its key, and for clients that trust only the
-/// operator's CA.
+/// processes choose: they use the operator's certificate if the other is missing or does not match its key, and for clients that trust only
+/// the operator's CA.
 fn variables_of(program: &str, access: &str, cluster: &RaftCluster) -> Vec<Value> {
     let file =
         |name: &str, path: &str| variable(&format!("{program}_{name}"), &format!("{DIRECTORY}/{path}"));

@@ -45,7 +45,7 @@ def main() -> str | None:
         ThreadPoolExecutor(CALLS_MAX),
         options=[
             ("grpc.max_receive_message_length", MESSAGE_BYTES_MAX),
-            # Without this, two programs could listen at the same port.
+            # Without this, two processes could listen at the same port.
             ("grpc.so_reuseport", 0),
         ],
     )

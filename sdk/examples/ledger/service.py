@@ -142,7 +142,7 @@ def _hello(requests: Iterator[messages.ApplyRequest], context: grpc.ServicerCont
         _refuse(context, "the first message of Apply must be a hello")
     version = first.hello.protocol_version
     if version < PROTOCOL_VERSION:
-        _refuse(context, f"the replicator supports version {version}, but this program needs {PROTOCOL_VERSION}")
+        _refuse(context, f"the replicator supports version {version}, but this application needs {PROTOCOL_VERSION}")
     if first.hello.cluster_id == 0:
         _refuse(context, "the hello has no cluster_id")
     return first.hello

@@ -62,13 +62,13 @@ class Store:
 
     def __init__(self, directory: Path) -> None:
         directory.mkdir(parents=True, exist_ok=True)
-        # Two programs must not share a state. The system releases the lock when this program ends, even by a kill.
+        # Two processes must not share a state. The system releases the lock when this process ends, even by a kill.
         self._lock = open(directory / "lock", "w")
         try:
             fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             self._lock.close()
-            raise OSError("another program has it open") from None
+            raise OSError("another process has it open") from None
         self._path = directory / "ledger.sqlite"
         self._writer = self._connect()
         self._writer.executescript(TABLES)
@@ -161,7 +161,7 @@ class Store:
 
     def _connect(self) -> sqlite3.Connection:
         connection = sqlite3.connect(str(self._path), isolation_level=None, check_same_thread=False)
-        # Readers and the writer do not block each other, and committed transactions survive a crash of the machine.
+        # Readers and the writer do not block each other, and committed transactions survive a crash of the host.
         connection.execute("PRAGMA journal_mode = WAL")
         connection.execute("PRAGMA synchronous = FULL")
         return connection
@@ -253,7 +253,7 @@ def _fits(value: str | int) -> bool:
 
 
 def _sync_directory(directory: Path) -> None:
-    """Makes the names of new files survive a crash of the machine."""
+    """Makes the names of new files survive a crash of the host."""
     descriptor = os.open(directory, os.O_RDONLY)
     try:
         os.fsync(descriptor)

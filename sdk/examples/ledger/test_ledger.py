@@ -209,7 +209,7 @@ class StoreTests(DirectoryTestCase):
 
 
 class ProgramTests(DirectoryTestCase):
-    """Calls the program through a socket, as a replicator does."""
+    """Calls the application through a socket, as a replicator does."""
 
     def setUp(self) -> None:
         super().setUp()
@@ -222,7 +222,7 @@ class ProgramTests(DirectoryTestCase):
         self.addCleanup(self.program.kill)
         assert self.program.stderr is not None
         self.assertIn("listens", self.program.stderr.readline())
-        # A new connection: a shared connection to an earlier program at the same socket may not be closed yet.
+        # A new connection: a shared connection to an earlier process at the same socket may not be closed yet.
         channel = grpc.insecure_channel(self.socket, [("grpc.use_local_subchannel_pool", 1)])
         self.addCleanup(channel.close)
         self.machine = state_machine_pb2_grpc.StateMachineStub(channel)
@@ -302,7 +302,7 @@ class ProgramTests(DirectoryTestCase):
         return stream, close
 
     def test_a_new_stream_replaces_older_streams(self) -> None:
-        # More streams than the program has threads: a replaced stream releases its thread.
+        # More streams than the process has threads: a replaced stream releases its thread.
         older = [self.open_stream() for _ in range(40)]
         self.apply(HELLO, operations(1, b"open alice 1"))
         for stream, close in older:
@@ -350,7 +350,7 @@ class ProgramTests(DirectoryTestCase):
 
     def test_a_failed_start_explains_the_reason(self) -> None:
         for directory, listen, reason in [
-            (self.directory, None, "another program"),
+            (self.directory, None, "another process"),
             (self.directory / "other", "nowhere", "not an address"),
             (self.directory / "other", "unix:///not/there", "cannot listen"),
         ]:

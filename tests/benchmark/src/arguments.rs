@@ -146,7 +146,7 @@ pub(crate) struct BudgetArgs {
     /// Number of rounds
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) rounds: u16,
-    /// Directory in memory, where a sync takes no time
+    /// Directory in memory, where an fsync takes no time
     #[arg(long, value_name = "DIRECTORY", default_value = "/dev/shm")]
     pub(crate) memory: PathBuf,
     #[command(flatten)]
@@ -267,19 +267,19 @@ pub(crate) struct Directories {
     pub(crate) output: PathBuf,
 }
 
-/// Paths of the programs. Names without a directory are searched on PATH.
+/// Paths of the binaries. Names without a directory are searched on PATH.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ProgramArgs {
     #[command(flatten)]
     pub(crate) own: OwnPrograms,
-    /// Program of etcd
-    #[arg(long, value_name = "PROGRAM", default_value = "etcd")]
+    /// The etcd binary
+    #[arg(long, value_name = "BINARY", default_value = "etcd")]
     pub(crate) etcd: PathBuf,
-    /// Program of NATS, 2.12 or newer: `go install github.com/nats-io/nats-server/v2@latest`
-    #[arg(long, value_name = "PROGRAM", default_value = "nats-server")]
+    /// The NATS binary, 2.12 or newer: `go install github.com/nats-io/nats-server/v2@latest`
+    #[arg(long, value_name = "BINARY", default_value = "nats-server")]
     pub(crate) nats_server: PathBuf,
-    /// Program of Java, for ZooKeeper
-    #[arg(long, value_name = "PROGRAM", default_value = "java")]
+    /// The Java binary, for ZooKeeper
+    #[arg(long, value_name = "BINARY", default_value = "java")]
     pub(crate) java: PathBuf,
     /// Class path of ZooKeeper; the default is for the Debian package
     #[arg(
@@ -293,7 +293,7 @@ pub(crate) struct ProgramArgs {
     pub(crate) zookeeper_heap: String,
 }
 
-/// Flags for the programs of this system.
+/// Flags for the binaries of this system.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct OwnPrograms {
     /// Directory with raft-node, raft-replicator and raftctl [default: build them with cargo]

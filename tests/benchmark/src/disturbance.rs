@@ -6,7 +6,7 @@ use rustix::process::{Pid, Signal, kill_process_group};
 
 use crate::plan::Follower;
 
-/// Period of suspension and execution for [`Follower::Runs`]: shorter than the heartbeat interval, and longer than a disk sync.
+/// Period of suspension and execution for [`Follower::Runs`]: shorter than the heartbeat interval, and longer than an fsync.
 const PERIOD: Duration = Duration::from_millis(100);
 /// Duration of suspension, and of execution, for [`Follower::Lags`].
 const LAG: Duration = Duration::from_secs(1);

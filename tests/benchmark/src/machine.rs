@@ -1,10 +1,10 @@
-//! Describes the machine of the measurements.
+//! Describes the host of the measurements.
 
 use std::{fs, io, path::Path};
 
 use serde::Serialize;
 
-/// The properties of this machine that affect the results.
+/// The properties of this host that affect the results.
 #[derive(Clone, Debug, Serialize)]
 pub(crate) struct Machine {
     cores: usize,
@@ -16,7 +16,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    /// Describes this machine and the file system of `directory`. Unavailable values are `unknown`.
+    /// Describes this host and the file system of `directory`. Unavailable values are `unknown`.
     pub(crate) fn describe(directory: &Path) -> Self {
         let read = |path: &str| fs::read_to_string(path).unwrap_or_default();
         let unknown = || "unknown".to_owned();
@@ -31,7 +31,7 @@ impl Machine {
         }
     }
 
-    /// Describes the machine in one line.
+    /// Describes the host in one line.
     pub(crate) fn summary(&self) -> String {
         format!(
             "{} cores of {}, {} MiB of memory, Linux {}, data on {}",

@@ -69,7 +69,7 @@ fn main() -> ExitCode {
             Some(Trial::Idle(arguments)) => until_interrupted(trial::idle::run(arguments)).await,
         }
     });
-    // Does not wait for a thread that syncs a disk.
+    // Does not wait for a thread that is in an fsync.
     runtime.shutdown_background();
     result.map_or_else(|failure| fail(&failure), |()| ExitCode::SUCCESS)
 }

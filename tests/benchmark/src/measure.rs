@@ -166,13 +166,13 @@ struct MeasuredUsage {
     servers: Usage,
     servers_cpu: Duration,
     generator_cpu: Duration,
-    /// Of other processes on this machine.
+    /// Of other processes on this host.
     others_cpu: Duration,
     /// The available CPU time of all cores.
     cpu: Duration,
 }
 
-/// CPU time up to a moment, of the servers, of this process, and of the machine.
+/// CPU time up to a moment, of the servers, of this process, and of the host.
 struct UsageSnapshot {
     at: Instant,
     servers: Usage,

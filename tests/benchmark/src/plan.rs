@@ -7,7 +7,6 @@ use serde::Serialize;
 
 use crate::{arguments::Selection, system::Kind};
 
-/// Maximum length of a log.
 pub(crate) const LOG_LENGTH_MAX: u64 = 100_000_000;
 
 /// The parameter that a sweep varies.
@@ -54,7 +53,6 @@ impl Axis {
     }
 }
 
-/// The load of a measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Load {

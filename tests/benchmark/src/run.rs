@@ -1,4 +1,4 @@
-//! Runs all rounds. Each round measures every system, so that noise on the machine affects all of them.
+//! Runs all rounds. Each round measures every system, so that noise on the host affects all of them.
 
 use std::path::{Path, PathBuf};
 
@@ -27,7 +27,7 @@ pub(crate) struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    /// Finds all programs. Other systems are skipped if their programs are missing.
+    /// Finds all binaries. Other systems are skipped if their binaries are missing.
     pub(crate) fn new(arguments: &'a Arguments, mut plan: Plan) -> Result<Self, Failure> {
         let mut kinds: Vec<Kind> = Vec::new();
         for setup in &plan.setups {

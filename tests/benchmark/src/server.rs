@@ -22,9 +22,7 @@ const LAST_LINES: usize = 3;
 /// The target for the standard output of a server. Standard error always goes to its log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Stdout {
-    /// `/dev/null`.
     Null,
-    /// The log of the server.
     Log,
     /// A separate file.
     File(PathBuf),
@@ -150,7 +148,6 @@ impl Servers {
         self.0.retain(|server| server.name != name);
     }
 
-    /// Sends a signal to a server.
     pub(crate) fn signal(&self, name: &str, signal: Signal) -> Result<(), Failure> {
         let server = self.0.iter().find(|server| server.name == name);
         let server = server.ok_or_else(|| Failure::new(format!("{name} is not running")))?;
@@ -166,7 +163,6 @@ impl Servers {
         Some(status)
     }
 
-    /// The process group of a server.
     pub(crate) fn group(&self, name: &str) -> Option<Pid> {
         let server = self.0.iter().find(|server| server.name == name)?;
         Some(server.group)
@@ -192,7 +188,6 @@ impl Servers {
         lines.join(" || ")
     }
 
-    /// The total usage of all servers.
     pub(crate) fn usage(&self) -> Result<Usage, Failure> {
         let each = self.usage_of_each()?.into_iter().map(|(_, usage)| usage);
         Ok(Usage::sum(each.collect()))

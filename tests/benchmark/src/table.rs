@@ -60,7 +60,6 @@ const VARYING: [Column; 6] = [
     }),
 ];
 
-/// Renders the whole report.
 pub(crate) fn render(report: &Report) -> String {
     let mut text = String::new();
     let mut line = |content: &str| {
@@ -100,7 +99,7 @@ pub(crate) fn render(report: &Report) -> String {
     if others > OTHERS_SHARE_MAX {
         let others = percent(Some(others));
         line(&format!(
-            "Other processes used up to {others} of the CPU time: repeat the measurement on an idle machine."
+            "Other processes used up to {others} of the CPU time: repeat the measurement on an idle host."
         ));
     }
     if !report.optimized {

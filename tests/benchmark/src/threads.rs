@@ -7,7 +7,6 @@ use rustix::{
     thread::{CpuSet, sched_getaffinity, sched_setaffinity},
 };
 
-/// A running thread.
 #[derive(Debug)]
 pub(crate) struct Thread {
     pub(crate) id: Pid,

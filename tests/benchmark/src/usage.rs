@@ -41,7 +41,7 @@ impl Usage {
     }
 }
 
-/// The CPU time of all processes on this machine, including the time that a hypervisor took for other machines.
+/// The CPU time of all processes on this host, including the time that a hypervisor took for other guests.
 pub(crate) fn of_machine() -> Result<Duration, String> {
     let stat = fs::read_to_string("/proc/stat").map_err(|error| format!("/proc/stat: {error}"))?;
     busy_in(&stat, rustix::param::clock_ticks_per_second())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::{failure::Failure, server::Servers};
 
-/// Time limit for servers, long enough for a machine with few cores.
+/// Time limit for servers, long enough for a host with few cores.
 pub(crate) const TIMEOUT: Duration = Duration::from_mins(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,4 +1,4 @@
-//! Runs the whole program with real clusters, for too short a time to measure anything.
+//! Runs the whole binary with real clusters, for too short a time to measure anything.
 
 use processes::binaries;
 use processes::process::{self, Process};
@@ -13,7 +13,7 @@ const BENCHMARK: &str = env!("CARGO_BIN_EXE_benchmark");
 /// Flags for a short run with all data in a directory.
 fn flags(directory: &Path) -> Vec<String> {
     let programs = binaries::path("raft-node").parent();
-    let programs = programs.expect("a program is in a directory");
+    let programs = programs.expect("a binary is in a directory");
     [
         ("--programs", programs.display().to_string()),
         ("--directory", directory.join("data").display().to_string()),
@@ -82,7 +82,7 @@ async fn run_trial(trial: &[&str], results: &str) -> serde_json::Value {
     let directory = tempfile::tempdir().expect("a directory can be made");
     let programs = binaries::path("raft-node").parent();
     let programs = programs
-        .expect("a program is in a directory")
+        .expect("a binary is in a directory")
         .display()
         .to_string();
     let (data, output) = (directory.path().join("data"), directory.path().join("results"));

@@ -56,7 +56,7 @@ tests:
             exp_annotations:
               summary: Cluster demo has no leader
               description: >-
-                No node of cluster demo in namespace shop hears from a leader, so it accepts no operations. Run raftctl explain, which names
+                No node of cluster demo in namespace shop hears from a leader, so it accepts no operations. Run raftctl explain, which lists
                 the missing nodes, and start them.
               runbook_url: docs/runbooks.md#raftnoleader
 
@@ -75,7 +75,7 @@ tests:
               summary: The disk of host-1:8001 is slow
               description: >-
                 Node host-1:8001 of cluster demo needs more than half a second for 1 % of its writes, or its disk completes none. Look for
-                other programs that use the disk, or give the node a faster volume.
+                other processes that use the disk, or give the node a faster volume.
               runbook_url: docs/runbooks.md#raftdiskslow
 
   # Replicators still respond.

@@ -63,15 +63,15 @@ tests:
             exp_annotations:
               summary: The operator of RaftClusters fails again and again
               description: >-
-                Step apply of the operator has failed for 20 minutes with reason Forbidden. Its log names the object and the error. Missing
-                permissions are the usual cause.
+                Step apply of the operator has failed for 20 minutes with reason Forbidden. Its log reports the object and the error.
+                Missing RBAC permissions are the usual cause.
               runbook_url: docs/runbooks.md#raftoperatorfailing
           - exp_labels: {kind: Pod, severity: warning}
             exp_annotations:
               summary: The operator of RaftClusters fails again and again
               description: >-
-                The operator has not been able to watch objects of kind Pod for 20 minutes, and changes no cluster. Its log names the object
-                and the error. Missing permissions are the usual cause.
+                The operator has not been able to watch objects of kind Pod for 20 minutes, and changes no cluster. Its log reports the
+                object and the error. Missing RBAC permissions are the usual cause.
               runbook_url: docs/runbooks.md#raftoperatorfailing
 
   # A replica that waits for the Lease is no operator.

@@ -1,4 +1,4 @@
-//! Runs `kubectl`, `helm` and other programs.
+//! Runs `kubectl`, `helm` and other commands.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ pub fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
 }
 
-/// Runs a program in the checkout, and returns its stdout, or all its output if it fails.
+/// Runs a command in the checkout, and returns its stdout, or all its output if it fails.
 pub fn try_run(program: &str, arguments: &[&str]) -> Result<String, String> {
     let output = in_checkout(program, arguments).stdin(Stdio::null()).output();
     judge(program, arguments, output)
@@ -54,7 +54,7 @@ fn judge(program: &str, arguments: &[&str], output: std::io::Result<Output>) -> 
     ))
 }
 
-/// Runs a program in the checkout, and returns its stdout.
+/// Runs a command in the checkout, and returns its stdout.
 ///
 /// # Panics
 /// When it fails, with all its output.

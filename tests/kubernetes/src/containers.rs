@@ -1,4 +1,4 @@
-//! Finds the processes of containers that run on this machine, as with kind.
+//! Finds the processes of containers that run on this host, as with kind.
 
 use std::fs;
 
@@ -58,7 +58,7 @@ mod tests {
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        // The kernel shows name and environment of a new program only after `spawn` has returned. An echo proves that it runs.
+        // The kernel shows name and environment of a new process only after `spawn` has returned. An echo proves that it runs.
         let mut input = child.stdin.take().unwrap();
         input.write_all(b"x").unwrap();
         child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();

@@ -1,8 +1,8 @@
-//! Keeps new pods off machines for a while.
+//! Keeps new pods off Kubernetes nodes for a while.
 
 use crate::installation::Installation;
 
-/// Cordoned machines, which accept new pods again when this is dropped.
+/// Cordoned Kubernetes nodes, which accept new pods again when this is dropped.
 #[derive(Debug)]
 pub struct Cordon<'a> {
     installed: &'a Installation,
@@ -10,7 +10,7 @@ pub struct Cordon<'a> {
 }
 
 impl<'a> Cordon<'a> {
-    /// Cordons these machines.
+    /// Cordons these Kubernetes nodes.
     ///
     /// # Panics
     /// When kubectl fails.
@@ -22,7 +22,7 @@ impl<'a> Cordon<'a> {
         cordon
     }
 
-    /// Cordons all machines. Running pods continue, and deleted pods are not replaced.
+    /// Cordons all Kubernetes nodes. Running pods continue, and deleted pods are not replaced.
     ///
     /// # Panics
     /// When kubectl fails.

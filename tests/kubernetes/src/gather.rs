@@ -1,10 +1,10 @@
-//! Collects the output of running programs line by line.
+//! Collects the output of running processes line by line.
 
 use std::io::{BufRead as _, BufReader, Read};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-/// The parsed lines so far, of one program or of several. Clones share them.
+/// The parsed lines so far, of one process or of several. Clones share them.
 #[derive(Debug)]
 pub struct Gathered<T>(Arc<Mutex<Vec<T>>>);
 

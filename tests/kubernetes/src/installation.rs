@@ -32,7 +32,7 @@ impl Installation {
         Self::install(test, images, Share::with_others())
     }
 
-    /// Installs the operator while no other test runs, for tests that break or cordon machines, measure times, or
+    /// Installs the operator while no other test runs, for tests that break or cordon Kubernetes nodes, measure times, or
     /// change the CRD.
     ///
     /// # Panics

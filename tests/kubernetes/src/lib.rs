@@ -2,14 +2,14 @@
 //! kind, minikube and every other cluster that has the images.
 //!
 //! - [`requirements`] checks what a test needs, and skips it otherwise.
-//! - [`command`] runs programs and reports their output if they fail. [`wait`] polls a condition until a deadline.
+//! - [`command`] runs commands and reports their output if they fail. [`wait`] polls a condition until a deadline.
 //! - [`sharing`] lets tests run at the same time, or alone.
 //! - [`installation`] installs the operator in a namespace that enforces restricted Pod Security, and removes it again.
 //!   [`raft_cluster`] is a RaftCluster in this namespace, and [`toolbox`] is a pod that runs raftctl.
 //! - [`terminal`] runs the commands of the manual.
 //! - [`writer`] runs clients that write continuously. [`history`] checks their acknowledgements.
-//! - [`cordon`] keeps new pods off machines. [`machines`] breaks machines, by a given command. [`observer`] observes the
-//!   status of nodes meanwhile. [`gather`] collects the output of programs.
+//! - [`cordon`] keeps new pods off Kubernetes nodes. [`machines`] breaks them, by a given command. [`observer`] observes the
+//!   status of nodes meanwhile. [`gather`] collects the output of processes.
 //! - [`logs`] collects the logs of containers, and [`lines`] has the documented lines. [`report`] prints measurements.
 
 pub mod command;

@@ -1,7 +1,7 @@
-//! Breaks machines of the cluster, by a command that the user of the tests provides.
+//! Breaks Kubernetes nodes, by a command that the user of the tests provides.
 //!
-//! The command gets the name of a machine in Kubernetes and an action: `isolate` (cut it off), `heal`, `crash` (kill
-//! all its processes at once), `restart`, or `run COMMAND...`, which runs a program of this machine in the network of
+//! The command gets the name of a Kubernetes node and an action: `isolate` (cut it off), `heal`, `crash` (kill
+//! all its processes at once), `restart`, or `run COMMAND...`, which runs a binary of this host in the network of
 //! the other.
 
 use std::process::Command;
@@ -18,16 +18,16 @@ pub struct Machines {
     command: String,
 }
 
-/// A fault of a machine.
+/// A fault of a Kubernetes node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
-    /// The machine has no network. Its processes continue.
+    /// The host has no network. Its processes continue.
     Isolation,
-    /// All processes on the machine are killed at once.
+    /// All processes on the host are killed at once.
     Crash,
 }
 
-/// A broken machine, which is repaired when this is dropped.
+/// A broken Kubernetes node, which is repaired when this is dropped.
 #[derive(Debug)]
 pub struct Broken<'a> {
     machines: &'a Machines,
@@ -43,7 +43,7 @@ impl Machines {
         }
     }
 
-    /// Breaks a machine.
+    /// Breaks a Kubernetes node.
     ///
     /// # Panics
     /// When the command fails.
@@ -61,7 +61,7 @@ impl Machines {
         broken
     }
 
-    /// Prepares a command that runs a program of this machine in the network of another machine.
+    /// Prepares a command that runs a binary of this host in the network of a Kubernetes node.
     pub fn inside(&self, machine: &str, program: &str) -> Command {
         let mut command = Command::new(&self.command);
         command.args([machine, "run", program]).current_dir(root());

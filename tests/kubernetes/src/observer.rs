@@ -1,4 +1,4 @@
-//! Observes the status of nodes from inside the network of a machine.
+//! Observes the status of nodes from inside the network of a Kubernetes node.
 
 use std::process::{Child, Stdio};
 
@@ -31,7 +31,7 @@ impl Observer {
     /// Observes pods, each given as `NAME=IP:PORT`, with `program`, which is poll-nodes.
     ///
     /// # Panics
-    /// When the program cannot be run.
+    /// When the binary cannot be run.
     pub fn new(machines: &Machines, machine: &str, program: &str, pods: &[String]) -> Self {
         let mut child = machines
             .inside(machine, program)

@@ -2,7 +2,7 @@
 //! ports.
 //!
 //! Each line is `MILLISECONDS NAME CODE ROLE TERM`: the time since the Unix epoch, the status code of `/readyz` (0
-//! without an answer), and the role and the term in `/status`. It runs until it is killed, in the network of a machine
+//! without an answer), and the role and the term in `/status`. It runs until it is killed, in the network of a Kubernetes node
 //! that may be cut off, so its output goes through a pipe.
 
 use std::io::{self, Read as _, Write as _};

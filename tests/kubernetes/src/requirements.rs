@@ -6,11 +6,10 @@ use test_support::variables;
 
 /// The variable with the configuration file of the cluster.
 const KUBECONFIG: &str = "KUBECONFIG";
-/// The variable with the images, which the cluster's machines have or can pull.
+/// The variable with the images, which the Kubernetes nodes have or can pull.
 const IMAGES: &str = "RAFT_TEST_IMAGES";
 /// The variable with the number of repetitions of a measurement.
 const ROUNDS: &str = "RAFT_TEST_ROUNDS";
-/// An example of [`IMAGES`].
 const IMAGES_EXAMPLE: &str =
     "operator=raft-operator:0.2.0-dev,node=raft-node:0.2.0-dev,replicator=raft-replicator:0.2.0-dev";
 
@@ -36,7 +35,6 @@ pub struct Images {
 }
 
 impl Images {
-    /// Parses the value of [`IMAGES`].
     fn parse(text: &str) -> Result<Self, String> {
         let given = |wanted: &str| {
             text.split(',')
@@ -45,7 +43,7 @@ impl Images {
         };
         let one = |wanted: &str| {
             given(wanted).ok_or_else(|| {
-                format!("{IMAGES} names no image for {wanted}; give {IMAGES}={IMAGES_EXAMPLE}")
+                format!("{IMAGES} lists no image for {wanted}; give {IMAGES}={IMAGES_EXAMPLE}")
             })
         };
         Ok(Self {
@@ -75,7 +73,7 @@ pub fn cluster() -> Images {
 
 /// Returns an image that only some tests need, or skips the test.
 pub fn image<'a>(name: &str, given: Option<&'a str>) -> &'a str {
-    given.unwrap_or_else(|| skip(&format!("{IMAGES} names no image for {name}")))
+    given.unwrap_or_else(|| skip(&format!("{IMAGES} lists no image for {name}")))
 }
 
 /// Returns the value of a variable, or skips the test.

@@ -1,6 +1,6 @@
-"""submit.py HOST:PORT TOKEN_FILE OPERATION: submits by TLS with a token, as a program in Python does, and prints the answer.
+"""submit.py HOST:PORT TOKEN_FILE OPERATION: submits by TLS with a token, as an application in Python does, and prints the answer.
 
-The authority is on stdin. TOKEN_FILE may be "-": then no token is sent.
+The CA is on stdin. TOKEN_FILE may be "-": then no token is sent.
 """
 
 import sys

@@ -19,7 +19,7 @@ pub struct Toolbox<'a> {
 }
 
 impl<'a> Toolbox<'a> {
-    /// Starts the pod, on a certain machine if `machine` is given, and waits until it is ready.
+    /// Starts the pod, on a certain Kubernetes node if `machine` is given, and waits until it is ready.
     ///
     /// # Panics
     /// When it does not start.

@@ -16,7 +16,7 @@ fn the_chart_has_the_crd_of_the_operator() {
     );
 }
 
-/// Images and charts are versioned together with the programs.
+/// Images and charts are versioned together with the binaries.
 #[test_support::test]
 fn all_files_have_the_same_version() {
     let read = |path: &str| fs::read_to_string(root().join(path)).unwrap();

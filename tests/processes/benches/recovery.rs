@@ -37,7 +37,6 @@ struct Arguments {
     bench: bool,
 }
 
-/// The durations of a start.
 #[derive(Debug, Clone, Copy)]
 struct Start {
     /// Until all files are read, without a node.

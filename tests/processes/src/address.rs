@@ -4,7 +4,7 @@ use raftlog_client::Endpoint;
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// A port on localhost, or an address on another machine.
+/// A port on localhost, or an address on another host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Address(SocketAddr);
 

@@ -1,5 +1,5 @@
-//! Builds the programs under test once per test run, with the cargo that runs the tests. `RAFT_TEST_PROGRAMS` names a
-//! directory with programs to use instead.
+//! Builds the binaries under test once per test run, with the cargo that runs the tests. `RAFT_TEST_PROGRAMS` points to a
+//! directory with binaries to use instead.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -8,10 +8,10 @@ use std::sync::OnceLock;
 
 use test_support::cargo;
 
-/// Returns the path of a program, such as `raft-node`, `raft-replicator` or `raftctl`.
+/// Returns the path of a binary, such as `raft-node`, `raft-replicator` or `raftctl`.
 ///
 /// # Panics
-/// When the build fails or makes no such program.
+/// When the build fails or makes no such binary.
 pub fn path(name: &str) -> &'static Path {
     static BUILT: OnceLock<BTreeMap<String, PathBuf>> = OnceLock::new();
     let built = BUILT.get_or_init(|| {
@@ -20,14 +20,14 @@ pub fn path(name: &str) -> &'static Path {
     });
     built
         .get(name)
-        .unwrap_or_else(|| panic!("the workspace builds no program {name}: it builds {built:?}"))
+        .unwrap_or_else(|| panic!("the workspace builds no binary {name}: it builds {built:?}"))
 }
 
 fn in_directory(directory: &Path) -> BTreeMap<String, PathBuf> {
     let entries = workspace()
         .join(directory)
         .read_dir()
-        .expect("RAFT_TEST_PROGRAMS names a directory");
+        .expect("RAFT_TEST_PROGRAMS points to a directory");
     entries
         .flatten()
         .map(|entry| (entry.file_name().display().to_string(), entry.path()))

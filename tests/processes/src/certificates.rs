@@ -1,4 +1,4 @@
-//! CAs and certificates in files, for programs that a test starts.
+//! CAs and certificates in files, for processes that a test starts.
 
 use raftlog_tls::ca::{Authority, Purpose};
 use raftlog_tls::{Client, authorities, key_pair};
@@ -17,7 +17,7 @@ pub struct Certificates {
 }
 
 impl Certificates {
-    /// Creates them in a new directory, for members on this machine.
+    /// Creates them in a new directory, for members on this host.
     ///
     /// # Panics
     /// When they cannot be created.
@@ -60,7 +60,7 @@ impl Certificates {
     pub fn issue_for_members_at(&self, at: SystemTime) {
         let pair = self.peers.issue("members", &self.names, Purpose::Member, at);
         let pair = pair.expect("a certificate");
-        // Programs read both again, in between as well.
+        // Processes read both again, in between as well.
         self.write("peer.crt", &pair.certificate);
         self.write("peer.key", &pair.key);
     }

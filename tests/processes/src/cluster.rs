@@ -40,18 +40,18 @@ pub struct Options {
     pub replicator_flags: Vec<String>,
     /// Directories for the data of a node and its replicator, by node number, if they are not in the cluster's directory.
     pub volumes: BTreeMap<u32, PathBuf>,
-    /// Machines of nodes and their replicators, by node number.
+    /// Hosts of nodes and their replicators, by node number.
     pub hosts: BTreeMap<u32, Host>,
 }
 
-/// A machine, which is a set of namespaces of this kernel.
+/// A host, which is a set of namespaces of this kernel.
 #[derive(Debug, Clone)]
 pub struct Host {
     /// Address for clients.
     pub address: Ipv4Addr,
     /// Address for its peers.
     pub peer_address: Ipv4Addr,
-    /// The command that runs a program on the machine.
+    /// The command that runs a process on the host.
     pub launcher: Vec<String>,
 }
 
@@ -100,7 +100,7 @@ impl Options {
     }
 }
 
-/// A program that can be started again with the same flags, ports and data.
+/// A process that can be started again with the same flags, ports and data.
 #[derive(Debug)]
 pub struct Program {
     name: String,
@@ -119,16 +119,16 @@ pub struct Cluster {
     nodes: BTreeMap<u32, Program>,
     replicators: BTreeMap<u32, Program>,
     ports: Ports,
-    /// Still reserved, because the programs may look for each other there.
+    /// Still reserved, because the processes may look for each other there.
     earlier_ports: Vec<Ports>,
     options: Options,
-    // Dropped after the programs that write into it.
+    // Dropped after the processes that write into it.
     directory: TempDir,
     _turn: SemaphorePermit<'static>,
 }
 
 impl Program {
-    /// Prepares a program, which gets its data directory with `--data-dir`.
+    /// Prepares a process, which gets its data directory with `--data-dir`.
     pub fn new(name: String, binary: &'static str, directory: PathBuf, mut arguments: Vec<String>) -> Self {
         arguments.extend(["--data-dir".into(), directory.display().to_string()]);
         Self {
@@ -142,7 +142,7 @@ impl Program {
         }
     }
 
-    /// Prepares any program: `launcher` runs `binary`, and passes the data directory to it.
+    /// Prepares a process of any binary: `launcher` runs `binary`, and passes the data directory to it.
     pub fn launched(name: String, launcher: Vec<String>, binary: PathBuf, directory: PathBuf) -> Self {
         Self {
             name,
@@ -160,20 +160,20 @@ impl Program {
         binaries::path(binary).clone_into(&mut self.binary);
     }
 
-    /// Runs the program on a machine.
+    /// Runs the process on a host.
     #[must_use]
     pub fn on(mut self, host: Option<&Host>) -> Self {
         self.launcher = host.map(|host| host.launcher.clone()).unwrap_or_default();
         self
     }
 
-    /// Starts the program.
+    /// Starts the process.
     pub fn start(&mut self) {
         assert!(!self.is_running(), "{} runs already", self.name);
         self.spawn();
     }
 
-    /// Sends SIGTERM, and starts the program again before it has ended. Returns the exit status of the first process.
+    /// Sends SIGTERM, and starts the process again before it has ended. Returns the exit status of the first process.
     pub async fn restart_before_its_end(&mut self) -> ExitStatus {
         self.process().signal(Signal::TERM);
         self.spawn();
@@ -190,22 +190,22 @@ impl Program {
             .push(Process::spawn(&self.name, Path::new(program), arguments));
     }
 
-    /// Starts the program with a stdout that is never read: `PROGRAM | sleep`.
+    /// Starts the process with a stdout that is never read: `PROGRAM | sleep`.
     pub fn start_with_blocked_stdout(&mut self) {
         self.start_in_shell(r#""$@" | sleep 3600"#);
     }
 
-    /// Starts the program without its stdout: `PROGRAM > /dev/null`.
+    /// Starts the process without its stdout: `PROGRAM > /dev/null`.
     pub fn start_without_stdout(&mut self) {
         self.start_in_shell(r#"exec "$@" > /dev/null"#);
     }
 
-    /// Starts the program with its stdout appended to a file: `PROGRAM >> FILE`.
+    /// Starts the process with its stdout appended to a file: `PROGRAM >> FILE`.
     pub fn start_logging_to(&mut self, file: &Path) {
         self.start_in_shell(&format!(r#"exec "$@" >> {}"#, file.display()));
     }
 
-    /// Starts the program in a shell script, which runs it as `"$@"`.
+    /// Starts the process in a shell script, which runs it as `"$@"`.
     fn start_in_shell(&mut self, script: &str) {
         assert!(!self.is_running(), "{} runs already", self.name);
         let mut arguments = vec!["-c".to_owned(), script.to_owned(), "sh".into()];
@@ -225,7 +225,7 @@ impl Program {
             .unwrap_or_else(|| panic!("{} was never started", self.name))
     }
 
-    /// Whether the program was started and has not ended.
+    /// Whether the process was started and has not ended.
     pub fn is_running(&mut self) -> bool {
         self.runs.last_mut().is_some_and(Process::is_running)
     }
@@ -287,7 +287,7 @@ impl Program {
             self.name
         );
         match fs::remove_dir_all(directory) {
-            // The program was killed before it created the directory.
+            // The process was killed before it created the directory.
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             removed => removed.expect("a data directory can be removed"),
         }
@@ -364,7 +364,7 @@ impl Cluster {
         node
     }
 
-    /// Starts all programs that do not run.
+    /// Starts all processes that do not run.
     pub fn start_all(&mut self) {
         for program in self.replicators.values_mut().chain(self.nodes.values_mut()) {
             if !program.is_running() {
@@ -373,14 +373,14 @@ impl Cluster {
         }
     }
 
-    /// Starts all programs without their stdout, which could need too much memory in the test.
+    /// Starts all processes without their stdout, which could need too much memory in the test.
     pub fn start_all_without_stdout(&mut self) {
         for program in self.replicators.values_mut().chain(self.nodes.values_mut()) {
             program.start_without_stdout();
         }
     }
 
-    /// Changes all ports from the next start on, as if each program had moved to another machine with its data.
+    /// Changes all ports from the next start on, as if each process had moved to another host with its data.
     pub fn move_to_new_ports(&mut self) {
         let (before, after) = (std::mem::replace(&mut self.ports, Ports::claim()), &self.ports);
         let moved = |argument: &str| {
@@ -397,7 +397,7 @@ impl Cluster {
         self.earlier_ports.push(before);
     }
 
-    /// Kills all programs at the same time.
+    /// Kills all processes at the same time.
     pub async fn kill_all(&mut self) {
         let programs = self.nodes.values_mut().chain(self.replicators.values_mut());
         kill_together(programs.collect()).await;
@@ -808,7 +808,7 @@ impl Cluster {
     }
 }
 
-/// Kills several programs at the same time, and waits until all have ended.
+/// Kills several processes at the same time, and waits until all have ended.
 pub async fn kill_together(mut programs: Vec<&mut Program>) {
     for program in &mut programs {
         program.process().kill_group();
@@ -818,7 +818,7 @@ pub async fn kill_together(mut programs: Vec<&mut Program>) {
     }
 }
 
-/// The programs of several nodes.
+/// The processes of several nodes.
 pub(crate) fn select<'a>(
     programs: &'a mut BTreeMap<u32, Program>,
     nodes: &BTreeSet<u32>,
@@ -878,7 +878,7 @@ fn reached_by_peers(host: Option<&Host>, port: u16) -> String {
     format!("{address}:{port}")
 }
 
-/// On a separate machine, which only tests can reach, programs listen on all interfaces.
+/// On a separate host, which only tests can reach, processes listen on all interfaces.
 fn listen(host: Option<&Host>, port: u16) -> String {
     let address = host.map_or(Ipv4Addr::LOCALHOST, |_| Ipv4Addr::UNSPECIFIED);
     format!("{address}:{port}")

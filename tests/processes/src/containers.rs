@@ -10,10 +10,9 @@ use std::process::{Command, Stdio};
 use tempfile::TempDir;
 use test_support::requirements;
 
-/// Names the base image, if it is not that of the Dockerfile.
+/// The variable with the base image, if it is not that of the Dockerfile.
 pub const BASE_IMAGE: &str = "RAFT_TEST_BASE_IMAGE";
 
-/// The base image in the Dockerfile.
 const DEFAULT_BASE_IMAGE: &str = "gcr.io/distroless/cc-debian12:nonroot";
 
 /// A containerd with data, state and socket in a temporary directory.
@@ -80,7 +79,7 @@ impl Containerd {
         this
     }
 
-    /// Builds a target of `deploy/Dockerfile` from the programs under test, without compiling them again, and imports
+    /// Builds a target of `deploy/Dockerfile` from the binaries under test, without compiling them again, and imports
     /// the image. Returns its name and its configuration.
     pub async fn build(&mut self, target: &str) -> (String, serde_json::Value) {
         let image = format!("localhost/{target}:test-{}", std::process::id());
@@ -239,7 +238,7 @@ fn place_programs(stage: &Path) {
     for program in ["raft-replicator", "raftctl"] {
         let (from, to) = (binaries::path(program), stage.join(program));
         if !to.exists() {
-            fs::copy(from, to).expect("programs can be copied");
+            fs::copy(from, to).expect("binaries can be copied");
         }
     }
 }

@@ -1,13 +1,13 @@
-//! Helpers for the tests in `tests/`. They start the real programs on localhost with real data directories, kill and pause
+//! Helpers for the tests in `tests/`. They start the real binaries on localhost with real data directories, kill and pause
 //! them, and check the acknowledgements of clients against the log of every replicator.
 //!
-//! - [`binaries`] builds the programs once per test run. [`process`] runs a program and captures its output. [`reaper`]
+//! - [`binaries`] builds the binaries once per test run. [`process`] runs a process and captures its output. [`reaper`]
 //!   kills remaining processes after a killed test run. [`cluster`] runs nodes and replicators together.
-//! - [`network`] gives every pod a separate machine on a network that can be cut ([`links`]) and delayed ([`relay`]).
+//! - [`network`] gives every pod a separate host on a network that can be cut ([`links`]) and delayed ([`relay`]).
 //! - [`containers`] builds images and runs them. [`volume`] mounts disks that can be filled and frozen.
 //! - [`s3`] runs a real S3 server.
 //! - [`streams`] submits as fast as possible, for the measurements in `benches/`.
-//! - [`machines`] runs state machines beside replicators: [`key_value`] stores and [`ledger`]s, each with clients and a
+//! - [`machines`] runs state machines next to replicators: [`key_value`] stores and [`ledger`]s, each with clients and a
 //!   checker.
 //! - [`load`] submits in sessions and records every acknowledgement, and [`readers`] reads. [`history`],
 //!   [`linearizability`] and [`executed_lines`] are the checkers. They are pure functions with their own tests, because

@@ -1,4 +1,4 @@
-//! State machines, which run beside each replicator and apply its operations.
+//! State machines, which run next to each replicator and apply its operations.
 
 use crate::binaries;
 use crate::cluster::{self, Options, Program};
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use tempfile::TempDir;
 
-/// The program of the state machines.
+/// The binary of the state machines.
 #[derive(Debug)]
 pub enum Kind {
     /// The key-value store in Rust.
@@ -20,7 +20,7 @@ pub enum Kind {
 #[derive(Debug)]
 pub struct Machines {
     programs: BTreeMap<u32, Program>,
-    // Files that the programs need while they run.
+    // Files that the processes need while they run.
     _kind: Kind,
     _directory: TempDir,
 }

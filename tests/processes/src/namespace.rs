@@ -80,7 +80,7 @@ impl Namespace {
         format!("/proc/{}/root", self.holder()).into()
     }
 
-    /// The command that runs a program in the namespaces.
+    /// The launcher that runs a command in the namespaces.
     pub fn launcher(&self) -> Vec<String> {
         let holder = self.holder().to_string();
         ["nsenter", "--target", &holder, "--net", "--mount"]
@@ -105,7 +105,7 @@ impl Namespace {
     /// When the command fails, with its stderr.
     pub fn run(&self, command: &[&str], stdin: &str) -> Result<String, String> {
         let launcher = self.launcher();
-        let (nsenter, flags) = launcher.split_first().expect("it names a program");
+        let (nsenter, flags) = launcher.split_first().expect("it begins with a command");
         let told = |why: String| format!("{}: {why}", command.join(" "));
         let mut child = Command::new(nsenter)
             .args(flags)

@@ -1,4 +1,4 @@
-//! Simulates a separate machine for each pod: namespaces with their own disk, connected to a bridge in another
+//! Simulates a separate host for each pod: namespaces with their own disk, connected to a bridge in another
 //! namespace. There, tests can cut links, and lose and delay data between pods. Other processes do not see any of it,
 //! and it ends with the test.
 //!
@@ -17,7 +17,6 @@ use tempfile::TempDir;
 use test_support::requirements;
 use tokio::runtime::{self, Runtime};
 
-/// Required tools.
 const TOOLS: [&str; 6] = [
     "unshare",
     "nsenter",
@@ -85,7 +84,7 @@ impl Network {
         self.relay = Some(relay.unwrap_or_else(|why| panic!("{why}")));
     }
 
-    /// The machines of all pods, by node number.
+    /// The hosts of all pods, by node number.
     pub fn hosts(&self) -> BTreeMap<u32, Host> {
         let host = |(&node, pod): (&u32, &Namespace)| {
             let host = Host {
@@ -98,7 +97,7 @@ impl Network {
         self.pods.iter().map(host).collect()
     }
 
-    /// The mount point of each machine's disk, as its pod sees it.
+    /// The mount point of each host's disk, as its pod sees it.
     pub fn disks(&self) -> BTreeMap<u32, PathBuf> {
         let place = |&node: &u32| (node, disk(self.directory.path(), node));
         self.pods.keys().map(place).collect()

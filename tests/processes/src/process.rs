@@ -1,4 +1,4 @@
-//! Runs a program, captures its output, and sends it signals.
+//! Starts a process, captures its output, and sends it signals.
 
 use crate::reaper::Registration;
 use crate::wait::{PATIENCE, eventually};
@@ -42,7 +42,7 @@ struct Output {
 struct Stream {
     /// Whole lines, without their newlines.
     lines: Vec<String>,
-    /// Bytes after the last newline: a killed program may leave a torn line.
+    /// Bytes after the last newline: a killed process may leave a torn line.
     torn: String,
 }
 
@@ -125,7 +125,7 @@ impl Process {
     }
 
     /// Sends a signal, unless the process has ended. After SIGSTOP, waits until all threads have stopped. On a busy
-    /// machine, some of them continue for a moment.
+    /// host, some of them continue for a moment.
     ///
     /// # Panics
     /// When it does not stop within [`PATIENCE`].
@@ -246,7 +246,7 @@ fn is_heartbeat(line: &str) -> bool {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // If the program left child processes, they keep its output open, and the group still exists. Otherwise the ID
+        // If the process left child processes, they keep its output open, and the group still exists. Otherwise the ID
         // of an ended process may already belong to another process.
         let left_behind = self.readers.iter().any(|reader| !reader.is_finished());
         if self.is_running() || left_behind {
@@ -323,7 +323,7 @@ fn lock(stream: &Mutex<Stream>) -> MutexGuard<'_, Stream> {
     stream.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The outcome of a program that has ended.
+/// The outcome of a process that has ended.
 #[derive(Debug)]
 pub struct Finished {
     /// Exit code.
@@ -404,7 +404,7 @@ pub async fn run_with<A: AsRef<OsStr>>(
     let mut input = child.stdin.take().expect("stdin is piped");
     let stdin = stdin.to_vec();
     let writer = tokio::spawn(async move {
-        // A program that rejects its flags does not read its input.
+        // A process that rejects its flags does not read its input.
         let _ = input.write_all(&stdin).await;
     });
     let output = timeout(PATIENCE, child.wait_with_output()).await;

@@ -22,7 +22,6 @@ use tonic::transport::Channel;
 
 /// A read starts at most this far below the highest index so far. Tests need the end of the log, not all of it.
 const LOOK_BACK: u64 = 64;
-/// Timeout of a complete read.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Running readers.

@@ -14,7 +14,6 @@ pub(crate) fn micros_since(began: Instant) -> u64 {
 /// An event with its duration and its place in the log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Span<T> {
-    /// The event.
     pub(crate) event: T,
     /// When it began, in microseconds; `None` if earlier events do not restrict its place.
     pub(crate) began: Option<u64>,

@@ -13,11 +13,10 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Size of a chunk.
 const CHUNK_BYTES: usize = 16 << 10;
 /// The highest number of chunks in transit, in each direction of a connection.
 const CHUNKS_MAX: usize = 256;
-/// Connect timeout, which is similar to that of the programs.
+/// Connect timeout, which is similar to that of the processes.
 const CONNECT_MAX: Duration = Duration::from_secs(5);
 
 /// The listeners and their connections, which are closed when this is dropped.

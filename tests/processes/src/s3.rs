@@ -12,7 +12,7 @@ use crate::http;
 use crate::process::{self, Finished, Process};
 use crate::wait::eventually;
 
-/// The program, from the Go module `github.com/versity/versitygw`.
+/// The binary, from the Go module `github.com/versity/versitygw`.
 const PROGRAM: &str = "versitygw";
 /// The bucket that exists at the start.
 pub const BUCKET: &str = "backups";

@@ -121,7 +121,7 @@ impl Volume {
     }
 }
 
-/// Runs a program, and waits for its end.
+/// Runs a command, and waits for its end.
 fn run(program: &str, arguments: &[&str]) -> Result<(), String> {
     let ended = Command::new(program).args(arguments).output();
     let ended = ended.map_err(|error| format!("cannot run {program}: {error}"))?;

@@ -1,4 +1,4 @@
-//! Measures how much time leases save. Two clusters run on the same machines, with some milliseconds between nodes. One
+//! Measures how much time leases save. Two clusters run on the same hosts, with some milliseconds between nodes. One
 //! cluster reads with leases, and the other asks a majority for every read. Queries alternate between them.
 //!
 //! This is a separate test binary, because its threads are in another network namespace.
@@ -71,7 +71,7 @@ impl Times {
 
 #[test_support::test]
 fn a_lease_saves_a_round_trip() {
-    // Builds the programs before this thread leaves the machine's network.
+    // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
     let network = Network::make(NODES, DISK_MEBIBYTES);
     network::runtime().block_on(measure(network));

@@ -1,8 +1,8 @@
-//! Runs cargo from a test or another program that cargo started.
+//! Runs cargo from a test or another process that cargo started.
 
 use std::process::Command;
 
-/// The cargo that runs this program, as it is started from a terminal.
+/// The cargo that runs this process, as it is started from a terminal.
 pub fn command() -> Command {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     forget_package(&mut cargo);

@@ -14,7 +14,7 @@ groups:
           summary: Cluster {{ $labels.raftcluster }} has no leader
           description: >-
             No node of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} hears from a leader, so
-            it accepts no operations. Run raftctl explain, which names the missing nodes, and start them.
+            it accepts no operations. Run raftctl explain, which lists the missing nodes, and start them.
           runbook_url: docs/runbooks.md#raftnoleader
 
       - alert: RaftNodesDown
@@ -41,7 +41,7 @@ groups:
           summary: Cluster {{ $labels.raftcluster }} cannot reach {{ $value }} of its members
           description: >-
             {{ $value }} members of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} have not been
-            reachable for 10 minutes. Run raftctl health, which names them, and start them or repair their network.
+            reachable for 10 minutes. Run raftctl health, which lists them, and start them or repair their network.
           runbook_url: docs/runbooks.md#raftmemberdown
 
       # Only the leader has a series for each follower. With F followers, (F + 1) / 2 - 1 of them may fail, rounded up.
@@ -58,7 +58,7 @@ groups:
           summary: Cluster {{ $labels.raftcluster }} stops if another member fails
           description: >-
             So many members of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} are unreachable
-            that the remaining members are just a majority. Restart no other member. Run raftctl health, which names the unreachable
+            that the remaining members are just a majority. Restart no other member. Run raftctl health, which lists the unreachable
             members, and bring them back.
           runbook_url: docs/runbooks.md#raftquorumatrisk
 
@@ -89,7 +89,7 @@ groups:
           description: >-
             Node {{ or $labels.pod $labels.instance }} of cluster
             {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} needs more than half a second for 1 % of its
-            writes, or its disk completes none. Look for other programs that use the disk, or give the node a faster volume.
+            writes, or its disk completes none. Look for other processes that use the disk, or give the node a faster volume.
           runbook_url: docs/runbooks.md#raftdiskslow
 
       # The mean number of operations that wait, divided by the number committed per second, is the mean time that each waits.
@@ -124,7 +124,7 @@ groups:
           summary: Cluster {{ $labels.raftcluster }} has no room for operations
           description: >-
             The leader of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} refuses operations,
-            because disks are full or the log cannot be compacted. Run raftctl health, which names the nodes and the reason.
+            because disks are full or the log cannot be compacted. Run raftctl health, which reports the nodes and the reason.
           runbook_url: docs/runbooks.md#raftsubmissionsrefused
 
       - alert: RaftDiskFull
@@ -138,7 +138,7 @@ groups:
           description: >-
             {{ or $labels.pod $labels.instance }} of cluster
             {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} cannot store operations. Enlarge its volume,
-            or delete files of other programs there.
+            or delete files of other processes there.
           runbook_url: docs/runbooks.md#raftdiskfull
 
       - alert: RaftDiskNearlyFull
@@ -154,7 +154,7 @@ groups:
           description: >-
             Only {{ $value | humanizePercentage }} of the disk of {{ or $labels.pod $labels.instance }}, a node of cluster
             {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, is free. Enlarge its volume, or delete files
-            of other programs there.
+            of other processes there.
           runbook_url: docs/runbooks.md#raftdisknearlyfull
 
       - alert: RaftSnapshotsFailing
@@ -167,7 +167,7 @@ groups:
           description: >-
             Node {{ or $labels.pod $labels.instance }} of cluster
             {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} cannot copy or store the state of its
-            executor, so its log grows until it is full. /readyz of the node names the reason.
+            executor, so its log grows until it is full. /readyz of the node reports the reason.
           runbook_url: docs/runbooks.md#raftsnapshotsfailing
 
       - alert: RaftReplicatorDisconnected
@@ -180,7 +180,7 @@ groups:
           description: >-
             The replicator of node {{ or $labels.pod $labels.instance }} of cluster
             {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} is not connected, so the node is not ready
-            and nothing is executed beside it. Look at the replicator's state and log.
+            and nothing is executed for it. Look at the replicator's state and log.
           runbook_url: docs/runbooks.md#raftreplicatordisconnected
 
       - alert: RaftExecutionStopped
@@ -200,7 +200,7 @@ groups:
           description: >-
             Operations wait at replicator {{ or $labels.pod $labels.instance }} of cluster
             {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, and it has executed none for 5 minutes. Its
-            /status names the operation and the error of the executor.
+            /status reports the operation and the error of the executor.
           runbook_url: docs/runbooks.md#raftexecutionstopped
 
       # More than a minute behind, at the speed at which it executes.
@@ -249,7 +249,7 @@ groups:
           description: >-
             {{ or $labels.pod $labels.instance }} of cluster
             {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} still uses the previous certificates, keys
-            and access rules. Its log names the file and the error.
+            and access rules. Its log reports the file and the error.
           runbook_url: docs/runbooks.md#raftcertificatenotloaded
 
       - alert: RaftConnectionsRefused

@@ -46,7 +46,7 @@ groups:
           summary: State machines of RaftCluster {{ $labels.namespace }}/{{ $labels.raftcluster }} differ
           description: >-
             State machines of RaftCluster {{ $labels.raftcluster }} in namespace {{ $labels.namespace }} gave different results for the same
-            operation, so reads depend on the member that answers. Condition StateDiverged names the operation and the pods in the
+            operation, so reads depend on the member that answers. Condition StateDiverged reports the operation and the pods in the
             minority. Replace those.
           runbook_url: docs/runbooks.md#raftstatediverged
 
@@ -63,7 +63,7 @@ groups:
           description: >-
             {{ with $labels.step }}Step {{ . }} of the operator has failed for 20 minutes with reason {{ $labels.reason }}.{{ else }}The
             operator has not been able to watch objects of kind {{ $labels.kind }} for 20 minutes, and changes no cluster.{{ end }} Its log
-            names the object and the error. Missing permissions are the usual cause.
+            reports the object and the error. Missing RBAC permissions are the usual cause.
           runbook_url: docs/runbooks.md#raftoperatorfailing
 
       - alert: RaftOperatorDown
@@ -75,5 +75,5 @@ groups:
           summary: No operator manages RaftClusters
           description: >-
             Clusters continue to serve, but are not repaired, scaled or upgraded. Look at the pods of the operator's Deployment, their log,
-            and the Lease raft-operator beside it.
+            and the Lease raft-operator in its namespace.
           runbook_url: docs/runbooks.md#raftoperatordown

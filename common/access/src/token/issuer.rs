@@ -66,7 +66,7 @@ impl Issuer {
             return Err(invalid("it is longer than 16 KiB"));
         }
         let header = decode_header(token).map_err(|_| invalid("it is not a JSON Web Token"))?;
-        let id = header.kid.ok_or_else(|| invalid("it names no signing key"))?;
+        let id = header.kid.ok_or_else(|| invalid("it specifies no signing key"))?;
         let (algorithm, key) = self.keys.get(&id).ok_or(Failure::UnknownKey)?;
         let mut validation = Validation::new(*algorithm);
         validation.set_issuer(&[&self.name]);
@@ -84,7 +84,7 @@ impl Issuer {
             .nbf
             .is_some_and(|from| from > now.saturating_add(LEEWAY_SECONDS))
         {
-            return Err(invalid("it is not valid yet: check the clocks of both machines"));
+            return Err(invalid("it is not valid yet: check the clocks of both hosts"));
         }
         let account = claims
             .sub

@@ -126,7 +126,7 @@ impl KeySource {
     }
 }
 
-/// Replaces the file whole, also if the machine crashes.
+/// Replaces the file whole, also if the host crashes.
 fn store(path: &Path, published: &Published) -> std::io::Result<()> {
     let new = path.with_extension("new");
     let mut file = File::create(&new)?;

@@ -37,7 +37,7 @@ pub use secured::Channel;
 use secured::PortSecurity;
 use slots::{Accepted, Id, Slots};
 
-/// Each port may use this fraction (1/4) of the file descriptors. A program has at most three ports, which leaves a quarter for its own
+/// Each port may use this fraction (1/4) of the file descriptors. A process has at most three ports, which leaves a quarter for its own
 /// connections and files.
 const PORTS_SHARE: u64 = 4;
 /// Maximum number of connections of a port, even if the system allows more: connections take memory as well.
@@ -79,7 +79,7 @@ struct Name {
 
 type Numbers = Family<Name, Gauge<u64, AtomicU64>>;
 
-/// The limit on the connections of each port of a program, and their metrics.
+/// The limit on the connections of each port of a process, and their metrics.
 #[derive(Debug, Clone)]
 pub struct Connections {
     max: usize,

@@ -84,7 +84,6 @@ impl Secured {
         Channel::Tls(presented)
     }
 
-    /// Closes the connection.
     pub(super) fn close(&self) {
         self.closing.cancel();
     }

@@ -1,7 +1,7 @@
 //! gRPC connections by host name. They also work while names cannot be resolved: [`Names`] remembers the last addresses of each name,
 //! for as long as the process runs.
 //!
-//! A remembered address may belong to another machine by now. So callers check that the right server answers.
+//! A remembered address may belong to another host by now. So callers check that the right server answers.
 
 mod cache;
 

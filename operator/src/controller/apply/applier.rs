@@ -130,7 +130,7 @@ impl Applier {
                 let parameters = DeleteParams::default();
                 let deleted = self.delete::<PersistentVolumeClaim>(claim, claim_uid, target, parameters);
                 match deleted.await {
-                    // An earlier attempt deleted only the claim.
+                    // An earlier attempt deleted only the PVC.
                     Err(error) if error.code() == Some(404) => {}
                     deleted => deleted.map_err(failed)?,
                 }
@@ -263,8 +263,9 @@ impl Applier {
         Ok(())
     }
 
-    /// Whether the PodDisruptionBudget already counts the pod as evicted. The API server first charges the budget and then deletes the pod. If
-    /// the operator ends in between, the request is cancelled, and the budget refuses every eviction for two minutes, even of the same pod.
+    /// Whether the PodDisruptionBudget already counts the pod as evicted. The API server first charges the budget and then deletes the pod.
+    /// If the operator ends in between, the request is cancelled, and the budget refuses every eviction for two minutes, even of the same
+    /// pod.
     async fn is_eviction_admitted(&self, pod: &str) -> Result<bool, CallError> {
         let (cluster, _ordinal) = pod.rsplit_once('-').unwrap_or_default();
         let api: Api<PodDisruptionBudget> = Api::namespaced(self.client.clone(), &self.namespace);
@@ -279,7 +280,6 @@ pub(super) fn forced_apply() -> PatchParams {
     PatchParams::apply(MANAGER).force()
 }
 
-/// Parameters of a merge patch.
 pub(super) fn merge() -> PatchParams {
     PatchParams {
         field_manager: Some(MANAGER.into()),

@@ -44,7 +44,8 @@ pub struct Circumstances<'a> {
     pub facts: Inputs,
 }
 
-/// The contents of spec and published objects, and the reports of nodes. While they are the same, certificates are checked only now and then.
+/// The contents of spec and published objects, and the reports of nodes. While they are the same, certificates are checked only now and
+/// then.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inputs {
     /// The generation of the spec.
@@ -62,7 +63,7 @@ pub struct Inputs {
 }
 
 impl Circumstances<'_> {
-    /// Without TLS between nodes, none depends on the CA of another.
+    /// Without mTLS between nodes, none depends on the CA of another.
     fn nodes_confirm(&self, confirms: impl Fn(&Reported) -> bool, since: Seconds) -> bool {
         let waited = self.now.saturating_sub(since);
         self.facts.mode == Some(Mode::Off) || suffices(&self.facts.members, confirms, waited)
@@ -75,7 +76,8 @@ impl Circumstances<'_> {
             let trusts = |fingerprint: &String| Some(fingerprint) == own.as_ref();
             self.nodes_confirm(|tls| tls.trusts.iter().any(trusts), next.issued())
         };
-        // Nodes report the first expiry of their certificates. That for clients is never older than that for peers, unless it is the user's.
+        // Nodes report the first expiry of their certificates. That for clients is never older than that for peers, unless it is the
+        // user's.
         let use_it = |certificate: &Certified| {
             self.nodes_confirm(
                 |tls| tls.expires == Some(certificate.expires()),
@@ -424,7 +426,7 @@ fn client(cluster: &RaftCluster, peers: &CertificateSet, trusted: &[String]) -> 
 
 fn failed(verb: &str, name: &str, source: CallError) -> StepError {
     let permission = match source.code() {
-        Some(403) => " (the operator's chart grants this permission with tls.enabled: true)",
+        Some(403) => " (the operator's chart grants this RBAC permission with tls.enabled: true)",
         _ => "",
     };
     StepError::Call {

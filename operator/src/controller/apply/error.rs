@@ -26,7 +26,7 @@ pub enum StepError {
         /// Its kind and name.
         object: String,
     },
-    /// A StatefulSet would adopt a claim that may belong to something else.
+    /// A StatefulSet would adopt a PVC that may belong to something else.
     #[error(
         "PersistentVolumeClaim {claim} exists without the labels of this RaftCluster: if it holds data of this RaftCluster, run kubectl \
          label pvc {claim} {labels}; otherwise choose another name for the RaftCluster"

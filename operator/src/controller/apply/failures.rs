@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 
 /// The first pause between two attempts; it doubles with each further attempt.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
-/// The longest pause.
 const PAUSE_MAX: Duration = Duration::from_mins(5);
 /// The longest pause of calls to nodes: an election or the progress of a follower takes seconds.
 const PAUSE_MAX_NODES: Duration = Duration::from_secs(10);

@@ -78,7 +78,7 @@ impl Applier {
         }
     }
 
-    /// Fails if a claim's name is taken: a StatefulSet adopts every claim of its names, regardless of its
+    /// Fails if a PVC's name is taken: a StatefulSet adopts every PVC of its names, regardless of its
     /// origin.
     async fn check_claims(&self, resource: &Resource) -> Result<(), StepError> {
         let body = resource.body.as_ref();
@@ -87,7 +87,7 @@ impl Applier {
         for node in 1..=PODS_MAX {
             let name = names::claim(&resource.name, node);
             let claim = call(api.get_metadata_opt(&name)).await;
-            let claim = claim.map_err(|source| failed("look for the claims of", resource, source))?;
+            let claim = claim.map_err(|source| failed("look for the PVCs of", resource, source))?;
             let labels = claim.map(|claim| json!(claim.metadata.labels));
             if labels.is_some_and(|labels| !wanted.is_some_and(|wanted| drift::contains(&labels, wanted))) {
                 let wanted = wanted.and_then(Value::as_object).into_iter().flatten();
@@ -102,8 +102,8 @@ impl Applier {
         Ok(())
     }
 
-    /// Fails if the StatefulSet could not be created again after its deletion, or not with that size of new volumes. The API server checks a
-    /// StatefulSet of another name without storing it.
+    /// Fails if the StatefulSet could not be created again after its deletion, or not with that size of new volumes. The API server checks
+    /// a StatefulSet of another name without storing it.
     pub(super) async fn check_successor(&self, successor: &Resource, size: &str) -> Result<(), StepError> {
         let resized = || StepError::Resized {
             object: successor.to_string(),

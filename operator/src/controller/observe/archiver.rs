@@ -14,7 +14,6 @@ use crate::resources::names::ARCHIVE_PORT;
 
 /// Pause between two requests.
 const INTERVAL: Duration = Duration::from_secs(10);
-/// Timeout for a response.
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// After this time without updates, the archiver counts as new.
 const PAUSE_MAX: Duration = Duration::from_mins(1);

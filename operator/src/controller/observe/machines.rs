@@ -1,4 +1,4 @@
-//! Finds out whether the machine of a volume still exists and responds. Some volumes are on a machine's own disk and cannot move. The API
+//! Finds out whether the Kubernetes node of a volume still exists and responds. Some volumes are on a local disk and cannot move. The API
 //! server is asked rarely, and only about volumes of pods that do not run.
 
 use std::collections::BTreeMap;
@@ -15,17 +15,17 @@ use tokio::task::JoinSet;
 use crate::api::{CallError, call};
 use crate::text::excerpt;
 
-/// The label by which volumes name their machine.
+/// The label by which volumes select their Kubernetes node.
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// Between two equal questions.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Answers that are older are forgotten.
 const OUTDATED: Duration = Duration::from_mins(1);
-/// Machines in the list of usable machines.
+/// Maximum length of the list of usable Kubernetes nodes.
 const USABLE_MAX: u32 = 500;
 
-/// The machine of a volume that cannot move.
+/// The Kubernetes node of a volume that cannot move.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Machine {
     /// Kubernetes has no node with this hostname.
@@ -44,16 +44,16 @@ type Answer = Result<Option<Machine>, String>;
 pub struct Question {
     /// Their names.
     pub volumes: Vec<String>,
-    /// The labels of machines that new pods could use, if these machines matter.
+    /// The labels of Kubernetes nodes that new pods could use, if these matter.
     pub usable: Option<BTreeMap<String, String>>,
 }
 
 /// The answer of the API server.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Answers {
-    /// The machine of each volume.
+    /// The Kubernetes node of each volume.
     pub by_volume: BTreeMap<String, Answer>,
-    /// Names of machines that new pods could use.
+    /// Names of Kubernetes nodes that new pods could use.
     pub usable: Vec<String>,
 }
 
@@ -128,13 +128,13 @@ async fn ask(client: &Client, question: &Question) -> Answers {
         }
     }
     if let Some(labels) = &question.usable {
-        // Without an answer, no machine is known to be usable.
+        // Without an answer, no Kubernetes node is known to be usable.
         answers.usable = usable(client, labels).await.unwrap_or_default();
     }
     answers
 }
 
-/// Names of machines with these labels that a new pod could use.
+/// Names of Kubernetes nodes with these labels that a new pod could use.
 async fn usable(client: &Client, labels: &BTreeMap<String, String>) -> Result<Vec<String>, CallError> {
     let labels: Vec<String> = labels
         .iter()
@@ -177,7 +177,7 @@ async fn machine(client: &Client, volume: &str) -> Result<Option<Machine>, CallE
     Ok(Some(state(hostname, found.items.first())))
 }
 
-/// The hostname of the only machine that can use the volume, if there is only one. Volumes of a zone outlive its machines.
+/// The hostname of the only Kubernetes node that can use the volume, if there is only one. Volumes of a zone outlive its Kubernetes nodes.
 fn only_hostname(volume: &PersistentVolume) -> Option<&str> {
     let affinity = volume.spec.as_ref()?.node_affinity.as_ref()?;
     let [term] = affinity.required.as_ref()?.node_selector_terms.as_slice() else {

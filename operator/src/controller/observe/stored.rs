@@ -50,7 +50,7 @@ impl Refusal {
     /// The ConfigMap with the cluster's record cannot be parsed.
     pub fn record_corrupt(config_map: &str, error: &str) -> Self {
         Self {
-            reason: "RecordCorrupt",
+            reason: "RecordDamaged",
             message: format!(
                 "ConfigMap {config_map} is corrupt: {error}; restore it, or delete it if all nodes are formed"
             ),
@@ -96,7 +96,7 @@ fn parse(object: Value) -> Result<RaftCluster, Refusal> {
     serde_json::from_value(object).map_err(invalid)
 }
 
-/// A field of the spec, as `kubectl` names it.
+/// A field of the spec, as `kubectl` calls it.
 fn field_name(path: &Path<'_>) -> String {
     match path {
         Path::Root => "spec".to_owned(),

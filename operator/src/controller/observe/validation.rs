@@ -66,7 +66,7 @@ fn validate_archive(spec: &ArchiveSpec) -> Result<(), String> {
         .split('/')
         .any(|directory| directory == "." || directory == "..")
     {
-        return Err("spec.archive.url has a directory . or ..: remove it".into());
+        return Err("spec.archive.url has a path segment . or ..: remove it".into());
     }
     Ok(())
 }

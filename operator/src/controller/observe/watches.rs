@@ -29,7 +29,7 @@ pub const CANNOT_WATCH: &str = "CannotWatch";
 const RESPONSE_MAX: Duration = Duration::from_secs(15);
 /// The first pause between two attempts.
 const PAUSE_FIRST: Duration = Duration::from_secs(1);
-/// The longest pause. It is short, as users wait for the operator after they have restored a permission.
+/// The longest pause. It is short, as users wait for the operator after they have restored an RBAC permission.
 const PAUSE_LONGEST: Duration = Duration::from_secs(10);
 /// HTTP code of a list or watch whose version is too old. It starts again, which is normal.
 const EXPIRED: u16 = 410;
@@ -151,7 +151,7 @@ impl Watches {
             .all(|(_, health)| health.listed || health.is_down(now))
     }
 
-    /// Whether all watches work; the error names a watch that does not.
+    /// Whether all watches work; the error reports a watch that does not.
     pub fn check(&self, now: Instant) -> Result<(), String> {
         let by_subject = self.lock();
         let down = by_subject.iter().find(|(_, health)| health.is_down(now));

@@ -1,4 +1,4 @@
-//! Gives new claims the size of the spec. A StatefulSet's claim template is immutable: the StatefulSet is deleted without its pods, and
+//! Gives new PVCs the size of the spec. A StatefulSet's PVC template is immutable: the StatefulSet is deleted without its pods, and
 //! the new StatefulSet adopts them.
 
 use kube::ResourceExt as _;
@@ -10,7 +10,7 @@ use crate::controller::view::raft::Raft;
 use crate::quantity::bytes;
 use crate::resources::{Resource, pod};
 
-/// Replaces the StatefulSet if new claims would have another size than that of the spec. `revision` is that of the wanted template, which
+/// Replaces the StatefulSet if new PVCs would have another size than that of the spec. `revision` is that of the wanted template, which
 /// has to be the same without the StatefulSet: no pod restarts. `successor` is the new StatefulSet.
 pub(super) fn replace(
     revision: Option<&str>,
@@ -44,7 +44,7 @@ pub(super) fn replace(
     })
 }
 
-/// Whether claims of this size have the wanted size, as far as both can be compared.
+/// Whether PVCs of this size have the wanted size, as far as both can be compared.
 pub fn claims_have(size: Option<&str>, wanted: &str) -> bool {
     let sizes = size.and_then(bytes).zip(bytes(wanted));
     sizes.is_none_or(|(size, wanted)| size == wanted)

@@ -1,5 +1,5 @@
-//! Claims are annotated with their cluster, grow with the spec, and are deleted after their member has left. The StatefulSet deletes none:
-//! scaling it by hand would otherwise delete the data of voters. Claims inherit no labels of the RaftCluster: deployment tools may delete an
+//! PVCs are annotated with their cluster, grow with the spec, and are deleted after their member has left. The StatefulSet deletes none:
+//! scaling it by hand would otherwise delete the data of voters. PVCs inherit no labels of the RaftCluster: deployment tools may delete an
 //! object with their label that has no owner and that their source does not have.
 
 use super::Desired;
@@ -40,7 +40,7 @@ pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>
             steps.push(step);
             continue;
         }
-        // A claim without a volume cannot grow.
+        // A PVC without a volume cannot grow.
         let size = claim.size.as_deref().filter(|_| claim.is_bound()).and_then(bytes);
         if size
             .zip(bytes(wanted))
@@ -56,7 +56,7 @@ pub(super) fn claims(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>
     steps
 }
 
-/// Retains or deletes the claim of a removed member. A retained claim stays, even if the spec changes, until a pod uses it again.
+/// Retains or deletes the PVC of a removed member. A retained PVC stays, even if the spec changes, until a pod uses it again.
 fn after_removal(
     node: u32,
     claim: &ClaimView,
@@ -95,7 +95,7 @@ fn is_unused(
     };
     let of_this_cluster = match &claim.cluster_id {
         Some(id) => *id == hex(leader.cluster_id),
-        // A claim without a volume holds no data.
+        // A PVC without a volume holds no data.
         None => claim.pending,
     };
     let pods_gone = observed

@@ -52,7 +52,7 @@ pub(super) fn lost_data(observed: &Observed, replicas: u32) -> Option<Trouble> {
         .find_map(|claim| Some((claim, claim.cluster_id.as_ref()?)));
     let message = match (kept, &observed.last_status.cluster_id) {
         (Some((claim, id)), _) => format!(
-            "claim {} belongs to cluster {id}, and no node finds data of it: restore the volumes, or delete the claims and this \
+            "PVC {} belongs to cluster {id}, and no node finds data of it: restore the volumes, or delete the PVCs and this \
              RaftCluster and create it again without data",
             claim.name
         ),
@@ -113,7 +113,7 @@ pub(super) fn mixed_data(observed: &Observed, raft: &Raft<'_>) -> Option<Trouble
                 .collect();
             format!(
                 "cluster {} has a leader, and other pods hold data of other clusters: {}. To keep the cluster with the leader, delete \
-                 the claims of the other pods and then these pods: they join with empty volumes",
+                 the PVCs of the other pods and then these pods: they join with empty volumes",
                 hex(id),
                 others.join(", ")
             )

@@ -1,6 +1,6 @@
-//! Replaces members whose volumes were on machines that are lost, if the spec allows it: one at a time, and only while the others have a
-//! quorum and all data. Signals can be wrong, so the leader, the kubelet and the operator have to agree that the member is gone, during the
-//! whole time.
+//! Replaces members whose volumes were on Kubernetes nodes that are lost, if the spec allows it: one at a time, and only while the others
+//! have a quorum and all data. Signals can be wrong, so the leader, the kubelet and the operator have to agree that the member is gone,
+//! during the whole time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -12,7 +12,7 @@ use crate::controller::view::claim::{ClaimView, LostMachine};
 use crate::controller::view::pod::PodView;
 use crate::controller::view::raft::Raft;
 
-/// The shortest time, also for objects that were stored under another schema: a machine may restart.
+/// The shortest time, also for objects that were stored under another schema: a Kubernetes node may restart.
 const REPLACE_AFTER_MIN: Duration = Duration::from_mins(5);
 /// After a longer pause between two observations, the operator does not know how long a volume has been lost.
 const OBSERVED_EVERY: Duration = Duration::from_mins(1);
@@ -20,11 +20,11 @@ const OBSERVED_EVERY: Duration = Duration::from_mins(1);
 /// An unavailable volume that a pod waits for.
 #[derive(Debug, Clone, Copy)]
 pub struct LostVolume<'a> {
-    /// Its claim.
+    /// Its PVC.
     pub claim: &'a ClaimView,
     /// Its pod.
     pub pod: &'a PodView,
-    /// The machine that held it, if that is known.
+    /// The Kubernetes node that held it, if that is known.
     pub machine: Option<&'a LostMachine>,
     /// How long it has been lost, as Kubernetes reports it.
     pub seconds: i64,
@@ -92,7 +92,7 @@ fn has_quorum(raft: &Raft<'_>) -> bool {
     raft.leader.is_some_and(|(_, status)| status.ready)
 }
 
-/// Whether a usable machine runs no pod of the cluster. Otherwise a new member could share its machine, and its fate, with another member.
+/// Whether a usable Kubernetes node runs no pod of the cluster. Otherwise a new member could fail together with another member.
 pub fn has_free_machine(observed: &Observed) -> bool {
     let is_free = |machine: &String| {
         let mut pods = observed.pods.values();
@@ -131,7 +131,7 @@ pub(super) fn replace(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_
     }
     let LostVolume { claim, pod, .. } = volume;
     let machine = volume.machine.map_or_else(String::new, |machine| {
-        format!(", which was on the lost machine {}", machine.name)
+        format!(", which was on the lost Kubernetes node {}", machine.name)
     });
     Verdict::Do(Step::ReplaceVolume {
         claim: claim.name.clone(),
@@ -140,7 +140,7 @@ pub(super) fn replace(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_
         pod_uid: pod.uid.clone(),
         force: pod.machine.is_some(),
         why: format!(
-            "deleted claim {}{machine}, and pod {}: a new member takes its place",
+            "deleted PVC {}{machine}, and pod {}: a new member takes its place",
             claim.name, pod.name
         ),
     })

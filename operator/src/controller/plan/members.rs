@@ -37,7 +37,7 @@ pub(super) fn stray_trouble(desired: &Desired<'_>, observed: &Observed, raft: &R
     Some(Trouble {
         reason: "RemovedMember",
         message: format!(
-            "pod {} holds data of member {:016x}, which was removed from the cluster: delete claim {} and then the pod, and the node \
+            "pod {} holds data of member {:016x}, which was removed from the cluster: delete PVC {} and then the pod, and the node \
              joins with an empty volume",
             pod.name,
             status.member_id,

@@ -31,7 +31,7 @@ use crate::resources::{self, Resource, pod, record::Record};
 pub struct Desired<'a> {
     /// The RaftCluster.
     pub cluster: &'a RaftCluster,
-    /// The operator's images, for a RaftCluster that names none.
+    /// The operator's images, for a RaftCluster that specifies none.
     pub default_images: &'a Images,
     /// The other cluster that holds the turn to roll out for a new version of the operator, if any.
     pub rollout_of: Option<String>,
@@ -190,7 +190,7 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
         plan.waits = Some(awaited);
         return plan;
     }
-    // The size in a StatefulSet's claim template is immutable, see `claim_template`.
+    // The size in a StatefulSet's PVC template is immutable, see `claim_template`.
     let size = observed.stateful_set.as_ref().and_then(|set| set.size.as_deref());
     plan.objects.push(stateful_set(
         desired,
@@ -239,7 +239,7 @@ fn ignored_restart(observed: &Observed) -> String {
     recorded.or_else(present).unwrap_or_default()
 }
 
-/// The StatefulSet with the chosen template. `size` is that of new claims.
+/// The StatefulSet with the chosen template. `size` is that of new PVCs.
 fn stateful_set(
     desired: &Desired<'_>,
     template: &Value,

@@ -6,7 +6,7 @@ use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest};
 
 use crate::resources::Resource;
 
-/// One step. It can be repeated, and names the view that it was decided on by the UID of an object or the version of a configuration:
+/// One step. It can be repeated, and identifies the view that it was decided on by the UID of an object or the version of a configuration:
 /// a stale step is refused.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Step {
@@ -21,49 +21,49 @@ pub enum Step {
         /// The labels by which Services and the StatefulSet select it.
         selector: BTreeMap<String, String>,
     },
-    /// Annotate a claim with the cluster whose data it holds.
+    /// Annotate a PVC with the cluster whose data it holds.
     AnnotateClaim {
-        /// The claim's name.
+        /// The PVC's name.
         claim: String,
-        /// The claim's UID.
+        /// The PVC's UID.
         uid: String,
         /// 16 hex digits.
         cluster_id: String,
     },
-    /// Decide whether Kubernetes deletes a claim with the RaftCluster.
+    /// Decide whether Kubernetes deletes a PVC with the RaftCluster.
     OwnClaim {
-        /// The claim's name.
+        /// The PVC's name.
         claim: String,
-        /// The claim's UID.
+        /// The PVC's UID.
         uid: String,
         /// The owner to delete it with; none to retain it.
         owner: Option<serde_json::Value>,
     },
     /// Request a larger volume.
     GrowClaim {
-        /// The claim's name.
+        /// The PVC's name.
         claim: String,
-        /// The claim's UID.
+        /// The PVC's UID.
         uid: String,
         /// The new size.
         size: String,
     },
-    /// Delete the StatefulSet without its pods, so that it is created again with another claim template.
+    /// Delete the StatefulSet without its pods, so that it is created again with another PVC template.
     ReplaceStatefulSet {
         /// The StatefulSet's name.
         name: String,
         /// The StatefulSet's UID.
         uid: String,
-        /// The size of new claims.
+        /// The size of new PVCs.
         size: String,
         /// The new StatefulSet, which has to be possible before the deletion.
         successor: Resource,
     },
-    /// Delete the claim of a lost volume and then its pod, so that the StatefulSet creates both again.
+    /// Delete the PVC of a lost volume and then its pod, so that the StatefulSet creates both again.
     ReplaceVolume {
-        /// The claim's name.
+        /// The PVC's name.
         claim: String,
-        /// The claim's UID.
+        /// The PVC's UID.
         claim_uid: String,
         /// The pod's name.
         pod: String,
@@ -74,20 +74,20 @@ pub enum Step {
         /// Message of the Event.
         why: String,
     },
-    /// Annotate the claim of a removed member as retained, or as used again.
+    /// Annotate the PVC of a removed member as retained, or as used again.
     KeepClaim {
-        /// The claim's name.
+        /// The PVC's name.
         claim: String,
-        /// The claim's UID.
+        /// The PVC's UID.
         uid: String,
         /// Whether it is retained.
         kept: bool,
     },
-    /// Delete the claim of a removed member, and its volume with it.
+    /// Delete the PVC of a removed member, and its volume with it.
     DeleteClaim {
-        /// The claim's name.
+        /// The PVC's name.
         claim: String,
-        /// The claim's UID.
+        /// The PVC's UID.
         uid: String,
     },
     /// Make an unformed node a member of the new cluster.
@@ -190,7 +190,7 @@ impl Step {
             Self::DeletePod { pod, why, .. } => Some(("PodDeleted", format!("deleted pod {pod}: {why}"))),
             Self::EvictPod { pod, why, .. } => Some(("PodEvicted", format!("evicted pod {pod}: {why}"))),
             Self::GrowClaim { claim, size, .. } => {
-                Some(("VolumeGrown", format!("requested {size} for claim {claim}")))
+                Some(("VolumeGrown", format!("requested {size} for PVC {claim}")))
             }
             Self::ReplaceStatefulSet { name, size, .. } => Some((
                 "StatefulSetReplaced",
@@ -200,7 +200,7 @@ impl Step {
             )),
             Self::DeleteClaim { claim, .. } => Some((
                 "VolumeDeleted",
-                format!("deleted claim {claim}, as its member has left"),
+                format!("deleted PVC {claim}, as its member has left"),
             )),
             Self::Label { .. }
             | Self::AnnotateClaim { .. }

@@ -18,7 +18,6 @@ const STUCK_SECONDS: i64 = 30;
 /// The rollout stops if a running pod is not ready within this time.
 const UNREADY_SECONDS: i64 = 600;
 
-/// The chosen template.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Chosen {
     pub(super) template: Value,
@@ -35,8 +34,8 @@ pub(super) struct Chosen {
     pub(super) held: bool,
 }
 
-/// The template of the spec. A cluster keeps the defaults that it was created with: others would restart its pods, and a full machine or a
-/// quota might then refuse their requests.
+/// The template of the spec. A cluster keeps the defaults that it was created with: others would restart its pods, and a full Kubernetes
+/// node or a quota might then refuse their requests.
 pub(super) fn wanted(desired: &Desired<'_>, images: &Images, observed: &Observed) -> Value {
     pod::template_with(desired.cluster, images, tls::kept(desired, observed))
 }
@@ -140,7 +139,7 @@ fn failed(wanted: &Value, observed: &Observed, raft: &Raft<'_>) -> Option<Failed
     })
 }
 
-/// A pod with that template that did not start in time. An unschedulable pod does not count: a machine may return.
+/// A pod with that template that did not start in time. An unschedulable pod does not count: a Kubernetes node may return.
 fn stuck<'a>(template: &Value, observed: &'a Observed, raft: &Raft<'_>) -> Option<(&'a PodView, String)> {
     observed
         .pods

@@ -11,8 +11,8 @@ use crate::resources::pod::{self, PinnedSettings, revision};
 use crate::resources::tls::has_certificates;
 use crate::resources::{Resource, tls};
 
-/// The properties that the cluster's template has to keep. It never loses certificates: a pod without them could not join the others. It gets
-/// them once they exist, as a node without its access file does not start.
+/// The properties that the cluster's template has to keep. It never loses certificates: a pod without them could not join the others. It
+/// gets them once they exist, as a node without its access file does not start.
 pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
     let kept = present(desired, observed);
     let may_change = observed.stateful_set.is_none() || is_ready(desired, observed);
@@ -57,8 +57,8 @@ fn has_mode(observed: &Observed) -> bool {
     observed.record.peer_tls.is_some_and(|mode| mode > Mode::Allow)
 }
 
-/// Whether the operator reads and writes the cluster's Secrets. Without the flag for certificates, it may lack the permission, and a cluster
-/// without TLS does not need them.
+/// Whether the operator reads and writes the cluster's Secrets. Without the flag for certificates, it may lack the RBAC permission, and a
+/// cluster without TLS does not need them.
 pub fn uses_secrets(desired: &Desired<'_>, observed: &Observed) -> bool {
     let cluster = desired.cluster;
     let mode = || {
@@ -90,8 +90,8 @@ pub(super) fn next_mode(desired: &Desired<'_>, observed: &Observed, raft: &Raft<
     ))
 }
 
-/// The mode of a new cluster is the mode of its spec, and that of a cluster without certificates is off. If the record was lost, it is the lowest
-/// that a node reports: all nodes understand that.
+/// The mode of a new cluster is the mode of its spec, and that of a cluster without certificates is off. If the record was lost, it is the
+/// lowest that a node reports: all nodes understand that.
 fn first_mode(observed: &Observed, target: Mode) -> Option<Mode> {
     match &observed.stateful_set {
         Some(set) if !set.has_certificates => return Some(Mode::Off),

@@ -1,4 +1,4 @@
-//! Detects nodes that are missing for a while, such as those of a machine that died: Kubernetes deletes their pods only after minutes.
+//! Detects nodes that are missing for a while, such as those of a host that died: Kubernetes deletes their pods only after minutes.
 //! The restart of a pod is no fault, however it came about.
 
 use std::collections::BTreeMap;
@@ -16,7 +16,6 @@ const REPORTED_AFTER: Duration = Duration::from_secs(30);
 /// A pod may take this time to start.
 const STARTS_WITHIN_SECONDS: i64 = 120;
 
-/// A node that is missing.
 #[derive(Debug, Clone, Copy)]
 struct Missing {
     since: Instant,
@@ -156,7 +155,7 @@ mod tests {
         world
     }
 
-    /// Kubernetes considers the pod of a dead machine ready for 40 seconds, and deletes it after five minutes.
+    /// Kubernetes considers the pod of a dead host ready for 40 seconds, and deletes it after five minutes.
     #[test]
     fn a_node_is_missing_from_thirty_seconds_without_a_response_until_it_runs_again() {
         let mut world = long_running(5);
@@ -167,7 +166,7 @@ mod tests {
         assert_eq!(tracker.at(1, &world), (None, true));
         assert_eq!(tracker.at(30, &world), (None, true));
         assert_eq!(tracker.at(31, &world), (Some(4), false));
-        // Its pod is deleted and created again, and waits for a machine.
+        // Its pod is deleted and created again, and waits for a Kubernetes node.
         world.pod(4).deleting = true;
         assert_eq!(tracker.at(300, &world), (Some(4), false));
         let pod = world.observed.pods.remove(&4).unwrap();

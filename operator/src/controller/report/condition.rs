@@ -42,7 +42,7 @@ pub struct ConditionState {
     pub kind: &'static str,
     /// Whether it is true; none if that is unknown.
     pub is: Option<bool>,
-    /// A word for programs.
+    /// A word for scripts.
     pub reason: String,
     /// A sentence for people.
     pub message: String,
@@ -139,7 +139,7 @@ mod tests {
     fn a_refused_cluster_has_all_conditions() {
         for (reason, ready) in [
             ("InvalidSpec", Some(false)),
-            ("RecordCorrupt", Some(false)),
+            ("RecordDamaged", Some(false)),
             (CANNOT_WATCH, None),
         ] {
             let refused = refused(reason, "message");

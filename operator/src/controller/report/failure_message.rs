@@ -68,7 +68,7 @@ fn advice(failing: &FailingExecutor) -> String {
              spec.replicator.executor.stateMachine: the operator restarts the pods. Nodes serve meanwhile, and no operation is lost"
         ),
         (FailureState::ContainerDown(_), _) => {
-            "correct spec.replicator.executor.stateMachine, or the object that the message names. Nodes serve meanwhile, and no \
+            "correct spec.replicator.executor.stateMachine, or the object that the message mentions. Nodes serve meanwhile, and no \
              operation is lost"
                 .into()
         }

@@ -296,7 +296,7 @@ mod tests {
         for (refusal, expected) in [
             (refusal("InvalidSpec", "message"), false),
             (refusal("InvalidSpec", "other"), true),
-            (refusal("RecordCorrupt", "message"), true),
+            (refusal("RecordDamaged", "message"), true),
         ] {
             assert_eq!(is_new_refusal(&last, &refusal), expected, "{refusal:?}");
         }

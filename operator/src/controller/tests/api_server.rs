@@ -1,4 +1,4 @@
-//! An API server that serves the objects of a test, can revoke permissions, and notes writes without applying them.
+//! An API server that serves the objects of a test, can revoke RBAC permissions, and notes writes without applying them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard};

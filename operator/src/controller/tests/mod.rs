@@ -1,4 +1,4 @@
-//! Tests of the whole controller with an API server that can revoke permissions.
+//! Tests of the whole controller with an API server that can revoke RBAC permissions.
 
 mod api_server;
 
@@ -125,7 +125,6 @@ fn status_with(kind: &str, reason: &str) -> impl Fn(&str, &Value) -> bool {
     }
 }
 
-/// Matches an Event with that reason.
 fn event(reason: &str) -> impl Fn(&str, &Value) -> bool {
     move |path, body| path.ends_with("/namespaces/shop/events") && body["reason"] == reason
 }
@@ -212,7 +211,7 @@ async fn a_corrupt_record_is_reported_and_nothing_is_changed() {
         }),
     );
     let controller = Controller::start(server);
-    let event = controller.writes(event("RecordCorrupt")).await;
+    let event = controller.writes(event("RecordDamaged")).await;
     assert!(
         event["note"]
             .as_str()
@@ -302,7 +301,7 @@ async fn removed_labels_are_restored() {
     }
 }
 
-/// A new StatefulSet would adopt claims that Kubernetes deletes with the earlier StatefulSet.
+/// A new StatefulSet would adopt PVCs that Kubernetes deletes with the earlier StatefulSet.
 #[tokio::test(start_paused = true)]
 async fn a_new_cluster_waits_until_claims_of_a_deleted_stateful_set_are_gone() {
     let server = server(&json!({"replicas": 3}));
@@ -318,7 +317,7 @@ async fn a_new_cluster_waits_until_claims_of_a_deleted_stateful_set_are_gone() {
     let controller = Controller::start(server);
     let status = controller.writes(status_with("Progressing", "Waiting")).await;
     let text = status.to_string();
-    assert!(text.contains("claim data-demo-0 is gone"), "{text}");
+    assert!(text.contains("PVC data-demo-0 is gone"), "{text}");
     assert_eq!(controller.changes().await, [""; 0]);
 }
 

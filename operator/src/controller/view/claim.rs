@@ -6,7 +6,7 @@ use kube::ResourceExt as _;
 use crate::quantity::bytes;
 use crate::resources::meta::{CLUSTER_ID, KEPT};
 
-/// A machine with a volume that cannot move. It is gone, or its kubelet is silent.
+/// A Kubernetes node with a volume that cannot move. It is gone, or its kubelet is silent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LostMachine {
     /// Its name.
@@ -15,7 +15,7 @@ pub struct LostMachine {
     pub silent_seconds: Option<i64>,
 }
 
-/// A claim for a volume.
+/// The PVC of a pod, and what is known about its volume.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 // Each is observed by itself.
 #[allow(clippy::struct_excessive_bools)]
@@ -34,15 +34,15 @@ pub struct ClaimView {
     pub size: Option<String>,
     /// The size of its volume.
     pub capacity: Option<String>,
-    /// The storage class that it names.
+    /// The storage class that it specifies.
     pub class: Option<String>,
     /// Its volume.
     pub volume: Option<String>,
-    /// The machine of its volume, if that is lost.
+    /// The Kubernetes node of its volume, if that is lost.
     pub machine: Option<LostMachine>,
-    /// The machine of its volume, if the volume cannot move and the machine responds.
+    /// The Kubernetes node of its volume, if the volume cannot move and that node responds.
     pub responding: Option<String>,
-    /// Whether its volume is known to be usable on other machines.
+    /// Whether its volume is known to be usable on other Kubernetes nodes.
     pub movable: bool,
     /// Whether no volume is bound to it yet.
     pub pending: bool,

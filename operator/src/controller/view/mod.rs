@@ -31,7 +31,7 @@ pub struct Observed {
     pub stateful_set: Option<StatefulSetView>,
     /// Pods by node number.
     pub pods: BTreeMap<u32, PodView>,
-    /// Claims by node number.
+    /// PVCs by node number.
     pub claims: BTreeMap<u32, ClaimView>,
     /// The content of the record's ConfigMap; the default content before it exists.
     pub record: Record,
@@ -39,9 +39,9 @@ pub struct Observed {
     pub certificates: Option<Certificates>,
     /// Why pods of the StatefulSet are not created, if that is known.
     pub creation_error: Option<String>,
-    /// Why it is unknown whether the machines of volumes are lost, if it is.
+    /// Why it is unknown whether the Kubernetes nodes of volumes are lost, if it is.
     pub machines_error: Option<String>,
-    /// A pod or claim of a deleted StatefulSet that has to go first, as the clause after "waits until".
+    /// A pod or PVC of a deleted StatefulSet that has to go first, as the clause after "waits until".
     pub leftover: Option<String>,
     /// Facts from the status that was written last.
     pub last_status: LastStatus,
@@ -53,7 +53,7 @@ pub struct Observed {
     pub leaderless_seconds: u64,
     /// How long this operator has known without interruption that volumes are lost, by node number.
     pub lost_seconds: BTreeMap<u32, u64>,
-    /// Machines that a new pod could use, if a volume may be lost: those that are ready and have neither a cordon nor a taint.
+    /// Kubernetes nodes that a new pod could use, if a volume may be lost: those that are ready and have neither a cordon nor a taint.
     pub usable_machines: Vec<String>,
     /// How often the pod of a node was deleted so that its removed member restarts as a new member, by node
     /// number.
@@ -61,7 +61,8 @@ pub struct Observed {
 }
 
 impl Observed {
-    /// Whether the pod is older than the latest `kubectl rollout restart`, except for requests that earlier versions of the operator ignored.
+    /// Whether the pod is older than the latest `kubectl rollout restart`, except for requests that earlier versions of the operator
+    /// ignored.
     pub fn awaits_restart(&self, pod: &PodView) -> bool {
         let set = self.stateful_set.as_ref();
         let requested = set.and_then(|set| set.restarted_at.as_ref());

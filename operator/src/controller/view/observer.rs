@@ -133,7 +133,8 @@ impl Observer {
         };
         if pod.as_ref().is_some_and(is_of_other_set) {
             observed.leftover = Some(format!(
-                "pod {name} of a deleted StatefulSet is gone: if its machine is permanently lost, run kubectl delete pod {name} --force"
+                "pod {name} of a deleted StatefulSet is gone: if its Kubernetes node is permanently lost, \
+                 run kubectl delete pod {name} --force"
             ));
             pod = None;
         }
@@ -160,13 +161,13 @@ impl Observer {
         });
         if has_deleted_owner {
             observed.leftover = Some(format!(
-                "claim {name} is gone: its owner is deleted, and Kubernetes deletes it, too"
+                "PVC {name} is gone: its owner is deleted, and Kubernetes deletes it, too"
             ));
         }
         observed.claims.insert(node, view);
     }
 
-    /// Finds out whether pods are down because the machines of their volumes are lost.
+    /// Finds out whether pods are down because the Kubernetes nodes of their volumes are lost.
     fn observe_machines(&mut self, spec: &RaftClusterSpec, now: Timestamp, observed: &mut Observed) {
         let down = observed.pods.iter().filter(|(_, pod)| pod.is_down());
         let volumes = down.filter_map(|(node, _)| observed.claims.get(node)?.volume.clone());
@@ -260,7 +261,6 @@ impl Observer {
     }
 }
 
-/// UID of the pod's controller.
 fn controller(pod: &Pod) -> Option<&str> {
     let mut owners = pod.metadata.owner_references.iter().flatten();
     let controller = owners.find(|owner| owner.controller == Some(true));

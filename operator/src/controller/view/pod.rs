@@ -44,7 +44,7 @@ pub struct PodView {
     pub unready_seconds: i64,
     /// Time since the end of its grace period; 0 unless it is deleted and overdue.
     pub overdue_seconds: i64,
-    /// The machine that it is scheduled to.
+    /// The Kubernetes node that it is scheduled to.
     pub machine: Option<String>,
     /// Whether its node's container has passed its startup probe.
     pub started: bool,
@@ -109,7 +109,7 @@ impl PodView {
         }
     }
 
-    /// Whether its node serves clients. The node's own status comes first: Kubernetes notices late that a machine is cut off.
+    /// Whether its node serves clients. The node's own status comes first: Kubernetes notices late that a host is cut off.
     pub fn serves(&self) -> bool {
         match &self.node {
             Some(status) => status.ready,
@@ -138,7 +138,7 @@ impl PodView {
             .or_else(|| machine.and_then(|machine| machine.problem.as_ref()))
     }
 
-    /// Whether its node does not respond, and not only because the pod starts. Kubernetes considers the pod of a dead machine ready for a
+    /// Whether its node does not respond, and not only because the pod starts. Kubernetes considers the pod of a dead host ready for a
     /// while.
     pub fn is_down(&self) -> bool {
         const STARTS_WITHIN_SECONDS: i64 = 30;

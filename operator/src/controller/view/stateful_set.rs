@@ -35,7 +35,7 @@ pub struct StatefulSetView {
     pub has_certificates: bool,
     /// The latest `kubectl rollout restart`.
     pub restarted_at: Option<String>,
-    /// The size that claims of new pods request.
+    /// The size that PVCs of new pods request.
     pub size: Option<String>,
     /// The spec that the template was made for.
     pub origin: Origin,

@@ -33,7 +33,6 @@ pub(crate) enum Command<'a> {
     },
 }
 
-/// A query.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Query<'a> {
     Get { key: &'a str },

@@ -637,7 +637,7 @@ impl Client {
     }
 
     /// Whether the node at `leader` leads the cluster of the node at `target`. On this network, the advertised address may belong
-    /// to another machine.
+    /// to another host.
     async fn leads_same_cluster(&self, target: &Endpoint, leader: &Endpoint, timeout: Duration) -> bool {
         let (current, candidate) = tokio::join!(
             self.fetch_status(target, timeout),
@@ -674,7 +674,6 @@ impl Client {
     }
 }
 
-/// A failed attempt of a call.
 #[derive(Clone, Debug)]
 pub(crate) struct FailedAttempt {
     pub(crate) failure: Failure,

@@ -232,7 +232,7 @@ impl Shared {
         connected.map_err(|failed| not_connected(&failed))
     }
 
-    /// Sends a request without retries. The error names the replicator.
+    /// Sends a request without retries. The error identifies the replicator.
     async fn call_once<T>(
         &self,
         replicator: &Endpoint,

@@ -31,7 +31,6 @@ impl Backoff {
     }
 }
 
-/// The failure of an attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// There was no connection, so the request was not sent.

@@ -302,7 +302,6 @@ impl Driver {
     }
 }
 
-/// An event of a connection.
 enum Event {
     Input(Option<Bytes>),
     Sent,

@@ -77,7 +77,6 @@ impl Cluster {
     }
 }
 
-/// A node of the cluster.
 #[derive(Clone)]
 struct Node(Arc<Mutex<Cluster>>);
 
@@ -477,7 +476,7 @@ async fn query_ends_with_the_error_of_the_node() {
         assert_eq!(is_invalid, query == "first", "{error:?}");
         assert!(error.to_string().contains(expected), "{error}");
     }
-    // Long enough for an answer on a busy machine.
+    // Long enough for an answer on a busy host.
     let client = with_timeout(&client, Duration::from_secs(2));
     let error = client.query("stuck", false).await.unwrap_err();
     assert!(

@@ -1,5 +1,5 @@
 //! Measures how fast a replicator can hand operations to a state machine, through a unix socket. The state
-//! machine does nothing, and this program plays the replicator. Prints the throughput for operations of 256
+//! machine does nothing, and this binary plays the replicator. Prints the throughput for operations of 256
 //! bytes, and the latency of a single operation.
 
 use std::io::Read;

@@ -58,7 +58,7 @@ async fn hello(requests: &mut Streaming<ApplyRequest>) -> Result<ApplyHello, Sta
             Ok(hello)
         }
         Some(apply_request::Message::Hello(hello)) => Err(invalid(format!(
-            "the replicator supports version {} of the service StateMachine, but this program needs {PROTOCOL_VERSION}",
+            "the replicator supports version {} of the service StateMachine, but this application needs {PROTOCOL_VERSION}",
             hello.protocol_version
         ))),
         _ => Err(invalid("the first message of Apply must be a hello")),

@@ -1,12 +1,12 @@
 //! Run a state machine of your own on the Raft Log Replicator.
 //!
-//! Clients submit operations, and the cluster commits them in one order. Beside each node, a `raft-replicator`
-//! sends all committed operations to your program, in that order, and returns its results to the clients.
-//! Your program implements [`StateMachine`] and calls [`serve`]; this crate does the rest.
+//! Clients submit operations, and the cluster commits them in one order. Next to each node, a `raft-replicator`
+//! sends all committed operations to your application, in that order, and returns its results to the clients.
+//! Your application implements [`StateMachine`] and calls [`serve`]; this crate does the rest.
 //!
 //! # Example
 //!
-//! This program adds up the numbers that clients submit:
+//! This application adds up the numbers that clients submit:
 //!
 //! ```no_run
 //! use std::io::{Read, Write as _};
@@ -64,7 +64,7 @@
 //! }
 //! ```
 //!
-//! With the program running, start a cluster of one node, and submit numbers:
+//! With the application running, start a cluster of one node, and submit numbers:
 //!
 //! ```sh
 //! raft-replicator --id 1 --executor state-machine --state-machine http://127.0.0.1:7001 &
@@ -81,7 +81,7 @@
 //!
 //! To keep the state on disk, store [`Batch::position`] in the same transaction as the effects of the batch, and
 //! return the stored position from [`StateMachine::position`]. Then each operation takes effect exactly once, even
-//! if processes or machines crash at any moment. `examples/key-value` does this with a `redb` file.
+//! if processes or hosts crash at any moment. `examples/key-value` does this with a `redb` file.
 //!
 //! # Threads
 //!

@@ -14,7 +14,7 @@ use tokio::net::{TcpListener, UnixListener};
 pub enum Listen {
     /// A unix socket at an absolute path.
     Unix(PathBuf),
-    /// A TCP port. Use a loopback address, as every program that can connect can change the state.
+    /// A TCP port. Use a loopback address, as every process that can connect can change the state.
     Tcp(SocketAddr),
 }
 
@@ -58,7 +58,7 @@ impl Listen {
     }
 }
 
-/// Listens at an address, or at its counterpart on a machine that lacks this version of IP.
+/// Listens at an address, or at its counterpart on a host that lacks this version of IP.
 async fn bind_tcp(address: SocketAddr) -> io::Result<TcpListener> {
     let exists = |error: &io::Error| {
         matches!(

@@ -28,13 +28,13 @@ pub trait StateMachine: Send + 'static {
     /// [`StateMachine::results_may_differ`].
     ///
     /// The effects must depend on the state and the operations alone: not on clocks, random numbers, the order
-    /// of a hash map or anything outside the program. If an operation needs the time, the client has to put it
+    /// of a hash map or anything outside the application. If an operation needs the time, the client has to put it
     /// into the operation.
     ///
     /// # Errors
     /// Return an error only if this replica cannot apply the batch, for example because its disk is full, and
     /// leave the state as it was: the replicator sends the operations again later. Reject an invalid operation
-    /// by its result instead. If the state cannot be left as it was, panic: this ends the program, and after a
+    /// by its result instead. If the state cannot be left as it was, panic: this ends the process, and after a
     /// restart it continues from the stored state.
     fn apply(&mut self, batch: &Batch) -> Result<Vec<Vec<u8>>, Failed>;
 
@@ -55,7 +55,7 @@ pub trait StateMachine: Send + 'static {
     fn restore(&mut self, position: Position, snapshot: &mut dyn Read) -> Result<(), Failed>;
 
     /// Whether members may give different results for the same operation although their states are equal, for
-    /// example because a result names the member.
+    /// example because a result contains the member.
     ///
     /// Then `raftctl verify` does not report different results as a failure, and cannot find states that have
     /// diverged. Called whenever a replicator connects.

@@ -11,7 +11,6 @@ use tonic::Status;
 
 use crate::{Failed, Position, Snapshot};
 
-/// The size of a piece.
 const PIECE_BYTES: usize = 512 << 10;
 /// Pieces that wait for the replicator.
 const PIECES_MAX: usize = 2;

@@ -1,4 +1,4 @@
-//! The echo, which shows the upper limit: this program as a server that acknowledges operations without storing them.
+//! The echo, which shows the upper limit: this process as a server that acknowledges operations without storing them.
 
 use std::{
     net::{Ipv4Addr, SocketAddr},
@@ -17,17 +17,16 @@ use crate::{
 
 const SERVICE: u16 = 0;
 
-/// The echo server.
 pub(crate) struct Echo {
     program: PathBuf,
     description: Description,
 }
 
 impl Echo {
-    /// Uses the binary of this program.
+    /// Uses the binary of this process.
     pub(crate) fn find() -> Result<Self, String> {
         let program = std::env::current_exe()
-            .map_err(|error| format!("cannot find the binary of this program: {error}"))?;
+            .map_err(|error| format!("cannot find the binary of this process: {error}"))?;
         Ok(Self {
             program,
             description: Description {

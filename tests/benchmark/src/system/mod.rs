@@ -43,9 +43,9 @@ pub(crate) enum Kind {
     RaftlogStream,
     /// etcd
     Etcd,
-    /// NATS JetStream, with a sync before each acknowledgement
+    /// NATS JetStream, with an fsync before each acknowledgement
     Nats,
-    /// NATS JetStream with its default, a sync every two minutes
+    /// NATS JetStream with its default, an fsync every two minutes
     NatsDefaultSync,
     /// ZooKeeper
     Zookeeper,
@@ -74,7 +74,6 @@ impl Kind {
         )
     }
 
-    /// Whether it supports a load.
     pub(crate) fn supports(self, load: Load) -> bool {
         self != Self::RaftlogStream || matches!(load, Load::Clients(_))
     }
@@ -93,7 +92,7 @@ pub(crate) struct Description {
     pub(crate) executor: String,
 }
 
-/// A system whose programs are available.
+/// A system whose binaries are available.
 pub(crate) trait System {
     fn describe(&self) -> &Description;
 
@@ -174,13 +173,11 @@ pub(crate) trait Cluster {
 /// Counters for snapshots, added up over all nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Snapshots {
-    /// Number of snapshots taken.
     pub(crate) taken: u64,
     /// Size of the snapshots that followers received.
     pub(crate) installed_bytes: u64,
 }
 
-/// Finds the programs of a system.
 pub(crate) fn find(kind: Kind, arguments: &Arguments) -> Result<Box<dyn System>, String> {
     let programs = &arguments.programs;
     Ok(match kind {
@@ -196,7 +193,7 @@ pub(crate) fn find(kind: Kind, arguments: &Arguments) -> Result<Box<dyn System>,
     })
 }
 
-/// Finds a program: at its path if `name` contains a directory, otherwise on PATH.
+/// Finds a binary: at its path if `name` contains a directory, otherwise on PATH.
 pub(crate) fn program(name: &Path, flag: &str) -> Result<PathBuf, String> {
     let found = if name.components().count() > 1 {
         Some(name.to_owned()).filter(|path| path.is_file())
@@ -205,13 +202,13 @@ pub(crate) fn program(name: &Path, flag: &str) -> Result<PathBuf, String> {
     };
     found.ok_or_else(|| {
         format!(
-            "the program {} was not found; install it, or give its path with {flag}",
+            "the binary {} was not found; install it, or give its path with {flag}",
             name.display()
         )
     })
 }
 
-/// Returns the first line of the version output of a program, without `prefix`.
+/// Returns the first line of the version output of a binary, without `prefix`.
 fn version(program: &Path, flag: &str, prefix: &str) -> Result<String, String> {
     version_of(Command::new(program).arg(flag), prefix)
 }
@@ -224,7 +221,7 @@ fn version_of(command: &mut Command, prefix: &str) -> Result<String, String> {
     let line = text.lines().next().unwrap_or_default().trim();
     if line.is_empty() {
         return Err(format!(
-            "{description} printed nothing: check that it is the right program"
+            "{description} printed nothing: check that it is the right binary"
         ));
     }
     Ok(line.strip_prefix(prefix).unwrap_or(line).trim().to_owned())

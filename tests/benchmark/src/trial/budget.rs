@@ -54,9 +54,9 @@ struct Found {
     /// The stages, which add up to `whole`.
     parts: Vec<Part>,
     whole: f64,
-    /// The latency that a sync adds in a cluster with a single member.
+    /// The latency that an fsync adds in a cluster with a single member.
     own_sync: f64,
-    /// Separate measurements of echo and sync.
+    /// Separate measurements of echo and fsync.
     floor: Floor,
 }
 
@@ -100,7 +100,6 @@ pub(crate) async fn run(arguments: &BudgetArgs) -> Result<(), Failure> {
     )
 }
 
-/// All setups for a number of members.
 fn setups(members: u16) -> Vec<Setup> {
     let mut setups = vec![Setup::Echo, Setup::InMemory(1), Setup::OnDisk(1)];
     setups.extend((members > 3).then_some(Setup::InMemory(3)));

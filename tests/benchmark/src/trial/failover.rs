@@ -97,7 +97,6 @@ impl Acknowledgements {
     }
 }
 
-/// A connection that records its acknowledgements.
 struct RecordingConnection {
     session: Session,
     acknowledgements: Arc<Acknowledgements>,
@@ -137,7 +136,7 @@ struct Found {
     rows: Vec<Row>,
 }
 
-/// Measures all kinds of failover in each run, so that noise on the machine affects all of them.
+/// Measures all kinds of failover in each run, so that noise on the host affects all of them.
 pub(crate) async fn run(arguments: &FailoverArgs) -> Result<(), Failure> {
     let resources = Resources::new(&arguments.directories, arguments.members)?;
     let programs = arguments.own.programs.as_deref();

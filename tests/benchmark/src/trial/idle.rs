@@ -25,7 +25,6 @@ struct Found {
     share: f64,
 }
 
-/// Runs the measurement.
 pub(crate) async fn run(arguments: &IdleArgs) -> Result<(), Failure> {
     let raftctl = demo_program(arguments.own.programs.as_deref()).map_err(Failure::new)?;
     let directory = run::data_directory(&arguments.directories)?;

@@ -31,7 +31,6 @@ struct Found {
     peaks: Vec<Peak>,
 }
 
-/// Runs the measurement.
 pub(crate) async fn run(arguments: &MemoryArgs) -> Result<(), Failure> {
     let load = &arguments.load;
     let directories = &load.settings.directories;

@@ -23,7 +23,6 @@ use crate::{
     system::ClusterSetup,
 };
 
-/// The resources of a cluster.
 struct Resources {
     directory: TempDir,
     ports: Ports,
@@ -106,7 +105,7 @@ fn publish<T: Serialize>(
     Ok(())
 }
 
-/// Finds raftctl in a directory, or builds it with cargo. It contains the other programs of the demo.
+/// Finds raftctl in a directory, or builds it with cargo. It contains the other binaries of the demo.
 fn demo_program(programs: Option<&Path>) -> Result<std::path::PathBuf, String> {
     let directory = match programs {
         Some(directory) => directory.to_owned(),

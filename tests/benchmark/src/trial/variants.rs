@@ -1,5 +1,5 @@
 //! Compares the throughput of variants of this system: with TLS, with snapshots, with other executors. Each round measures a new cluster
-//! of every variant, so that noise on the machine affects them alike, and no backlog of an executor reaches the next measurement.
+//! of every variant, so that noise on the host affects them alike, and no backlog of an executor reaches the next measurement.
 
 use std::fmt::Write as _;
 
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn clusters_are_compared_within_a_round() {
-        // The machine is half as fast in the second round.
+        // The host is half as fast in the second round.
         let rates = [
             (Variant::Defaults, 1_000.0),
             (Variant::TlsForMembers, 900.0),

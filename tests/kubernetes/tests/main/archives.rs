@@ -132,7 +132,7 @@ fn until_behind(cluster: &RaftCluster<'_>, reason: Option<&str>) {
     });
 }
 
-/// An S3 server in the network of a machine, where pods reach it. It is killed when this is dropped.
+/// An S3 server in the network of a Kubernetes node, where pods reach it. It is killed when this is dropped.
 struct Server(Child);
 
 impl Server {

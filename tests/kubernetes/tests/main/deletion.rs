@@ -86,7 +86,7 @@ pub(crate) fn a_deleted_stateful_set_is_recreated_without_data_loss(images: &Ima
     cluster.until_ready(3);
     let id = cluster.text("/status/clusterId").unwrap();
     let told = Writer::start(&toolbox, &cluster).check(&[], 3);
-    eventually("the claims to be the RaftCluster's", || {
+    eventually("the PVCs to be the RaftCluster's", || {
         let claims = installed.objects("persistentvolumeclaims", "")?;
         let is_owned =
             |claim: &Value| claim.pointer("/metadata/ownerReferences/0/kind") == Some(&json!("RaftCluster"));

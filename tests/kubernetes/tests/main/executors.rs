@@ -226,7 +226,7 @@ impl<'a> Machines<'a> {
             .unwrap_or_else(|why| panic!("{why}"));
         if containers::processes(&[&format!("{MARK}={}", self.cluster.installation().namespace())]).is_empty()
         {
-            requirements::skip("containers do not run on this machine: none is killed");
+            requirements::skip("containers do not run on this host: none is killed");
         }
         let found = eventually(&format!("{container} of {pod} to run"), || {
             let found = self.processes(&pod, container);
@@ -271,7 +271,7 @@ impl<'a> Machines<'a> {
         status["restartCount"].as_u64().ok_or_else(|| format!("{status}"))
     }
 
-    /// Deletes a pod without a grace period, as if its machine were given up, and waits until all pods are ready.
+    /// Deletes a pod without a grace period, as if its Kubernetes node were given up, and waits until all pods are ready.
     fn delete_pod(&self, node: u32) {
         let installed = self.cluster.installation();
         let pod = self.cluster.pod(node);

@@ -16,9 +16,9 @@ const REPLICAS: u32 = 5;
 const ELECTION_TIMEOUT_MAX_MS: i64 = 3_000;
 /// The Service of the leader follows a new leader within this time.
 const SERVICE_FOLLOWS_MS: i64 = 2_000;
-/// The tolerance for observed times: nodes are polled every 20 ms, and it takes a moment to cut off a machine.
+/// The tolerance for observed times: nodes are polled every 20 ms, and it takes a moment to cut off a Kubernetes node.
 const SEEN_LATE_MS: i64 = 100;
-/// The program that observes nodes.
+/// The binary that observes nodes.
 const POLL_NODES: &str = env!("CARGO_BIN_EXE_poll-nodes");
 
 pub(crate) fn deleting_the_leader_pod_transfers_leadership_without_loss(images: &Images) {
@@ -77,7 +77,7 @@ pub(crate) fn a_new_leader_is_elected_when_the_leaders_machine_fails(images: &Im
     let installed = Installation::alone("machines", images);
     let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
     cluster.until_ready(REPLICAS);
-    // The machine of the clients is not broken.
+    // The Kubernetes node of the clients is not broken.
     let spared = machine_of(&installed, "demo-0");
     let toolbox = Toolbox::new(&installed, Some(&spared));
     let writer = Writer::start(&toolbox, &cluster);
@@ -116,7 +116,7 @@ struct Times {
 impl Times {
     fn print(&self, name: &str) {
         distribution(
-            &format!("leader's machine {name}: until a new leader"),
+            &format!("leader's Kubernetes node {name}: until a new leader"),
             &self.elections,
         );
         if !self.leader_unready.is_empty() {
@@ -127,7 +127,7 @@ impl Times {
         }
         if !self.followers_unready.is_empty() {
             distribution(
-                "/readyz of a follower beside it: until 503",
+                "/readyz of a follower next to it: until 503",
                 &self.followers_unready,
             );
         }
@@ -153,7 +153,7 @@ impl Times {
     }
 }
 
-/// Breaks and repairs a machine with the leader.
+/// Breaks and repairs a Kubernetes node with the leader.
 struct Round<'a> {
     machines: &'a Machines,
     cluster: &'a RaftCluster<'a>,
@@ -191,7 +191,7 @@ impl Round<'_> {
         times.elections.push(elected.at_ms.saturating_sub(began));
         if fault == Fault::Isolation {
             for pod in &inside {
-                let unready = eventually("503 inside the machine", || {
+                let unready = eventually("503 inside the Kubernetes node", || {
                     from_inside.first(began, |seen| seen.pod == pod.name && seen.code == 503)
                 });
                 let after = unready.at_ms.saturating_sub(began);
@@ -206,7 +206,7 @@ impl Round<'_> {
         elected.term
     }
 
-    /// Returns a leader on a machine that may be broken: it is not that of the clients, and has no majority of the
+    /// Returns a leader on a Kubernetes node that may be broken: it is not that of the clients, and has no majority of the
     /// pods.
     fn leader_elsewhere(&self) -> (String, String) {
         let installed = self.cluster.installation();
@@ -218,8 +218,8 @@ impl Round<'_> {
             pod.machine != self.spared && beside.count() < 3
         };
         let heirs: Vec<&Placed> = placed.iter().filter(may_lead).collect();
-        assert!(!heirs.is_empty(), "no machine can be broken: {placed:?}");
-        eventually("a leader on a machine that may be broken", || {
+        assert!(!heirs.is_empty(), "no Kubernetes node can be broken: {placed:?}");
+        eventually("a leader on a Kubernetes node that may be broken", || {
             let leader = self.toolbox.leader(self.cluster, REPLICAS)?;
             if let Some(pod) = heirs.iter().find(|pod| pod.name == leader) {
                 return Ok((leader, pod.machine.clone()));

@@ -197,7 +197,7 @@ impl Life<'_> {
         );
     }
 
-    /// A claim and its pod are deleted, and a new member replaces them automatically.
+    /// A PVC and its pod are deleted, and a new member replaces them automatically.
     fn replace_lost_volume(&self) {
         let installed = self.cluster.installation();
         let pod = self.cluster.pod(3);
@@ -255,7 +255,7 @@ impl Life<'_> {
             "the other change applied"
         );
         assert!(self.cluster.until("StorageResizeUnsupported", true).is);
-        eventually("another claim template", || {
+        eventually("another PVC template", || {
             let set = installed.object("statefulset", self.cluster.name())?;
             let size = set.pointer("/spec/volumeClaimTemplates/0/spec/resources/requests/storage");
             (size == Some(&json!("512Mi")))
@@ -279,7 +279,7 @@ impl Life<'_> {
         self.cluster.until_ready(5);
     }
 
-    /// Drains a machine for maintenance, as far as the disruption budget allows, and gives it back.
+    /// Drains a Kubernetes node for maintenance, as far as the disruption budget allows, and gives it back.
     fn drain_machine(&self) {
         let installed = self.cluster.installation();
         let pod = self.cluster.pod(1);
@@ -290,7 +290,7 @@ impl Life<'_> {
             .unwrap_or_default();
         let selector =
             "--pod-selector=app.kubernetes.io/name=raft-log-replicator,app.kubernetes.io/component=node";
-        self.step("machine drained and given back", || {
+        self.step("Kubernetes node drained and given back", || {
             let cordon = Cordon::of(installed, vec![machine.to_owned()]);
             let drained = installed.try_kubectl(&[
                 "drain",
@@ -300,7 +300,7 @@ impl Life<'_> {
                 selector,
                 "--timeout=20s",
             ]);
-            // If volumes are bound to machines, the first pod waits for this machine, and the budget protects a second
+            // If volumes are bound to Kubernetes nodes, the first pod waits for this one, and the budget protects a second
             // pod.
             report(&format!(
                 "kubectl drain: {}",
@@ -315,7 +315,6 @@ impl Life<'_> {
         });
     }
 
-    /// The UIDs of the pods.
     fn uids(&self) -> Vec<String> {
         let pods = eventually("the pods", || self.cluster.pods());
         let uid = |pod: &Value| {

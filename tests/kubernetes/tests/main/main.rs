@@ -1,5 +1,5 @@
 //! Tests on a real Kubernetes cluster. They wait most of the time, so several run at the same time, each in its own
-//! namespace. Tests that break machines, measure, or change the CRD of `RaftCluster` run alone: see [`Installation`].
+//! namespace. Tests that break Kubernetes nodes, measure, or change the CRD of `RaftCluster` run alone: see [`Installation`].
 //!
 //! [`Installation`]: kubernetes_tests::installation::Installation
 

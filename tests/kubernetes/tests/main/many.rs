@@ -12,7 +12,7 @@ use kubernetes_tests::toolbox::pod;
 use kubernetes_tests::wait::eventually;
 use serde_json::{Value, json};
 
-/// The number of clusters that run, each with one replica. The pods of the others fit no machine, and get the address
+/// The number of clusters that run, each with one replica. The pods of the others fit no Kubernetes node, and get the address
 /// of a stub: one node, to which the operator opens a stream for each of these clusters.
 const RUNNING: usize = 10;
 const ALL: usize = 200;
@@ -99,7 +99,6 @@ fn stub(installed: &Installation) -> String {
     })
 }
 
-/// The metrics of the operator.
 struct Metrics {
     /// The memory in bytes.
     memory: f64,

@@ -1,4 +1,4 @@
-//! The chart's `monitoring.enabled`, with the CRDs of the Prometheus operator and a real Prometheus in the network of a machine.
+//! The chart's `monitoring.enabled`, with the CRDs of the Prometheus operator and a real Prometheus in the network of a Kubernetes node.
 //!
 //! The Prometheus operator itself does not run: the test turns the stored `PodMonitors` into the configuration of Prometheus.
 

@@ -132,7 +132,7 @@ impl Moments {
     }
 }
 
-/// There are two replicas, and the machine of the active replica crashes.
+/// There are two replicas, and the Kubernetes node of the active replica crashes.
 pub(crate) fn a_standby_operator_takes_over_within_twenty_seconds(images: &Images) {
     let machines = Machines::given();
     let installed = Installation::alone("lease", images);
@@ -162,7 +162,7 @@ pub(crate) fn a_standby_operator_takes_over_within_twenty_seconds(images: &Image
         });
         let took = now_ms().saturating_sub(began);
         report(&format!(
-            "machine of the active operator crashed: another operator acted after {took} ms"
+            "Kubernetes node of the active operator crashed: another operator acted after {took} ms"
         ));
         drop(broken);
         assert!(took <= FAILOVER_MS, "{took} ms");

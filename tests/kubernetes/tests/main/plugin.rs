@@ -56,7 +56,7 @@ impl<'a> Shell<'a> {
     }
 }
 
-/// A process that serves the live page on this machine. It is killed when this is dropped.
+/// A process that serves the live page on this host. It is killed when this is dropped.
 struct Page {
     child: Child,
     address: String,

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 const REPLICAS: u32 = 3;
 const DAY: Duration = Duration::from_hours(24);
 
-/// Replaces all certificates and both authorities: twice, or `RAFT_TEST_ROUNDS` times. In the last round a member is down, and the Secrets of peers
+/// Replaces all certificates and both CAs: twice, or `RAFT_TEST_ROUNDS` times. In the last round a member is down, and the Secrets of peers
 /// are lost.
 pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
     let installed = Installation::alone("rotation", images);
@@ -33,7 +33,7 @@ pub(crate) fn both_authorities_are_replaced_under_load(images: &Images) {
                 .object("pod", "demo-2")
                 .unwrap_or_else(|why| panic!("{why}"));
             let machine = pod["spec"]["nodeName"].as_str().unwrap_or_default();
-            // The pod has to wait for the machine of its volume.
+            // The pod has to wait for the Kubernetes node of its volume.
             let cordon = Cordon::of(&installed, vec![machine.to_owned()]);
             installed.kubectl(&["delete", "pod", "demo-2"]);
             installed.kubectl(&["delete", "secret", "demo-peer-ca", "demo-peer-tls"]);

@@ -127,7 +127,8 @@ fn replace_certificates(installed: &Installation, writer: &Writer<'_>) {
     ));
 }
 
-/// The key in the Secret of the spec belongs to another certificate, also while a node restarts. A program in Python submits by token meanwhile.
+/// The key in the Secret of the spec belongs to another certificate, also while a node restarts. An application in Python submits by token
+/// meanwhile.
 pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &Images) {
     let python = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("own", images);
@@ -175,7 +176,7 @@ pub(crate) fn a_wrong_certificate_of_the_user_is_reported_and_replaced(images: &
         let answer = submit(authority, "/access/token")?;
         (answer.trim() == "accepted").then_some(()).ok_or(answer)
     };
-    eventually("an operation of the program", || accepted(operators));
+    eventually("an operation of the application", || accepted(operators));
     let refused = submit(operators, "-").unwrap();
     assert!(refused.starts_with("UNAUTHENTICATED"), "{refused}");
 

@@ -1,4 +1,4 @@
-//! Volumes that are full, or lost with their machine.
+//! Volumes that are full, or lost with their Kubernetes node.
 
 use std::time::Duration;
 
@@ -15,7 +15,7 @@ use test_support::wait::poll;
 /// The operator waits for five minutes at least.
 const REPLACED_WITHIN: Duration = Duration::from_mins(10);
 
-/// More operations of 64 KiB than a volume of 64 MiB can hold are submitted within this time, even by a slow machine.
+/// More operations of 64 KiB than a volume of 64 MiB can hold are submitted within this time, even by a slow host.
 const LOAD: [&str; 7] = [
     "bench",
     "--size=65536",
@@ -66,7 +66,7 @@ pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Image
     };
     let Some(lost) = placed.iter().find(may_break) else {
         requirements::skip(&format!(
-            "no machine can be broken: {placed:?}, operator on {spared:?}"
+            "no Kubernetes node can be broken: {placed:?}, operator on {spared:?}"
         ));
     };
     let toolbox = Toolbox::new(&installed, spared.first().map(String::as_str));
@@ -81,7 +81,7 @@ pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Image
         "the member to be replaced",
         || {
             let degraded = cluster.condition("Degraded")?;
-            // All other machines run a member already: users decide whether two may share a machine.
+            // All other Kubernetes nodes run a member already: users decide whether two may share one.
             if degraded.message.contains("The operator leaves it to you") {
                 let is_lost = |pod: &&Value| machine(pod).as_ref() == Some(lost);
                 let pods = cluster.pods()?;
@@ -89,7 +89,7 @@ pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Image
                     .iter()
                     .find(is_lost)
                     .and_then(|pod| pod.pointer("/metadata/name")?.as_str());
-                let pod = pod.ok_or("no pod is on the lost machine")?;
+                let pod = pod.ok_or("no pod is on the lost Kubernetes node")?;
                 installed.try_kubectl(&["delete", "pvc", &format!("data-{pod}"), "--wait=false"])?;
                 return installed.try_kubectl(&["delete", "pod", pod, "--force"]);
             }
@@ -107,7 +107,7 @@ pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Image
     drop(broken);
 }
 
-/// The permission to find out whether machines are lost, which the operator has only if it manages all namespaces.
+/// The RBAC permission to find out whether Kubernetes nodes are lost, which the operator has only if it manages all namespaces.
 struct Permission(String);
 
 impl Permission {
@@ -135,7 +135,6 @@ impl Drop for Permission {
     }
 }
 
-/// The machine of a pod.
 fn machine(pod: &Value) -> Option<String> {
     pod.pointer("/spec/nodeName")?.as_str().map(str::to_owned)
 }

@@ -120,7 +120,7 @@ fn an_unknown_class(installed: &Installation, served: Served<'_>) {
         "{degraded:?}"
     );
     cluster.until_event("Degraded", "no-such-class");
-    served("beside an unknown class");
+    served("despite an unknown class");
     cluster.delete();
 }
 
@@ -133,7 +133,7 @@ fn an_image_that_does_not_exist(installed: &Installation, served: Served<'_>) {
     let degraded = cluster.until("Degraded", true);
     assert!(degraded.message.contains("no-such-version"), "{degraded:?}");
     cluster.until_event("Degraded", "correct the spec");
-    served("beside an unknown image");
+    served("despite an unknown image");
     cluster.patch(&json!({"image": {"node": null}}));
     cluster.until_ready(3);
     cluster.delete();
@@ -150,7 +150,7 @@ fn a_name_that_is_in_use(installed: &Installation, served: Served<'_>) {
     assert_eq!(degraded.reason, "NameTaken", "{degraded:?}");
     assert!(degraded.message.contains("Service taken"), "{degraded:?}");
     cluster.until_event("NameTaken", "rename or delete it");
-    served("beside a name that is taken");
+    served("despite a name that is taken");
     let service = installed.object("service", "taken").unwrap();
     assert_eq!(
         service["spec"]["selector"],
@@ -177,7 +177,7 @@ fn an_exceeded_quota(installed: &Installation, served: Served<'_>) {
     let degraded = cluster.until("Degraded", true);
     assert!(degraded.message.contains("exceeded quota"), "{degraded:?}");
     cluster.until_event("Degraded", "exceeded quota");
-    served("beside an exceeded quota");
+    served("despite an exceeded quota");
     installed.apply(&quota(running + 5)).unwrap();
     cluster.until_ready(1);
     cluster.delete();
@@ -202,7 +202,7 @@ fn missing_permissions(installed: &Installation, served: Served<'_>) {
     assert_eq!(degraded.reason, "Forbidden", "{degraded:?}");
     assert!(degraded.message.contains("serviceaccounts"), "{degraded:?}");
     cluster.until_event("Forbidden", "serviceaccounts");
-    served("beside missing rights");
+    served("despite missing RBAC permissions");
     replace(installed, &before);
     cluster.until_ready(1);
     cluster.delete();

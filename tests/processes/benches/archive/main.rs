@@ -1,4 +1,4 @@
-//! Measures archives, with a real S3 server on this machine.
+//! Measures archives, with a real S3 server on this host.
 //!
 //! `cargo bench --profile dist -p processes --bench archive -- writers`, or `-- restore`
 
@@ -28,7 +28,7 @@ struct Arguments {
 enum Measurement {
     /// The throughput of writers with and without an archiver (default)
     Writers(writers::Arguments),
-    /// Rate and memory of a large restore, beside a plain copy
+    /// Rate and memory of a large restore, compared with a plain copy
     Restore(restore::Arguments),
 }
 

@@ -85,7 +85,7 @@ impl Prometheus {
 
     /// Waits until the targets that respond are exactly this many.
     async fn wait_for_targets(&self, expected: usize) {
-        eventually("Prometheus to reach the programs", async || {
+        eventually("Prometheus to reach the processes", async || {
             let answer = self.get("/api/v1/targets").await?;
             let targets = answer["data"]["activeTargets"].as_array().ok_or("no targets")?;
             let up = targets.iter().filter(|target| target["health"] == "up").count();
@@ -121,7 +121,7 @@ impl Prometheus {
             .collect())
     }
 
-    /// Waits until these alerts fire, perhaps beside others.
+    /// Waits until these alerts fire, perhaps along with others.
     async fn expect(&self, expected: &[&str]) {
         self.provoke(expected, async || {}).await;
     }
@@ -294,7 +294,7 @@ async fn alerts_fire_for_certificates_and_connections() {
 #[test_support::test]
 async fn a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard() {
     let binary = requirements::binary("prometheus");
-    // The free space on the disk of this machine must not matter.
+    // The free space on the disk of this host must not matter.
     let volumes = Volume::mount_each(3, 512);
     let mut options = Options::with_default_timings().of(3);
     options.volumes = processes::volume::directories(&volumes);

@@ -10,7 +10,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-/// Runs a stopped program again with its flags. It is expected to fail.
+/// Runs a stopped process again with its flags. It is expected to fail.
 async fn restart(cluster: &mut Cluster, program: &str, node: u32) -> Finished {
     let arguments = match program {
         "raft-node" => cluster.node(node).arguments().to_vec(),
@@ -49,7 +49,7 @@ async fn a_directory_in_use_is_refused_with_the_process_that_uses_it() {
         .expect("the holder is not disturbed");
 }
 
-/// Flips a byte at a random place in the synced log. The node neither reads it as data nor truncates the log, however
+/// Flips a byte at a random place in the fsynced log. The node neither reads it as data nor truncates the log, however
 /// often it is started. It works again after the byte is restored or, as a new member, with an empty directory after
 /// `member replace`.
 #[test_support::test]

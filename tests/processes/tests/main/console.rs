@@ -127,7 +127,7 @@ const PHONE: Screen = Screen {
     has_reduced_motion: true,
 };
 
-/// Saves a picture for the documentation, if `RAFT_TEST_PICTURES` names a directory for it.
+/// Saves a picture for the documentation, if `RAFT_TEST_PICTURES` points to a directory for it.
 async fn save_picture(browser: &mut Browser, name: &str, is_whole: bool) {
     if let Some(directory) = std::env::var_os("RAFT_TEST_PICTURES") {
         browser
@@ -136,7 +136,7 @@ async fn save_picture(browser: &mut Browser, name: &str, is_whole: bool) {
     }
 }
 
-/// Records in the page which steps are explained, and whether a message moves. A busy machine could miss both if it only looked at times.
+/// Records in the page which steps are explained, and whether a message moves. A busy host could miss both if it only looked at times.
 const RECORD: &str = "(() => {
     window.steps = [];
     window.moved = false;

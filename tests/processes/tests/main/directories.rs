@@ -142,7 +142,7 @@ async fn a_majority_of_empty_nodes_forms_no_second_cluster() {
     for node in [4, 5] {
         cluster.wait_until_unready(node, &["eader"]).await;
     }
-    holds_for(A_WHILE, "no second cluster beside the others", async || {
+    holds_for(A_WHILE, "no second cluster next to the others", async || {
         check_unformed(&cluster, &lost).await?;
         for node in [4, 5] {
             let status = cluster.status(node).await.map_err(|error| error.to_string())?;

@@ -12,7 +12,7 @@ use tokio::runtime::Runtime;
 
 const NODES: usize = 3;
 
-/// The state of a [`Summer`], which outlives its program.
+/// The state of a [`Summer`], which outlives its process.
 type State = Arc<Mutex<(Position, u64)>>;
 
 /// Adds up numbers, and answers the sum.

@@ -1,4 +1,4 @@
-//! `raftctl explain` names the causes of real failures.
+//! `raftctl explain` reports the causes of real failures.
 
 use processes::cluster::{Cluster, Options};
 use processes::links::Losses;
@@ -335,7 +335,7 @@ async fn explain_names_mistakes_with_tls_and_access_rules() {
 
 #[test_support::test]
 fn explain_names_partitions() {
-    // Builds the programs before this thread leaves the machine's network.
+    // Builds the binaries before this thread leaves the host's network.
     processes::binaries::path("raft-node");
     let mut network = Network::make(3, 16);
     network::runtime().block_on(async {

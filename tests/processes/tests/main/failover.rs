@@ -78,7 +78,7 @@ async fn a_stopping_leader_transfers_leadership_first() {
     let mut cluster = Cluster::start(Options::with_timings("6s..8s", "500ms")).await;
     let load = cluster.load("leaving", 8, seed);
     load.wait_for_acknowledgements(100).await;
-    // A terminal that closes sends SIGHUP, and the shell sends it again. Programs that were started with `nohup` ignore it, also if only
+    // A terminal that closes sends SIGHUP, and the shell sends it again. Processes that were started with `nohup` ignore it, also if only
     // this test was.
     let hangup = if test_support::process::ignores_hangup() {
         Signal::POWER

@@ -6,7 +6,7 @@ use raftlog_storage::{Append, Disk, FileDisk, Record, Visit, Wal, WalOptions};
 use std::fs;
 use std::path::Path;
 
-/// Replaces the records and the last state in the log of a stopped program.
+/// Replaces the records and the last state in the log of a stopped process.
 pub(crate) fn rewrite<R: Record>(directory: &Path, change: impl FnOnce(&mut Vec<R>, &mut Bytes)) {
     let mut disk = FileDisk::open(directory).expect("the directory is not in use");
     let identity = Identity::load(&mut disk)

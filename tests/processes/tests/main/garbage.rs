@@ -60,7 +60,7 @@ async fn send_garbage(port: u16, bytes: &[u8]) {
     let mut stream = TcpStream::connect(("127.0.0.1", port))
         .await
         .expect("the port is open");
-    // The program may close the connection before the end.
+    // The process may close the connection before the end.
     let _ = stream.write_all(bytes).await;
     let mut answer = Vec::new();
     let _ = timeout(Duration::from_millis(200), stream.read_to_end(&mut answer)).await;

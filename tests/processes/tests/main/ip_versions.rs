@@ -1,4 +1,4 @@
-//! Machines with only one version of IP: network namespaces whose loopback interface lacks the address of the other.
+//! Hosts with only one version of IP: network namespaces whose loopback interface lacks the address of the other.
 
 use processes::binaries;
 use processes::namespace::Namespace;
@@ -6,7 +6,6 @@ use processes::process::{self, Finished, Process};
 use std::path::Path;
 use test_support::requirements;
 
-/// Required tools.
 const TOOLS: [&str; 3] = ["unshare", "nsenter", "ip"];
 
 struct Machine(Namespace);
@@ -26,7 +25,7 @@ impl Machine {
         made.unwrap_or_else(|why| requirements::skip(&why))
     }
 
-    /// `nsenter`, and its arguments to run a program with these flags.
+    /// `nsenter`, and its arguments to run a command with these flags.
     fn command(&self, program: &'static str, flags: &str) -> (String, Vec<String>) {
         let mut command = self.0.launcher();
         command.push(binaries::path(program).display().to_string());

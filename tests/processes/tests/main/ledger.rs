@@ -144,7 +144,7 @@ impl Ledgers {
             ];
             assert_eq!(
                 running, [true; 3],
-                "a program of pod {node} ended by itself: {victim:?}"
+                "a process of pod {node} ended by itself: {victim:?}"
             );
         }
         self.machines.start_all();

@@ -1,4 +1,4 @@
-//! Tests of the real programs under failures, with a file for each topic.
+//! Tests of the real binaries under failures, with a file for each topic.
 //!
 //! One test binary, so that all tests share one limit on how many clusters run at a time.
 

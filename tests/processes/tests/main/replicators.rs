@@ -88,7 +88,7 @@ async fn a_watch_prints_new_operations() {
     assert_eq!(watcher.stdout(), ["operation 2", "operation 3", "operation 4"]);
 }
 
-/// A watch continues at another replicator when the node beside its replicator dies.
+/// A watch continues at another replicator when the node next to its replicator dies.
 #[test_support::test]
 async fn a_watch_leaves_a_replicator_whose_node_died() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;

@@ -56,7 +56,7 @@ fn executed(cluster: &mut Cluster, node: u32) -> Vec<u64> {
 async fn a_replicator_without_its_directory_is_restored_from_a_snapshot() {
     let mut cluster = start().await;
     // A node that lags behind by two snapshots starts from its leader's snapshot, and so does its replicator. On a busy
-    // machine, no replicator would have the complete log in the end. So the test waits after each batch.
+    // host, no replicator would have the complete log in the end. So the test waits after each batch.
     for batch in 0..15 {
         submit(&cluster, batch * 200 + 1..=(batch + 1) * 200).await;
         cluster.wait_until_executed((batch + 1) * 200).await;

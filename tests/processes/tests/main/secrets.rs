@@ -29,7 +29,7 @@ fn assert_hidden(secret: &str, text: &str) {
     }
 }
 
-/// Runs a program that has to fail, and returns all its output.
+/// Runs a command that has to fail, and returns all its output.
 async fn refusal(program: &str, arguments: &[&str], environment: &[(&str, &str)]) -> String {
     let finished = process::run_with(binaries::path(program), arguments, environment, b"").await;
     assert_ne!(finished.code, 0, "{program} {arguments:?}");

@@ -173,7 +173,7 @@ async fn commands_get_the_context_even_if_it_is_not_sampled() {
     let fields = seen(&traceparent(1, "00")).await;
     assert_eq!([&fields[1], &fields[3]], [&trace(1), "00"]);
 
-    // Without a context, the node begins a trace. Programs export their last spans when they stop.
+    // Without a context, the node begins a trace. Processes export their last spans when they stop.
     api::submit(cluster.address(1), "").await.unwrap_err();
     let fields = seen("").await;
     cluster.replicator(1).terminate().await;

@@ -8,7 +8,6 @@ use std::path::Path;
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 const NOTICE: &str = "This is a debug build";
 
-/// The commit in `--version`.
 async fn commit_of(name: &str) -> String {
     let finished = process::run(binaries::path(name), &["--version"], b"").await;
     let text = finished.expect(0, &[]).text();

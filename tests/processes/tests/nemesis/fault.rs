@@ -27,7 +27,7 @@ pub(crate) enum Fault {
     KillNodes(Group),
     /// These replicators are killed.
     KillReplicators(Group),
-    /// The state machines beside these replicators are killed.
+    /// The state machines next to these replicators are killed.
     KillMachines(Group),
     /// These nodes, their replicators and their state machines are killed.
     KillPods(Group),
@@ -47,7 +47,6 @@ pub(crate) enum Fault {
 /// Faults that occur at the same time.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Round {
-    /// The faults.
     pub(crate) faults: Vec<Fault>,
     /// How long they last.
     pub(crate) lasts: Duration,

@@ -1,4 +1,4 @@
-//! Many kinds of faults under load. Clients may only see delays and refusals. The real programs run in separate network
+//! Many kinds of faults under load. Clients may only see delays and refusals. The real binaries run in separate network
 //! namespaces, packets are lost on a real network, and all answers to clients are checked for linearizability.
 //!
 //! This is a separate test binary, because its threads are in another network namespace.
@@ -43,7 +43,7 @@ fn a_key_value_store_is_linearizable_under_faults() {
 fn run(test: &str, executor: Executor) {
     let _turn = TURNS.lock().unwrap_or_else(PoisonError::into_inner);
     let (seed, random) = seed::announce_in("nemesis", test);
-    // Builds the programs before this thread leaves the machine's network.
+    // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
     let length = length();
     let network = Network::make(NODES, disk_mebibytes(length));

@@ -35,11 +35,11 @@ const READY_WITHIN: Duration = Duration::from_secs(30);
 pub(crate) enum Executor {
     /// Prints operations.
     Log,
-    /// Applies operations to a key-value store beside each replicator.
+    /// Applies operations to a key-value store next to each replicator.
     KeyValue,
 }
 
-/// Field order is drop order: programs end before their network does.
+/// Field order is drop order: processes end before their network does.
 #[derive(Debug)]
 pub(crate) struct Run {
     cluster: Cluster,
@@ -51,7 +51,7 @@ pub(crate) struct Run {
     /// The replacement of a lost pod.
     replacement: Option<Replacement>,
     coverage: Coverage,
-    // The programs read it until they end.
+    // The processes read it until they end.
     _certificates: TempDir,
 }
 
@@ -303,7 +303,7 @@ impl Run {
         }
     }
 
-    /// Kills a pod and deletes its data. It is started again with the other killed programs.
+    /// Kills a pod and deletes its data. It is started again with the other killed processes.
     async fn lose_pod(&mut self, node: u32) {
         let group = Group::from([node]);
         kill_together(self.nodes(&group)).await;
@@ -327,7 +327,7 @@ impl Run {
         }
     }
 
-    /// Starts the killed programs again. No other program may have ended.
+    /// Starts the killed processes again. No other process may have ended.
     fn start_killed_programs(&mut self, round: &Round) {
         let (mut nodes, mut replicators, mut machines) = (Group::new(), Group::new(), Group::new());
         for fault in &round.faults {
@@ -366,7 +366,7 @@ impl Run {
         self.cluster.start_all();
     }
 
-    /// Ends a fault. Killed programs are started after all other faults have ended.
+    /// Ends a fault. Killed processes are started after all other faults have ended.
     fn end_fault(&mut self, fault: &Fault) {
         match fault {
             Fault::FreezeNodes(group) => signal(self.nodes(group), Signal::CONT),

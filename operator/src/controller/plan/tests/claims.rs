@@ -30,7 +30,7 @@ fn claims_of_removed_members_are_deleted_after_their_pods() {
     assert_eq!(
         deleted(&world),
         ["data-demo-1"],
-        "the other claim holds data of another cluster"
+        "the other PVC holds data of another cluster"
     );
     world.set_spec("replicas: 1\nstorage: {retention: {whenScaled: Retain}}");
     assert!(deleted(&world).is_empty());
@@ -44,7 +44,7 @@ fn claims_of_removed_members_are_deleted_after_their_pods() {
             .collect::<Vec<_>>()
     };
     assert_eq!(kept(&world), [("data-demo-1".to_owned(), true)]);
-    // A retained claim stays after the spec has changed.
+    // A retained PVC stays after the spec has changed.
     world.observed.claims.get_mut(&2).unwrap().kept = true;
     world.set_spec("replicas: 1");
     assert!(deleted(&world).is_empty() && kept(&world).is_empty());
@@ -84,13 +84,13 @@ fn the_raft_cluster_owns_claims_that_are_deleted_with_it() {
     assert_eq!(
         owned(&world),
         [("data-demo-2".to_owned(), false)],
-        "a retained claim has no owner"
+        "a retained PVC has no owner"
     );
     world.set_spec("replicas: 3");
     assert_eq!(owned(&world).len(), 3);
 }
 
-/// A pod would mark its claim as used again, and the claim would be deleted after scaling down.
+/// A pod would mark its PVC as used again, and the PVC would be deleted after scaling down.
 #[test]
 fn retained_claims_add_no_pods_to_a_new_cluster() {
     let mut world = World::formed(5);
@@ -110,7 +110,7 @@ fn retained_claims_add_no_pods_to_a_new_cluster() {
 
 type Change = fn(&mut World);
 
-/// The claim template of a StatefulSet is immutable.
+/// The PVC template of a StatefulSet is immutable.
 #[test]
 fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
     let mut world = World::formed(3);
@@ -195,7 +195,7 @@ fn claims_are_annotated_with_their_cluster_and_grow() {
     let claim = &set["spec"]["volumeClaimTemplates"][0];
     assert_eq!(
         claim["spec"]["resources"]["requests"]["storage"], "1Gi",
-        "the claim template is immutable"
+        "the PVC template is immutable"
     );
 }
 

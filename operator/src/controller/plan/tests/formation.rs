@@ -94,7 +94,7 @@ fn retained_volumes_are_adopted_and_never_overwritten() {
     assert!(
         world
             .next_step()
-            .contains("restore the volumes, or delete the claims"),
+            .contains("restore the volumes, or delete the PVCs"),
         "{}",
         world.next_step()
     );

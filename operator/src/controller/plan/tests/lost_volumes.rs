@@ -4,7 +4,7 @@ use super::*;
 use crate::controller::plan::lost_volumes::Losses;
 use crate::controller::view::claim::LostMachine;
 
-/// The machine of a node is gone, or has been silent for some time.
+/// The Kubernetes node of a member is gone, or has been silent for some time.
 fn lose(world: &mut World, node: u32, silent_seconds: Option<i64>) {
     world.disconnect(node);
     let pod = world.pod(node);
@@ -50,16 +50,16 @@ fn a_lost_volume_is_replaced_only_if_all_signals_agree() {
         ("node 3 holds only a part of the log", |world| {
             world.leader().unwrap().progress[1].caught_up = false;
         }),
-        ("no other machine is usable", |world| {
+        ("no other Kubernetes node is usable", |world| {
             world.observed.usable_machines.clear();
         }),
-        ("all usable machines run a member", |world| {
+        ("all usable Kubernetes nodes run a member", |world| {
             world.pod(3).machine = Some("worker-9".into());
         }),
-        ("its machine exists", |world| {
+        ("its Kubernetes node exists", |world| {
             world.observed.claims.get_mut(&2).unwrap().machine = None;
         }),
-        ("its pod runs on the machine", |world| {
+        ("its pod runs on the Kubernetes node", |world| {
             world.pod(2).machine = Some("worker-2".into());
         }),
         ("its kubelet considers it ready", |world| {

@@ -121,8 +121,5 @@ fn the_node_of_a_removed_member_restarts_as_a_new_member() {
     world.observed.strays_deleted.insert(4, 2);
     assert_eq!(world.plan().step, None);
     let trouble = world.plan().trouble.unwrap();
-    assert!(
-        trouble.message.contains("delete claim data-demo-3"),
-        "{trouble:?}"
-    );
+    assert!(trouble.message.contains("delete PVC data-demo-3"), "{trouble:?}");
 }

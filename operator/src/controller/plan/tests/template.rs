@@ -58,7 +58,7 @@ fn an_unschedulable_pod_does_not_stop_a_rollout() {
     world.pod(3).unready_seconds = 3_600;
     world.pod(3).problem = Some(Problem {
         reason: "Unschedulable".into(),
-        message: "no machine".into(),
+        message: "no Kubernetes node".into(),
         of_container: false,
     });
     assert_eq!(world.plan().trouble, None);
@@ -148,7 +148,11 @@ fn pods_without_requests_neither_restart_nor_get_any() {
         assert_eq!((plan.step, plan.wants_rollout), (None, false));
         assert_eq!(plan.revision, revision);
         world.set_spec("replicas: 3\nlog: {level: debug}");
-        assert_eq!(requests(&world), "{}", "machines may have no room for more");
+        assert_eq!(
+            requests(&world),
+            "{}",
+            "Kubernetes nodes may have no room for more"
+        );
         world.set_spec("replicas: 3\nresources: {node: {requests: {cpu: 1}}}");
         assert_eq!(requests(&world), r#"{"requests":{"cpu":"1"}}"#);
         world.set_spec("replicas: 3");

@@ -88,7 +88,7 @@ impl Context<'_> {
         (pod.revision != self.plan.revision).then(|| format!("pod {name} has an outdated template"))
     }
 
-    /// Names the probes that may be the reason: Kubernetes ends a container that they cannot reach.
+    /// Lists the probes that may be the reason: Kubernetes ends a container that they cannot reach.
     fn unready_state_machine(&self, pod: &PodView) -> String {
         let name = &pod.name;
         let machine = pod.state_machine.as_ref();
@@ -106,7 +106,7 @@ impl Context<'_> {
         if let Some(probes) = probes.filter(|probes| !probes.is_empty()) {
             let _ = write!(
                 message,
-                "; {} reaches only a port that the program opens at 0.0.0.0, not its socket or 127.0.0.1: to check the program there, use \
+                "; {} reaches only a port that the application opens at 0.0.0.0, not its socket or 127.0.0.1: to check it there, use \
                  exec",
                 probes.join(" or ")
             );

@@ -56,14 +56,14 @@ impl Context<'_> {
         Some(degraded("PodsNotCreated", message))
     }
 
-    /// The StatefulSet replaces a pod only after its kubelet has confirmed the deletion, which a lost machine never does.
+    /// The StatefulSet replaces a pod only after its kubelet has confirmed the deletion, which a lost Kubernetes node never does.
     fn overdue_pod(&self) -> Option<ConditionState> {
         let mut pods = self.observed.pods.iter();
         let (node, pod) = pods.find(|(_, pod)| pod.deleting && pod.overdue_seconds >= OVERDUE_SECONDS)?;
         let name = &pod.name;
         let way_out = match &pod.machine {
             Some(machine) => format!(
-                "if machine {machine} is permanently lost, {}",
+                "if Kubernetes node {machine} is permanently lost, {}",
                 self.if_lost(*node, pod, machine)
             ),
             None => format!("run kubectl delete pod {name} --force"),
@@ -82,7 +82,7 @@ impl Context<'_> {
                 pod.name,
                 problem.message,
                 self.pending_claim(node),
-                way_out.unwrap_or_else(|| "correct the spec, or the object that the message names".into())
+                way_out.unwrap_or_else(|| "correct the spec, or the object that the message mentions".into())
             );
             Some(degraded(&word(&problem.reason), message))
         })
@@ -102,7 +102,7 @@ impl Context<'_> {
                 excerpt(&status.reason)
             ),
             (None, Some(machine)) => format!(
-                "pod {name} does not respond: check machine {machine}; if it is permanently lost, {}",
+                "pod {name} does not respond: check Kubernetes node {machine}; if it is permanently lost, {}",
                 self.if_lost(node, pod, machine)
             ),
             (None, None) => format!("pod {name} does not respond: run kubectl describe pod {name}"),
@@ -125,7 +125,7 @@ impl Context<'_> {
         Some(degraded(other.kind, message))
     }
 
-    /// A pod's own message does not say which storage class its claim waits for.
+    /// A pod's own message does not say which storage class its PVC waits for.
     fn pending_claim(&self, node: u32) -> String {
         let claim = self.observed.claims.get(&node).filter(|claim| claim.pending);
         claim.map_or_else(String::new, |claim| {
@@ -134,7 +134,7 @@ impl Context<'_> {
                 |class| format!("storage class {class}"),
             );
             format!(
-                " (claim {} waits for a volume of {class}: does it exist?)",
+                " (PVC {} waits for a volume of {class}: does it exist?)",
                 claim.name
             )
         })

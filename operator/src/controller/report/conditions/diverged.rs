@@ -1,7 +1,7 @@
 //! Condition StateDiverged: state machines gave different results for the same operation.
 //!
-//! It stays true until the results of all members agree on later operations, or the program declares that results may differ. Nothing but
-//! the condition itself has to be remembered for that, so it outlives a restart of the operator.
+//! It stays true until the results of all members agree on later operations, or the application declares that results may differ. Nothing
+//! but the condition itself has to be remembered for that, so it outlives a restart of the operator.
 
 use kube::ResourceExt as _;
 use raftlog_client::ResultComparison;
@@ -44,7 +44,7 @@ impl Context<'_> {
             return reported.filter(|_| !is_over).cloned();
         };
         let advice = self.advice(&results.comparison);
-        // Replicators forget old results: the first message names the first operation.
+        // Replicators forget old results: the first message reports the first operation.
         let same = reported.filter(|message| message.ends_with(&advice));
         Some(same.cloned().unwrap_or_else(|| {
             format!(

@@ -1,4 +1,4 @@
-//! Lost machines and volumes, as parts of the condition Degraded, and the way to replace their members.
+//! Lost Kubernetes nodes and volumes, as parts of the condition Degraded, and the way to replace their members.
 
 use super::Context;
 use super::degraded::degraded;
@@ -6,7 +6,7 @@ use crate::controller::plan::lost_volumes::{has_free_machine, lost};
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::pod::PodView;
 
-/// How the scheduler says that a volume cannot be used on any machine that is left: before and from Kubernetes 1.33 on.
+/// How the scheduler says that a volume cannot be used on any Kubernetes node that is left: before and from Kubernetes 1.33 on.
 const BOUND_ELSEWHERE: [&str; 2] = [
     "volume node affinity conflict",
     "didn't match PersistentVolume's node affinity",
@@ -20,10 +20,10 @@ impl Context<'_> {
             let machine = lost(node, self.observed).and_then(|volume| volume.machine);
             let cause = match machine {
                 Some(machine) if machine.silent_seconds.is_none() => format!(
-                    "the volume of claim {} was on machine {}, which is gone",
+                    "the volume of PVC {} was on Kubernetes node {}, which is gone",
                     claim.name, machine.name
                 ),
-                _ if claim.lost => format!("the volume of claim {} is lost", claim.name),
+                _ if claim.lost => format!("the volume of PVC {} is lost", claim.name),
                 _ => return None,
             };
             let message = format!("{cause}: {}", self.replace(node, pod?, false));
@@ -31,14 +31,16 @@ impl Context<'_> {
         })
     }
 
-    /// The next step if the machine of a pod is lost permanently.
+    /// The next step if the Kubernetes node of a pod is lost permanently.
     pub(super) fn if_lost(&self, node: u32, pod: &PodView, machine: &str) -> String {
         let claim = self.observed.claims.get(&node);
         if claim.is_some_and(|claim| claim.machine.is_some()) {
             return self.replace(node, pod, true);
         }
         if claim.is_some_and(|claim| claim.movable) {
-            return format!("run kubectl delete node {machine}, and the pod moves to another machine");
+            return format!(
+                "run kubectl delete node {machine}, and the pod moves to another Kubernetes node"
+            );
         }
         let why = match &self.observed.machines_error {
             _ if claim.is_some_and(|claim| claim.responding.is_some()) => {
@@ -50,7 +52,7 @@ impl Context<'_> {
         format!("follow 'Lost Kubernetes nodes' in docs/operating/volumes.md, {why}")
     }
 
-    /// The next step if the pod is unschedulable because its volume is on a machine that is not available.
+    /// The next step if the pod is unschedulable because its volume is on a Kubernetes node that is not available.
     pub(super) fn if_bound_elsewhere(&self, node: u32, pod: &PodView) -> Option<String> {
         let problem = pod.problem.as_ref()?;
         let is_bound = BOUND_ELSEWHERE.iter().any(|part| problem.message.contains(part));
@@ -60,11 +62,11 @@ impl Context<'_> {
         let claim = self.observed.claims.get(&node);
         if let Some(machine) = claim.and_then(|claim| claim.responding.as_ref()) {
             return Some(format!(
-                "its volume is on machine {machine}, which responds: run kubectl uncordon {machine}, or make room on it"
+                "its volume is on Kubernetes node {machine}, which responds: run kubectl uncordon {machine}, or make room on it"
             ));
         }
         Some(format!(
-            "if the machine of its volume is permanently lost, {}",
+            "if the Kubernetes node of its volume is permanently lost, {}",
             self.replace(node, pod, false)
         ))
     }
@@ -87,11 +89,11 @@ impl Context<'_> {
         let by_operator = match (after, &self.observed.machines_error) {
             (None, _) => String::new(),
             (Some(_), Some(error)) => {
-                format!(". The operator does not know whether the machine is lost: {error}")
+                format!(". The operator does not know whether the Kubernetes node is lost: {error}")
             }
             (Some(_), None) if lost(node, self.observed).is_none() => String::new(),
             (Some(_), None) if !has_free_machine(self.observed) => {
-                ". The operator leaves it to you, as it knows no other usable machine without a pod of this cluster".into()
+                ". The operator leaves it to you, as it knows no other usable Kubernetes node without a pod of this cluster".into()
             }
             (Some(after), None) => {
                 format!(". The operator does it after {after}, one member at a time, while the others run")

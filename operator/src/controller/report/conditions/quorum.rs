@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::Context;
 use crate::controller::report::condition::ConditionState;
 
-/// Reason: no node is missing, but a single machine runs a majority.
+/// Reason: no node is missing, but a single Kubernetes node runs a majority.
 pub const MAJORITY_ON_ONE_MACHINE: &str = "MajorityOnOneMachine";
 
 impl Context<'_> {
@@ -40,8 +40,8 @@ impl Context<'_> {
             .filter(|(_, pods)| !at_risk && *pods >= majority)
         {
             let message = format!(
-                "machine {machine} runs {pods} of {voters} voters, and the cluster stops when it fails: spread them, for example as in \
-                 deploy/samples/production.yaml"
+                "Kubernetes node {machine} runs {pods} of {voters} voters, and the cluster stops when it fails: spread them, for example \
+                 as in deploy/samples/production.yaml"
             );
             return state(false, MAJORITY_ON_ONE_MACHINE, &message);
         }
@@ -50,7 +50,7 @@ impl Context<'_> {
         state(at_risk, reason, &message)
     }
 
-    /// The machine with the most voters, and their number.
+    /// The Kubernetes node with the most voters, and their number.
     fn fullest_machine(&self) -> Option<(&str, usize)> {
         let mut by_machine: BTreeMap<&str, usize> = BTreeMap::new();
         for voter in self.raft.voters() {
@@ -62,7 +62,7 @@ impl Context<'_> {
         by_machine.into_iter().max_by_key(|(_, pods)| *pods)
     }
 
-    /// Whether the cluster never had a leader: no claim is annotated with its ID, or no log holds more than the first configuration.
+    /// Whether the cluster never had a leader: no PVC is annotated with its ID, or no log holds more than the first configuration.
     fn is_forming(&self) -> bool {
         let mut claims = self.observed.claims.values();
         let annotated = claims.any(|claim| claim.cluster_id.is_some());

@@ -90,7 +90,7 @@ impl Context<'_> {
     }
 }
 
-/// Whether the storage class refuses to grow a volume. Missing permissions and exceeded quotas have the same HTTP codes, but are
+/// Whether the storage class refuses to grow a volume. Missing RBAC permissions and exceeded quotas have the same HTTP codes, but are
 /// ordinary failures.
 pub(super) fn is_resize_refusal(subject: &str, failure: &Failure) -> bool {
     const OTHER_REFUSALS: [&str; 2] = ["exceeded quota", "cannot patch resource"];

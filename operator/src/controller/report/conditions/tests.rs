@@ -156,7 +156,7 @@ fn degraded_names_the_most_urgent_cause() {
     assert_eq!(reason(&world, &failures), "NameTaken");
 }
 
-/// Kubernetes deletes the pods of a dead machine only after five minutes.
+/// Kubernetes deletes the pods of a dead host only after five minutes.
 #[test]
 fn a_dead_machine_degrades_the_cluster() {
     let mut world = ready_world(5);
@@ -345,7 +345,7 @@ fn a_machine_with_a_majority_of_the_voters_is_named() {
         }
         let state = find(&world, &Failures::default(), "QuorumAtRisk");
         assert_eq!((state.is, state.reason.as_str()), (Some(false), reason));
-        let is_named = state.message.contains("machine b runs 3 of 5 voters");
+        let is_named = state.message.contains("Kubernetes node b runs 3 of 5 voters");
         assert_eq!(is_named, reason == "MajorityOnOneMachine", "{}", state.message);
     }
 }
@@ -382,7 +382,7 @@ fn only_a_storage_class_that_refuses_makes_a_resize_unsupported() {
     }
 }
 
-/// The leader's volume comes last, and none before new claims have the new size.
+/// The leader's volume comes last, and none before new PVCs have the new size.
 #[test]
 fn a_refused_resize_names_the_next_volume_to_replace() {
     let mut failures = Failures::default();
@@ -519,7 +519,7 @@ fn a_cluster_is_available_without_its_state_machines() {
 /// Kubernetes ends a state machine that its probe cannot reach.
 #[test]
 fn an_unready_state_machine_is_reported_with_the_probes_that_may_not_reach_it() {
-    const ADVICE: &str = " reaches only a port that the program opens at 0.0.0.0, not its socket or 127.0.0.1: to check the program \
+    const ADVICE: &str = " reaches only a port that the application opens at 0.0.0.0, not its socket or 127.0.0.1: to check it \
                           there, use exec";
     for (probes, runs_seconds, why, named) in [
         ("", None, "does not run: see ExecutorFailing", ""),
@@ -555,7 +555,7 @@ fn an_unready_state_machine_is_reported_with_the_probes_that_may_not_reach_it() 
         let ready = find(&world, &Failures::default(), "Ready").message;
         assert!(
             !ready.contains("Probe"),
-            "a program that runs needs no advice: {ready}"
+            "a process that runs needs no advice: {ready}"
         );
         world.pod(1).ready = false;
         world.pod(1).state_machine = Some(StateMachineView {

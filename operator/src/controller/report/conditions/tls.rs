@@ -15,7 +15,7 @@ use crate::text::excerpt;
 const WARNED_BEFORE: Seconds = 30 * DAY;
 
 impl Context<'_> {
-    /// The node names the file, and the certificate that it uses instead.
+    /// The node reports the file, and the certificate that it uses instead.
     pub(super) fn unusable_certificate(&self) -> Option<ConditionState> {
         let problem = |pod: &PodView| {
             let problem = excerpt(&pod.node.as_ref()?.security_problem);

@@ -54,7 +54,6 @@ struct State {
 
 type Caller = oneshot::Sender<Answer>;
 
-/// The session of all shared messages.
 #[derive(Debug)]
 struct SharedSession {
     client_id: String,

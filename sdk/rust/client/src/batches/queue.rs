@@ -8,7 +8,7 @@ use crate::session::Sequences;
 
 /// Maximum number of operations in a message. A session has sequences for all messages in progress.
 const OPERATIONS_MAX: usize = 256;
-/// Maximum bytes of operations in a message, beside its last operation.
+/// Maximum bytes of operations in a message, not counting its last operation.
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 /// Submissions whose callers have given up are removed when this many wait, and whenever the number has doubled.
 const WAITING_MIN: usize = 1_024;

@@ -20,9 +20,9 @@ use crate::{
 
 /// Maximum number of messages in progress.
 const MESSAGES_MAX: usize = 4;
-/// Beyond this number, only full messages are sent: each message costs every member a sync.
+/// Beyond this number, only full messages are sent: each message costs every member an fsync.
 const PARTIAL_MESSAGES_MAX: usize = 2;
-/// That limit ends at this round trip, as between regions: waiting for an earlier message would cost far more than a sync.
+/// That limit ends at this round trip, as between regions: waiting for an earlier message would cost far more than an fsync.
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(25);
 /// A message waits for at most this many turns of the runtime's other tasks.
 const GATHERING_TURNS_MAX: usize = 16;

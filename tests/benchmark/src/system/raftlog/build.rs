@@ -1,4 +1,4 @@
-//! Builds the programs with cargo.
+//! Builds the binaries with cargo.
 
 use std::{
     path::{Path, PathBuf},

@@ -42,7 +42,7 @@ const TRANSFERS_MAX: u32 = 5;
 /// Number of streams that fill a log.
 const STREAMS: u64 = 8;
 
-/// The programs and their configuration.
+/// The binaries and their configuration.
 pub(crate) struct Raftlog {
     node: PathBuf,
     replicator: PathBuf,
@@ -55,7 +55,7 @@ pub(crate) struct Raftlog {
 }
 
 impl Raftlog {
-    /// Finds the programs in a directory, or builds them with cargo.
+    /// Finds the binaries in a directory, or builds them with cargo.
     pub(crate) fn find(
         kind: Kind,
         programs: Option<&Path>,
@@ -203,12 +203,10 @@ impl System for Raftlog {
     }
 }
 
-/// The name of the process of a node.
 pub(crate) fn node_name(member: u16) -> String {
     format!("node{member}")
 }
 
-/// The name of the process of a replicator.
 pub(crate) fn replicator_name(member: u16) -> String {
     format!("q4node{member}")
 }
@@ -296,7 +294,7 @@ impl Running {
         lowest_executed(&self.ports).await.map_err(Failure::new)
     }
 
-    /// Transfers leadership to another member and waits for the result. On a busy machine, the first targets may be too slow.
+    /// Transfers leadership to another member and waits for the result. On a busy host, the first targets may be too slow.
     pub(crate) async fn transfer_leadership(&self) -> Result<(), Failure> {
         let client = self.client(0)?;
         let mut tries = 1;
@@ -327,7 +325,6 @@ impl Running {
         self.servers.ended(&node_name(member)).is_some()
     }
 
-    /// The port of the replicator of a member.
     pub(crate) fn replicator_port(&self, member: u16) -> Option<u16> {
         let at = usize::from(member).checked_sub(1)?;
         self.replicator_ports.get(at).copied()
@@ -392,7 +389,6 @@ impl Running {
     }
 }
 
-/// A leader and its term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leader {
     pub(crate) member: u16,

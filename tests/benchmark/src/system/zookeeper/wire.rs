@@ -91,7 +91,6 @@ pub(super) fn ping() -> Vec<u8> {
     Frame::request(XID_PING, PING).end()
 }
 
-/// The header of an answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ReplyHeader {
     pub(super) xid: i32,

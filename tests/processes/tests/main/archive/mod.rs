@@ -103,7 +103,7 @@ async fn archive_is_complete_after_kills_and_restores_a_cluster() {
     readable.pop();
     assert_eq!(readable, original[..original.len() / 2]);
 
-    // The new cluster has a directory of its own, which names its parent.
+    // The new cluster has a directory of its own, which refers to its parent.
     archive(&cluster, &["--once"]).await.expect(0, &[]);
     let listed = archive(&cluster, &["list", "-o", "json"]).await;
     let listed = listed.expect(0, &[]).text();

@@ -1,4 +1,4 @@
-//! Archives in a real S3 server, which is killed, stopped, full and corrupt.
+//! Archives in a real S3 server, which is killed, stopped, filled up and corrupted.
 
 mod clock;
 mod credentials;

@@ -16,7 +16,7 @@ use super::{start, submit};
 
 /// Number of connections that are opened at the same time.
 const STALLED: usize = 1_000;
-/// Time limit for a handshake, with some time for a busy machine.
+/// Time limit for a handshake, with some time for a busy host.
 const CLOSED_WITHIN: Duration = Duration::from_secs(20);
 
 /// The beginnings of connections that never complete a handshake: nothing, a part of a record, a record without a handshake, and a greeting

@@ -148,7 +148,7 @@ async fn calls_without_permission_are_refused_and_append_nothing() {
         is_refused(&plaintext, Code::Unauthenticated, "anonymous: [submit]");
     }
 
-    // An identity counts only if a member names it.
+    // An identity counts only if a member reports it.
     let mut forged = Request::new(SubmitClientRequestRequest {
         operation: "paid".into(),
         ..SubmitClientRequestRequest::default()

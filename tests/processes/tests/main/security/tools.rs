@@ -1,4 +1,4 @@
-//! Other programs as clients: openssl, Python, grpcurl, and raftctl.
+//! Other tools as clients: openssl, Python, grpcurl, and raftctl.
 
 use processes::binaries;
 use processes::ledger::Python;
@@ -12,7 +12,7 @@ use test_support::requirements;
 
 use super::{RULES, start};
 
-/// Checks the exit code and the messages of a program, which may take several lines.
+/// Checks the exit code and the messages of a command, which may take several lines.
 fn expect(finished: &Finished, code: i32, words: &str) {
     let text = finished.stderr.join("\n");
     assert_eq!(finished.code, code, "{text}");
@@ -145,7 +145,7 @@ async fn grpcurl_submits_and_shows_why_a_call_is_refused() {
         .expect(0, &["\"index\": \"1\""]);
     for (client, code, words) in [
         (None, UNAUTHENTICATED, "show a certificate of the client CA"),
-        // Programs in Go do not show a certificate that the server does not ask for.
+        // Applications in Go do not show a certificate that the server does not ask for.
         (
             Some("stranger"),
             UNAUTHENTICATED,
