@@ -1,5 +1,7 @@
 //! Formats bytes and numbers for readers.
 
+use std::fmt::Write as _;
+
 /// The maximum number of bytes of an operation that are printed.
 const PRINTED_BYTES_MAX: usize = 256;
 
