@@ -24,6 +24,11 @@
 //! }
 //! ```
 //!
+//! [`Replicator`] only routes events and coordinates its parts, each of which owns its state: `log` (operations,
+//! commit index, writing and compaction), `execution` (everything about the executor), `node_stream` (the
+//! protocol with the node) and `requests` (reads of clients). Their fields state further invariants, which are
+//! asserted after each event.
+//!
 //! Invariants:
 //!
 //! - The log has no gaps, and every operation continues the running hash.

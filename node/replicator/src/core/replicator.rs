@@ -1,154 +1,70 @@
-//! The state of the replicator, and the dispatch of events.
+//! Routes events to the parts of the replicator, and coordinates those parts.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
-use raftlog_raft::replicated_state::Parent;
-use raftlog_storage::identity::Identity;
-use raftlog_storage::{DiskError, OpId, Outcome, Wal, WalEvent};
-use replicate_log::{Operation, OperationPosition, Position, Progress, ToReplicator};
+use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_raft::planted::Planted;
+use raftlog_storage::{Disk, OpenError, WalEvent};
+use replicate_log::{Hello, Operation, OperationPosition, Position, Progress, StartAction, ToReplicator};
 
 use super::config::Config;
-use super::effect::{Effect, Notice, Refusal, Story};
-use super::event::{Event, FetchId, ReadIndexId, StreamId};
+use super::effect::{Effect, Notice, Refusal};
+use super::event::{Event, ReadIndexId, StreamId};
 use super::execution::Execution;
-use super::execution::attachment::{Attachment, ReportedState};
-use super::execution::leadership::Leadership;
-use super::log::compaction::Compaction;
 use super::log::durable_state::DurableState;
-use super::log::identity::{IdentityFile, STORE_IDENTITY};
+use super::log::identity::{Pairing, STORE_IDENTITY};
+use super::log::reader::{self, Purpose};
 use super::log::record::OperationRecord;
-use super::log::tail::LogTail;
-use super::log::writing::Writing;
-use super::node_stream::copying::Copying;
-use super::node_stream::incoming::IncomingSnapshot;
-use super::node_stream::restoring::Installing;
+use super::log::{Log, recovery};
+use super::node_stream::NodeLink;
+use super::node_stream::admission::Admission;
+use super::node_stream::feed::Rejected;
+use super::requests::{Fetches, ReadIndexes};
+use super::status::{Readiness, Status};
 
-/// The replicator: log, commit index, executed index, and the stream of its node.
+/// The replicator: its log, the execution of that log, the stream of its node, and requests of clients.
 #[derive(Debug)]
 pub struct Replicator {
-    pub(super) config: Config,
-    pub(super) identity: IdentityFile,
-    pub(super) wal: Wal<OperationRecord>,
-    pub(super) tail: LogTail,
-    pub(super) cluster: Option<ClusterId>,
-    pub(super) member: Option<MemberId>,
-    /// The log may begin after this place. It is the place before the first operation unless the log was
-    /// compacted.
-    pub(super) base: OperationPosition,
-    pub(super) commit: OperationPosition,
-    pub(super) execution: Execution,
-    pub(super) leadership: Leadership,
-    pub(super) attachment: Attachment,
-    /// The log is being read for the place that the executor continues after.
-    pub(super) adopting: bool,
-    pub(super) copying: Copying,
-    pub(super) next_restore: u64,
-    pub(super) writing: Writing,
-    pub(super) compaction: Compaction,
-    /// The snapshot that is being written to disk.
-    pub(super) installing: Option<Installing>,
-    pub(super) stream: Option<NodeStream>,
-    /// The cluster that the last node's cluster was recovered from, if any.
-    pub(super) parent: Option<Parent>,
-    /// Why the last node was refused, until a node is accepted.
-    pub(super) refused: Option<Refusal>,
-    /// The commit index of the node when this process first met it. The replicator is ready once it has
-    /// reached this index.
-    pub(super) ready_at: Option<OperationIndex>,
-    pub(super) read_indexes: BTreeMap<ReadIndexId, ReadIndexState>,
-    pub(super) fetches: BTreeMap<u64, FetchId>,
-    pub(super) next_read: u64,
-    pub(super) phase: Phase,
-    pub(super) effects: Vec<Effect>,
-}
-
-/// The open stream of the node.
-#[derive(Debug)]
-pub(super) struct NodeStream {
-    pub(super) id: StreamId,
-    pub(super) cluster: ClusterId,
-    pub(super) member: MemberId,
-    pub(super) node: NodeNumber,
-    /// Both logs are known to agree up to here; `None` until the node has sent `Start`.
-    pub(super) agreed: Option<OperationIndex>,
-    /// The snapshot that the node is sending.
-    pub(super) incoming: Option<IncomingSnapshot>,
-    /// The order for a snapshot that is still open.
-    pub(super) order: Option<u64>,
-    /// The last progress that was sent to the node.
-    pub(super) reported: Option<Progress>,
-}
-
-/// A linearizable read that waits.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum ReadIndexState {
-    /// The node was asked for a read index on this stream.
-    Asked(StreamId),
-    /// The node has answered. The read can proceed once this index is committed here.
-    Until(OperationIndex),
+    config: Config,
+    pairing: Pairing,
+    log: Log,
+    execution: Execution,
+    link: NodeLink,
+    fetches: Fetches,
+    read_indexes: ReadIndexes,
+    phase: Phase,
+    effects: Vec<Effect>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Phase {
+enum Phase {
     Running,
     Stopping,
     Ended,
 }
 
 impl Replicator {
-    pub(super) fn recovered(
-        config: Config,
-        (identity, volume_bytes): (Identity, u64),
-        mut wal: Wal<OperationRecord>,
-        tail: LogTail,
-        state: DurableState,
-    ) -> Self {
-        // The process may have ended after it wrote the state and before it compacted the log.
-        wal.compact(state.base.index);
-        let attachment = if config.executor.has_state() {
-            Attachment::Away
-        } else {
-            Attachment::Agreed
-        };
-        // The ages are only needed with a limit for them.
-        let ages = Some(Arc::clone(&state.ages)).filter(|_| config.retention.age.is_some());
-        let compaction = Compaction::new(ages.unwrap_or_default(), volume_bytes);
-        let mut replicator = Self {
-            config,
-            wal,
-            // The identity may have reached the disk before the state.
-            cluster: identity.cluster,
-            member: identity.paired,
-            identity: IdentityFile::new(identity),
-            base: state.base,
-            commit: state.commit,
-            execution: Execution::new(state.executed),
-            // Without a mark, every replicator has executed these operations.
-            leadership: Leadership::new(state.mark.unwrap_or(state.executed)),
-            attachment,
-            adopting: false,
-            copying: Copying::default(),
-            next_restore: 1,
-            writing: Writing::new(tail.last().index, state),
-            tail,
-            compaction,
-            installing: None,
-            stream: None,
-            parent: None,
-            refused: None,
-            ready_at: None,
-            read_indexes: BTreeMap::new(),
-            fetches: BTreeMap::new(),
-            next_read: 1,
-            phase: Phase::Running,
-            effects: Vec::new(),
-        };
-        if replicator.commit.index > 0 {
-            replicator.report_commit();
+    /// Opens the data directory behind `disk`, or initializes it if it is empty. `random` provides the identity
+    /// of a new directory.
+    ///
+    /// # Errors
+    /// The directory belongs to another node or binary, the log is corrupt, or the disk fails. Each error is one
+    /// line.
+    pub fn open(config: Config, disk: &mut dyn Disk, random: &mut dyn rand::Rng) -> Result<Self, OpenError> {
+        let (pairing, mut log, state) = recovery::open(&config, disk, random)?;
+        let mut effects = Vec::new();
+        if log.commit().index > 0 {
+            log.finish_commit(&mut effects);
         }
-        replicator
+        Ok(Self {
+            pairing,
+            log,
+            execution: Execution::new(config.clone(), state.executed, state.mark),
+            link: NodeLink::default(),
+            fetches: Fetches::new(&config),
+            read_indexes: ReadIndexes::new(&config),
+            phase: Phase::Running,
+            effects,
+            config,
+        })
     }
 
     /// Handles an event. [`Replicator::effects`] returns the results.
@@ -157,72 +73,87 @@ impl Replicator {
             return;
         }
         match event {
-            Event::NodeOpened { stream, hello } => self.node_opened(stream, hello),
-            Event::Received { stream, message } => self.received(stream, message),
-            Event::NodeClosed { stream } => self.node_closed(stream),
-            Event::Disk(STORE_IDENTITY, outcome) => self.identity_stored(outcome),
-            Event::Disk(id, outcome) => self.disk_done(id, outcome),
+            Event::NodeOpened { stream, hello } => self.node_opened(stream, &hello),
+            // The stream has ended or was replaced.
+            Event::Received { stream, .. } | Event::NodeClosed { stream }
+                if self.link.stream() != Some(stream) => {}
+            Event::Received { stream, message } => match self.received(stream, message) {
+                Ok(()) => {}
+                Err(Rejected::Protocol(what)) => {
+                    let node = self.config.node;
+                    let refusal = Refusal::Protocol { node, what };
+                    self.close_stream(refusal.clone());
+                    self.link.refused(refusal);
+                }
+                Err(Rejected::Fatal(why)) => self.end(Effect::Fatal(why)),
+            },
+            Event::NodeClosed { .. } => _ = self.take_stream(),
+            Event::Disk(STORE_IDENTITY, outcome) => {
+                if let Err(error) = self.pairing.stored(outcome) {
+                    self.end(Effect::Fatal(error.to_string()));
+                }
+            }
+            Event::Disk(id, outcome) => match self.log.disk_done(id, outcome) {
+                Ok(events) => {
+                    for event in events {
+                        self.wal_event(event);
+                    }
+                }
+                Err(error) => self.end(Effect::Fatal(error.to_string())),
+            },
             Event::Executed { through } => self.execution.done(through),
-            Event::Released => self.released(),
+            Event::Released => {
+                self.execution.released();
+                self.follow_marks();
+            }
             Event::ExecutorAttached { applied, cluster } => {
-                self.executor_attached(ReportedState { applied, cluster });
+                self.execution.attached(applied, cluster);
+                self.check_executor_state();
             }
             Event::ExecutorDetached => self.executor_detached(),
-            Event::CopyBegun => self.copy_begun(),
-            Event::Copied { bytes } => self.copied(bytes),
-            Event::RestoreTaken { restore, bytes } => self.restore_taken(restore, bytes),
-            Event::Restored { restore, result } => self.restored(restore, result),
+            Event::CopyBegun => self.execution.copy_begun(),
+            Event::Copied { bytes } => self.execution.copied(bytes),
+            Event::RestoreTaken { restore, bytes } => self.link.restore_taken(restore, bytes),
+            Event::Restored { restore, result } => {
+                if let Err(refusal) = self.link.restored(restore, result) {
+                    self.close_stream(refusal);
+                }
+            }
             Event::Fetch {
                 id,
                 from,
                 to,
                 bytes_max,
-            } => self.fetch(id, from, to, bytes_max),
-            Event::ReadIndex { id } => self.ask_read_index(id),
-            Event::ReadIndexAbandoned { id } => {
-                self.read_indexes.remove(&id);
+            } => {
+                self.fetches
+                    .fetch(id, from, to, bytes_max, &mut self.log.reader(), &mut self.effects);
             }
-            Event::Tick { unix_millis } => self.tick(unix_millis),
-            Event::FreeSpace { bytes } => self.free_space_changed(bytes),
-            Event::Wake => self.woken(),
-            Event::Stop => self.stop(),
-        }
-    }
-
-    fn received(&mut self, stream: StreamId, message: ToReplicator) {
-        match message {
-            ToReplicator::Start { action, commit } => self.start(stream, action, commit),
-            ToReplicator::Feed { operations, commit } => self.feed(stream, operations, commit),
-            ToReplicator::Leading(leading) => self.leading(stream, leading),
-            ToReplicator::ReadAnswer { id, index } => {
-                self.read_index_answered(stream, ReadIndexId(id), index);
+            Event::ReadIndex { id } => self.read_indexes.ask(id, self.link.started(), &mut self.effects),
+            Event::ReadIndexAbandoned { id } => self.read_indexes.abandon(id),
+            Event::Tick { unix_millis } => self.log.tick(unix_millis),
+            Event::FreeSpace { bytes } => self.log.free_space_changed(bytes),
+            Event::Wake => {
+                if let Some(event) = self.log.woken() {
+                    self.wal_event(event);
+                }
+                self.log.write(&self.durable_state());
             }
-            ToReplicator::Query { id, query } => self.query(stream, id, query),
-            ToReplicator::ResultsWanted { .. } => {}
-            ToReplicator::TakeSnapshot { id } => self.take_snapshot(stream, id),
-            ToReplicator::Restore { offset, data } => self.restore_chunk(stream, offset, data),
-            ToReplicator::SnapshotKept { index } => self.snapshot_kept(stream, index),
+            Event::Stop => {
+                self.phase = Phase::Stopping;
+                if let Some(stream) = self.take_stream() {
+                    self.effects.push(Effect::Close(stream, Refusal::Stopping));
+                }
+            }
         }
+        self.assert_invariants();
     }
 
     /// Returns the actions for the driver, in order. Call this after every [`Replicator::handle`], or after a
     /// batch of them.
     pub fn effects(&mut self) -> Vec<Effect> {
         if self.phase != Phase::Ended {
-            self.adopt_when_known();
-            self.follow_marks();
-            self.execute_more();
-            self.install_when_quiet();
-            self.lower_ready_target();
-            self.compact_when_due();
-            self.write_when_due();
-            self.tail.evict(self.config.cache_bytes, self.writing.persisted);
-            self.report_progress();
-            self.answer_order();
-            while let Some((id, op)) = self.wal.next_op() {
-                self.effects.push(Effect::Disk(id, op));
-            }
-            self.end_when_stopped();
+            self.advance();
+            self.assert_invariants();
         }
         std::mem::take(&mut self.effects)
     }
@@ -231,195 +162,509 @@ impl Replicator {
     /// the executor, or while a complete snapshot waits. Until then, messages stay in the stream, whose flow
     /// control stops the node.
     pub fn takes_feed(&self) -> bool {
-        let unpersisted = self.writing.unpersisted_bytes < self.config.unpersisted_bytes_max;
-        unpersisted && self.installing.is_none() && self.takes_restore() && !self.waits_for_executor()
+        let is_checked = self.execution.attachment().is_checked();
+        let takes_chunk = self
+            .link
+            .incoming()
+            .is_none_or(|snapshot| snapshot.takes_chunk(is_checked));
+        self.log.has_room() && takes_chunk && !self.waits_for_executor()
     }
 
     /// The cluster of this replicator; absent until it has met a node.
     pub fn cluster(&self) -> Option<ClusterId> {
-        self.cluster
+        self.pairing.cluster()
     }
 
     /// The position that a node receives when it connects.
     pub fn position(&self) -> Position {
-        let last = self.tail.last();
+        let (first, last) = (self.log.first_index(), self.log.last());
         Position {
-            cluster_id: self.cluster,
-            member_id: self.member,
-            first_index: if last.index < self.first_index() {
-                0
-            } else {
-                self.first_index()
-            },
+            cluster_id: self.pairing.cluster(),
+            member_id: self.pairing.member(),
+            first_index: if last.index < first { 0 } else { first },
             last,
-            commit: self.commit,
+            commit: self.log.commit(),
             executed: self.execution.executed(),
-            needs_state: self.attachment.needs_state(),
-            on_leader: self.mark().is_some(),
+            needs_state: self.execution.attachment().needs_state(),
+            on_leader: self.execution.is_on_leader(),
             client_port: self.config.client_port,
         }
     }
 
-    /// The current progress.
+    /// The indexes that the node is told whenever they change.
     pub fn progress(&self) -> Progress {
+        let on_disk = self.log.writing().durable_executed();
         Progress {
-            last_index: self.tail.last().index,
-            commit_index: self.commit.index,
+            last_index: self.log.last().index,
+            commit_index: self.log.commit().index,
             executed_index: self.execution.executed().index,
-            durable_executed_index: self.durable_executed().index,
-            leading_term: self.leadership.term(),
+            durable_executed_index: self.execution.durable_executed(on_disk).index,
+            leading_term: self.execution.leader_term(),
         }
     }
 
-    /// The executed place that would survive a crash. An executor with its own state may have less than the
-    /// disk records.
-    pub(super) fn durable_executed(&self) -> OperationPosition {
-        let (on_disk, executed) = (self.writing.durable_executed, self.execution.executed());
-        if on_disk.index <= executed.index {
-            on_disk
-        } else {
-            executed
+    /// The values for `/status` and metrics.
+    pub fn status(&self) -> Status {
+        let position = self.position();
+        let (wal, writing, compaction) = (self.log.wal(), self.log.writing(), self.log.compaction());
+        Status {
+            node: self.config.node,
+            cluster: position.cluster_id,
+            parent: self.link.parent(),
+            member: position.member_id,
+            connected: self.link.stream().map(|_| self.config.node),
+            compacted_through: wal.compacted_through(),
+            before_first: writing.durable_base(),
+            history_room_bytes: compaction.room_bytes(),
+            history_cut_short: compaction.is_cut_short(),
+            first_index: position.first_index,
+            last: position.last,
+            commit: position.commit,
+            executed: position.executed,
+            durable_executed: self.progress().durable_executed_index,
+            mark: self.execution.mark().map(|mark| mark.index),
+            executes_in: self.execution.leader_term(),
+            snapshot_kept: compaction.kept(),
+            persisted: writing.persisted(),
+            executing_operations: self.execution.operations(),
+            waits_for_executor: self.waits_for_executor(),
+            unpersisted_bytes: writing.unpersisted_bytes(),
+            cached_bytes: self.log.cached_bytes(),
+            wal_bytes: wal.disk_bytes(),
+            wal_segments: wal.segments(),
+            disk_full: writing.is_disk_full(),
+            readiness: self.readiness(),
         }
     }
 
-    /// Advances the commit index to `index`, if that is higher and in the log.
-    pub(super) fn commit_to(&mut self, index: OperationIndex) {
-        if index <= self.commit.index {
+    /// The replicator is ready once it has every operation that was committed when it met its node, or as
+    /// many as its executor lets it take. It stays ready while the node is disconnected, but not if a node of
+    /// another cluster connects instead. Execution does not affect readiness.
+    pub fn readiness(&self) -> Readiness {
+        let node = self.config.node;
+        let commit = self.log.commit().index;
+        let not = |reason: String| Readiness { ready: false, reason };
+        if let Some(refusal) = self.link.refusal() {
+            return not(refusal.to_string());
+        }
+        match (self.link.ready_at(), self.link.stream()) {
+            (None, None) => not(format!("waiting for node {node} to connect")),
+            (None, Some(_)) => not(format!("waiting for node {node} to say where to start")),
+            (Some(target), _) if target > commit && !self.snapshot_waits_for_executor() => not(format!(
+                "catching up: holds {commit} of {target} committed operations"
+            )),
+            (Some(_), _) => {
+                let full = if self.log.writing().is_disk_full() {
+                    "; disk is full"
+                } else {
+                    ""
+                };
+                let behind = if self.snapshot_waits_for_executor() {
+                    "; a snapshot waits for the executor"
+                } else if self.waits_for_executor() {
+                    "; takes no more until the executor catches up"
+                } else {
+                    ""
+                };
+                let executed = self.execution.executed().index;
+                let reason = format!("commit index {commit}, executed index {executed}{full}{behind}");
+                Readiness { ready: true, reason }
+            }
+        }
+    }
+
+    /// Takes constant time. No message, file or full disk can violate these: such input is refused before it
+    /// changes any state.
+    fn assert_invariants(&self) {
+        // A fatal error may leave a message half applied. Planted bugs test the simulator's own checks.
+        if self.phase == Phase::Ended || self.config.planted != Planted::default() {
             return;
         }
-        self.commit = self
-            .tail
-            .place(index)
-            .expect("the log holds the operations that both logs share");
-        // These need places that are forgotten below.
-        self.skip_restored();
+        self.log.assert_invariants();
+        self.execution.assert_invariants(self.log.commit().index);
+        self.link.assert_invariants(&self.log);
+    }
+
+    /// Does everything that has become possible. This runs once for a batch of events.
+    fn advance(&mut self) {
         self.adopt_when_known();
-        self.tail.forget_places_below(index);
-        self.report_commit();
+        self.follow_marks();
         self.execute_more();
-        self.answer_read_indexes();
+        self.install_when_quiet();
+        // Execution does not affect readiness, even if operations are held back for the executor.
+        if self.waits_for_executor() {
+            self.link.lower_ready_at(self.log.commit().index);
+        }
+        if !self.is_restoring() {
+            self.log.compact_when_due(self.final_executed());
+        }
+        let (state, is_stopping) = (self.durable_state(), self.phase == Phase::Stopping);
+        self.log.write_when_due(&state, is_stopping, &mut self.effects);
+        self.log.evict();
+        self.link.report(self.progress(), &mut self.effects);
+        let (on_disk, kept) = (
+            self.log.writing().durable_executed(),
+            self.log.compaction().kept(),
+        );
+        self.link.answer_snapshot_request(&mut self.effects, |effects| {
+            self.execution.snapshot(on_disk, kept, effects)
+        });
+        self.log.start_disk_operations(&mut self.effects);
+        if is_stopping
+            && self.execution.operations() == 0
+            && self.log.is_written(&state)
+            && self.pairing.is_idle()
+        {
+            self.end(Effect::Stopped);
+        }
     }
 
-    pub(super) fn report_commit(&mut self) {
-        let story = Story::Committed {
-            commit: self.commit.index,
-            total: self.tail.last().index,
+    fn node_opened(&mut self, stream: StreamId, hello: &Hello) {
+        let admission = Admission {
+            node: self.config.node,
+            cluster: self.pairing.cluster(),
+            connected: self.link.peer().map(|(cluster, _)| cluster),
+            commit: self.log.commit(),
         };
-        self.effects.push(Effect::Story(story));
+        if let Some((cluster, why)) = admission.quarantine_reason(hello) {
+            return self.end(Effect::Quarantine { cluster, why });
+        }
+        if self.phase == Phase::Stopping {
+            return self.effects.push(Effect::Close(stream, Refusal::Stopping));
+        }
+        if let Some(refusal) = admission.refusal(hello) {
+            self.link.refused(refusal.clone());
+            return self.refuse(stream, refusal);
+        }
+        if let Some(old) = self.take_stream() {
+            // The node was restarted, and its old connection is still open.
+            let node = hello.node;
+            self.effects.push(Effect::Close(old, Refusal::Replaced { node }));
+        }
+        self.link.open(stream, hello);
+        self.check_executor_state();
+        // While a snapshot is being installed, the position is about to change. It is sent afterwards.
+        if !self.log.is_installing() {
+            self.effects.push(Effect::Position(stream, self.position()));
+        }
     }
 
-    fn report_progress(&mut self) {
-        let progress = self.progress();
-        let Some(stream) = self.stream.as_mut().filter(|stream| stream.agreed.is_some()) else {
+    /// Handles a message on the open stream.
+    fn received(&mut self, stream: StreamId, message: ToReplicator) -> Result<(), Rejected> {
+        let (has_started, committed) = (self.link.started().is_some(), self.log.commit().index);
+        let effects = &mut self.effects;
+        match message {
+            ToReplicator::Start { action, commit } => self.start(action, commit)?,
+            ToReplicator::Feed { operations, commit } => {
+                let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
+                self.commit_to(commit.min(agreed));
+            }
+            ToReplicator::Leading(leading) => {
+                self.execution
+                    .leading(leading, has_started, committed, effects)
+                    .map_err(Rejected::Protocol)?;
+                self.follow_marks();
+            }
+            ToReplicator::ReadAnswer { id, index } => {
+                self.read_indexes
+                    .answered(ReadIndexId(id), index, committed, effects);
+            }
+            ToReplicator::Query { .. } if !has_started => {
+                return Err(Rejected::Protocol(
+                    "it sent a query before the start message".to_owned(),
+                ));
+            }
+            // The node sends a query only after this replicator has executed enough, so it does not wait.
+            ToReplicator::Query { id, query } => effects.push(Effect::Query {
+                stream,
+                id,
+                executed: self.execution.executed(),
+                query,
+            }),
+            ToReplicator::ResultsWanted { .. } => {}
+            ToReplicator::TakeSnapshot { id } => self.link.snapshot_requested(id),
+            ToReplicator::Restore { offset, data } => {
+                let (applied, cluster) = (self.execution.applied(), self.pairing.cluster());
+                if self.link.restore_chunk(offset, data, applied, cluster, effects)? {
+                    // The operations that the executor was given no longer matter.
+                    self.execution.detach();
+                }
+            }
+            ToReplicator::SnapshotKept { index } => {
+                self.log.snapshot_kept(index);
+                self.execution.covered_by_snapshots(index);
+            }
+        }
+        Ok(())
+    }
+
+    fn start(&mut self, action: StartAction, commit: OperationIndex) -> Result<(), Rejected> {
+        if self.is_restoring() {
+            let what = "it sent a start message while a snapshot is being restored";
+            return Err(Rejected::Protocol(what.to_owned()));
+        }
+        let needs_state = self.execution.attachment().needs_state();
+        self.link.start(
+            action,
+            commit,
+            needs_state,
+            &self.config,
+            &mut self.log,
+            &mut self.effects,
+        )?;
+        self.pair(matches!(action, StartAction::WaitUntil(_)));
+        if let StartAction::WaitUntil(until) = action {
+            let node = self.config.node;
+            self.notice(Notice::Waiting { node, until });
+        }
+        // This may close the stream.
+        let agreed = self.link.agreed();
+        self.check_executor_state();
+        if let Some(agreed) = agreed {
+            self.commit_to(commit.min(agreed));
+        }
+        Ok(())
+    }
+
+    /// Pairs the replicator with the connected node.
+    fn pair(&mut self, is_node_behind: bool) {
+        let Some((cluster, member)) = self.link.peer() else {
             return;
         };
-        if stream.reported != Some(progress) {
-            stream.reported = Some(progress);
-            self.effects.push(Effect::Progress(stream.id, progress));
+        let node = self.config.node;
+        match self.pairing.cluster() {
+            Some(ours) if ours == cluster && self.pairing.member() == Some(member) => return,
+            // A node that is behind cannot tell yet whether both logs agree.
+            Some(ours) if ours != cluster && is_node_behind => return,
+            Some(before) if before != cluster => {
+                let index = self.log.commit().index;
+                self.notice(Notice::Adopted {
+                    node,
+                    before,
+                    cluster,
+                    index,
+                });
+                // The executor has to learn the new cluster of its state before it gets operations of that
+                // cluster.
+                if self.config.executor.has_state() {
+                    self.execution.detach();
+                    self.effects.push(Effect::Reattach);
+                }
+            }
+            _ => {}
+        }
+        let before = self.pairing.member().filter(|before| *before != member);
+        self.notice(Notice::Paired {
+            node,
+            member,
+            cluster,
+            before,
+        });
+        self.pairing.pair(cluster, member);
+    }
+
+    /// Advances the commit index to `index`, if that is higher.
+    fn commit_to(&mut self, index: OperationIndex) {
+        if index <= self.log.commit().index {
+            return;
+        }
+        self.log.commit_to(index);
+        self.execution.skip_restored(&self.log);
+        self.adopt_when_known();
+        self.log.finish_commit(&mut self.effects);
+        self.execute_more();
+        self.read_indexes.committed(index, &mut self.effects);
+    }
+
+    /// Drops the node's stream and everything that depends on it.
+    fn take_stream(&mut self) -> Option<StreamId> {
+        let stream = self.link.stream()?;
+        self.read_indexes.node_disconnected(&mut self.effects);
+        self.link.close(&mut self.effects);
+        self.execution.node_disconnected(&mut self.effects);
+        Some(stream)
+    }
+
+    fn close_stream(&mut self, refusal: Refusal) {
+        if let Some(stream) = self.take_stream() {
+            self.refuse(stream, refusal);
         }
     }
 
-    fn disk_done(&mut self, id: OpId, outcome: Result<Outcome, DiskError>) {
-        let events = match self.wal.complete(id, outcome) {
-            Ok(events) => events,
-            Err(fatal) => return self.fail(fatal.to_string()),
+    fn refuse(&mut self, stream: StreamId, refusal: Refusal) {
+        self.notice(Notice::Refused(refusal.clone()));
+        self.effects.push(Effect::Close(stream, refusal));
+    }
+
+    /// Whether too many operations wait for the executor, so that the log would grow without limit.
+    /// Uncommitted operations do not count: the node can only report their commit if the replicator reads its
+    /// messages. Nor does anything count before the node has sent `Start`.
+    fn waits_for_executor(&self) -> bool {
+        self.link.started().is_some()
+            && self.execution.can_catch_up(self.log.commit().index)
+            && self.log.has_too_much_after(self.execution.executed().index)
+    }
+
+    /// Whether the executor must get no operations now. While the replicator takes nothing from its node,
+    /// because its disk is slow or full, it would not learn that the node no longer leads. So it begins nothing
+    /// on behalf of others then.
+    fn is_execution_paused(&self) -> bool {
+        self.phase != Phase::Running
+            || self.is_restoring()
+            || (self.execution.is_on_leader() && !self.takes_feed())
+    }
+
+    fn execute_more(&mut self) {
+        if !self.is_execution_paused() {
+            self.execution
+                .execute_more(&mut self.log.reader(), &mut self.effects);
+        }
+    }
+
+    fn follow_marks(&mut self) {
+        if !self.is_restoring() {
+            self.execution
+                .follow_marks(&mut self.log.reader(), &mut self.effects);
+        }
+    }
+
+    fn check_executor_state(&mut self) {
+        let (parent, is_connected) = (self.link.parent(), self.link.stream().is_some());
+        if let Some(cluster) = self.pairing.cluster()
+            && self
+                .execution
+                .check_state(cluster, parent, is_connected, &mut self.effects)
+        {
+            self.adopt_when_known();
+        }
+    }
+
+    fn adopt_when_known(&mut self) {
+        if !self.is_restoring()
+            && let Err(refusal) = self
+                .execution
+                .adopt_when_known(&mut self.log.reader(), &mut self.effects)
+        {
+            // The node learns from the position on the next stream that the executor needs a snapshot.
+            self.close_stream(refusal);
+        }
+    }
+
+    fn executor_detached(&mut self) {
+        let needed_state = self.execution.attachment().needs_state();
+        self.execution.detach();
+        // The node may prepare a snapshot for the executor's previous state. It learns the next state only
+        // on a new stream.
+        if needed_state && self.link.incoming().is_none() {
+            let why = "the executor disconnected before the restore began".to_owned();
+            self.close_stream(Refusal::NotRestored { why });
+        }
+    }
+
+    /// Whether a snapshot is being passed to the executor, or is complete and about to replace the log. Until
+    /// that has happened, nothing else is executed or compacted.
+    fn is_restoring(&self) -> bool {
+        let incoming = self.link.incoming();
+        self.log.is_installing()
+            || incoming.is_some_and(|snapshot| snapshot.is_complete() || snapshot.restore().is_some())
+    }
+
+    /// Whether a complete snapshot waits until the executor has finished its operations.
+    fn snapshot_waits_for_executor(&self) -> bool {
+        self.link.has_complete_snapshot() && !self.execution.is_quiet()
+    }
+
+    /// Writes a complete snapshot to disk, once the executor has finished its operations.
+    fn install_when_quiet(&mut self) {
+        if self.phase != Phase::Running || self.log.is_installing() || !self.execution.is_quiet() {
+            return;
+        }
+        let commit = self.log.commit().index;
+        let (Some(stream), Some(snapshot)) = (self.link.stream(), self.link.take_complete(commit)) else {
+            return;
         };
-        for event in events {
-            self.wal_event(event);
+        let place = snapshot.place();
+        if place.index > commit {
+            return self.log.install(place, &self.durable_state(), &mut self.effects);
         }
+        // Only the executor lacked this state. The log goes further than the snapshot, and stays.
+        if snapshot.restore().is_some() {
+            self.execution.state_restored(place);
+            let (node, index) = (self.config.node, place.index);
+            self.notice(Notice::Restored { node, index });
+        }
+        self.effects.push(Effect::Position(stream, self.position()));
     }
 
-    pub(super) fn wal_event(&mut self, event: WalEvent<OperationRecord>) {
+    fn installed(&mut self, place: OperationPosition) {
+        self.execution.log_restored(place);
+        self.read_indexes.committed(place.index, &mut self.effects);
+        self.link.installed(self.position(), &mut self.effects);
+    }
+
+    fn wal_event(&mut self, event: WalEvent<OperationRecord>) {
         match event {
             WalEvent::Persisted(ticket) => {
-                self.writing.persisted(ticket, &self.tail);
-                self.compact_to_durable_base();
-                self.installed(ticket);
-                self.store_identity();
+                if let Some(snapshot) = self.log.persisted(ticket, &mut self.effects) {
+                    self.installed(snapshot);
+                }
+                self.pairing.store(&mut self.effects);
             }
-            WalEvent::Read { id, records } => self.read_back(id, operations(records)),
-            WalEvent::Full(full) => {
-                self.writing.full = full;
-                self.notice(Notice::DiskFull {
-                    node: self.config.node,
-                    full,
-                });
-            }
+            WalEvent::Read { id, records } => self.read_back(Purpose::of(id), reader::operations(records)),
+            WalEvent::Full(full) => self.log.disk_full_changed(full, &mut self.effects),
             // The repair was requested at the start, and nothing waits for it.
             WalEvent::Repaired => {}
         }
     }
 
-    /// Reads operations from the log. `None` if they have to be read from disk; [`Replicator::read_back`]
-    /// then receives them.
-    pub(super) fn read_log(
-        &mut self,
-        read: u64,
-        first: OperationIndex,
-        last: OperationIndex,
-        bytes_max: usize,
-    ) -> Option<Vec<Operation>> {
-        self.wal.read(read, first, last, bytes_max).map(operations)
-    }
-
-    fn stop(&mut self) {
-        self.phase = Phase::Stopping;
-        if let Some(stream) = self.take_stream() {
-            self.effects.push(Effect::Close(stream.id, Refusal::Stopping));
+    fn read_back(&mut self, purpose: Purpose, operations: Vec<Operation>) {
+        match purpose {
+            Purpose::Execution => {
+                let (commit, is_paused) = (self.log.commit().index, self.is_execution_paused());
+                self.execution
+                    .run_read_back(operations, commit, is_paused, &mut self.effects);
+            }
+            Purpose::Adoption => {
+                self.execution
+                    .adoption_read_back(&operations, self.log.base().index, &mut self.effects);
+                // If that was not the right operation, this begins anew.
+                self.adopt_when_known();
+            }
+            Purpose::Mark => self.execution.mark_read_back(&operations),
+            Purpose::Compaction => self.log.base_read_back(&operations, self.final_executed()),
+            Purpose::Fetch(read) => {
+                self.fetches
+                    .read_back(read, operations, &self.log.reader(), &mut self.effects);
+            }
         }
     }
 
-    /// Drops the node's stream and everything that depends on it.
-    pub(super) fn take_stream(&mut self) -> Option<NodeStream> {
-        let stream = self.stream.take()?;
-        self.refuse_read_indexes(stream.id);
-        self.abort_restore(stream.incoming.as_ref());
-        self.stop_leading();
-        Some(stream)
+    fn final_executed(&self) -> OperationIndex {
+        self.execution
+            .final_executed(self.log.writing().durable_executed())
+            .index
     }
 
-    fn end_when_stopped(&mut self) {
-        let idle = self.writing.is_idle() && self.installing.is_none() && self.identity.is_idle();
-        let written = !self.has_to_write() && idle;
-        let done = self.execution.is_idle() && written;
-        if self.phase == Phase::Stopping && done {
-            self.phase = Phase::Ended;
-            self.effects.push(Effect::Stopped);
+    /// The state that belongs on disk.
+    fn durable_state(&self) -> DurableState {
+        DurableState {
+            cluster: self.pairing.cluster(),
+            member: self.pairing.member(),
+            base: self.log.base(),
+            commit: self.log.commit(),
+            executed: self.execution.executed_to_record(),
+            ages: self.log.compaction().commit_times(),
+            mark: self.execution.mark(),
         }
     }
 
-    pub(super) fn notice(&mut self, notice: Notice) {
+    fn notice(&mut self, notice: Notice) {
         self.effects.push(Effect::Notice(notice));
     }
 
-    pub(super) fn quarantine(&mut self, cluster: ClusterId, why: String) {
+    /// Returns a last effect, and ignores all further events.
+    fn end(&mut self, last: Effect) {
         self.phase = Phase::Ended;
-        self.effects.push(Effect::Quarantine { cluster, why });
+        self.effects.push(last);
     }
-
-    pub(super) fn fail(&mut self, why: String) {
-        self.phase = Phase::Ended;
-        self.effects.push(Effect::Fatal(why));
-    }
-}
-
-fn operations(records: Vec<OperationRecord>) -> Vec<Operation> {
-    records
-        .into_iter()
-        .map(|OperationRecord(operation)| operation)
-        .collect()
-}
-
-/// The first of `operations` that fit into `bytes`, at least one.
-pub(super) fn fitting<'a>(
-    operations: impl Iterator<Item = &'a Operation> + Clone,
-    bytes: usize,
-) -> Vec<Operation> {
-    let mut total = 0;
-    let fitting = operations.clone().take_while(|operation| {
-        total += operation.weight();
-        total <= bytes
-    });
-    let count = fitting.count().max(1);
-    operations.take(count).cloned().collect()
 }

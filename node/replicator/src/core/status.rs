@@ -4,8 +4,6 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::replicated_state::Parent;
 use replicate_log::OperationPosition;
 
-use super::replicator::Replicator;
-
 /// The status of a replicator. All indexes are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Status {
@@ -72,71 +70,4 @@ pub struct Readiness {
     pub ready: bool,
     /// One line.
     pub reason: String,
-}
-
-impl Replicator {
-    /// The current status.
-    pub fn status(&self) -> Status {
-        let position = self.position();
-        Status {
-            node: self.config.node,
-            cluster: position.cluster_id,
-            parent: self.parent,
-            member: position.member_id,
-            connected: self.stream.as_ref().map(|stream| stream.node),
-            compacted_through: self.wal.compacted_through(),
-            before_first: self.writing.durable_base,
-            history_room_bytes: self.compaction.room_bytes,
-            history_cut_short: self.compaction.cut_short,
-            first_index: position.first_index,
-            last: position.last,
-            commit: position.commit,
-            executed: position.executed,
-            durable_executed: self.durable_executed().index,
-            mark: self.mark().map(|mark| mark.index),
-            executes_in: self.leadership.term(),
-            snapshot_kept: self.compaction.kept,
-            persisted: self.writing.persisted,
-            executing_operations: self.execution.operations(),
-            waits_for_executor: self.waits_for_executor(),
-            unpersisted_bytes: self.writing.unpersisted_bytes,
-            cached_bytes: self.tail.recent_bytes(),
-            wal_bytes: self.wal.disk_bytes(),
-            wal_segments: self.wal.segments(),
-            disk_full: self.writing.full,
-            readiness: self.readiness(),
-        }
-    }
-
-    /// The replicator is ready once it has every operation that was committed when it met its node, or as
-    /// many as its executor lets it take. It stays ready while the node is disconnected, but not if a node of
-    /// another cluster connects instead. Execution does not affect readiness.
-    pub fn readiness(&self) -> Readiness {
-        let node = self.config.node;
-        let commit = self.commit.index;
-        let not = |reason: String| Readiness { ready: false, reason };
-        if let (None, Some(refusal)) = (&self.stream, &self.refused) {
-            return not(refusal.to_string());
-        }
-        match (self.ready_at, &self.stream) {
-            (None, None) => not(format!("waiting for node {node} to connect")),
-            (None, Some(_)) => not(format!("waiting for node {node} to say where to start")),
-            (Some(target), _) if target > commit && !self.snapshot_waits_for_executor() => not(format!(
-                "catching up: holds {commit} of {target} committed operations"
-            )),
-            (Some(_), _) => {
-                let full = if self.writing.full { "; disk is full" } else { "" };
-                let behind = if self.snapshot_waits_for_executor() {
-                    "; a snapshot waits for the executor"
-                } else if self.waits_for_executor() {
-                    "; takes no more until the executor catches up"
-                } else {
-                    ""
-                };
-                let executed = self.execution.executed().index;
-                let reason = format!("commit index {commit}, executed index {executed}{full}{behind}");
-                Readiness { ready: true, reason }
-            }
-        }
-    }
 }

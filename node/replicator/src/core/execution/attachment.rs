@@ -7,178 +7,179 @@
 
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_raft::planted::Bug;
+use raftlog_raft::replicated_state::Parent;
 use replicate_log::{Operation, OperationPosition};
 
+use super::executor_state::ExecutorKind;
+use super::window::Window;
+use crate::core::config::Config;
 use crate::core::effect::{Effect, Notice, Refusal};
-use crate::core::replicator::Replicator;
+use crate::core::log::reader::{Purpose, Reader};
 
-/// ID of log reads for the place that the executor continues after.
-pub(in crate::core) const ADOPTION_READ: u64 = u64::MAX - 1;
+/// The executor's state in relation to this replicator. The window is empty unless they agree.
+#[derive(Debug)]
+pub(in crate::core) struct Attachment {
+    state: State,
+    /// The place that the executor continues after is being read. The read may outlast `Adopting`.
+    reading: bool,
+}
 
-/// The executor's state in relation to this replicator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core) enum Attachment {
+enum State {
     /// The executor is disconnected.
     Away,
     /// The executor is connected. Its state cannot be checked before a node has connected.
-    Unchecked(ReportedState),
+    Unchecked {
+        applied: OperationIndex,
+        /// Absent if the state is empty.
+        cluster: Option<ClusterId>,
+    },
     /// The executor continues after this operation, once that is committed here and its place is known.
     Adopting(OperationIndex),
     /// The executor's state agrees with the executed index here.
     Agreed,
-    /// The log begins after the operations that the executor needs, of which this is the predecessor. It
-    /// needs a snapshot.
-    NeedsState(OperationIndex),
-}
-
-/// The state that an executor has reported.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::core) struct ReportedState {
-    pub(in crate::core) applied: OperationIndex,
-    /// The cluster of the state; absent if the state is empty.
-    pub(in crate::core) cluster: Option<ClusterId>,
+    /// The log begins after the operations that the executor needs. It needs a snapshot.
+    NeedsState,
 }
 
 impl Attachment {
+    pub(super) fn new(executor: ExecutorKind) -> Self {
+        Self {
+            state: if executor.has_state() {
+                State::Away
+            } else {
+                State::Agreed
+            },
+            reading: false,
+        }
+    }
+
     /// Whether the executor has applied more than is committed here.
-    pub(in crate::core) fn is_ahead_of(self, commit: OperationIndex) -> bool {
-        matches!(self, Self::Adopting(applied) if applied > commit)
+    pub(super) fn is_ahead_of(&self, commit: OperationIndex) -> bool {
+        matches!(self.state, State::Adopting(applied) if applied > commit)
     }
 
-    pub(in crate::core) fn may_execute(self) -> bool {
-        self == Self::Agreed
+    pub(super) fn is_agreed(&self) -> bool {
+        self.state == State::Agreed
     }
 
-    pub(in crate::core) fn needs_state(self) -> bool {
-        matches!(self, Self::NeedsState(_))
-    }
-}
-
-impl Replicator {
-    /// The executor has connected and reported its state.
-    pub(in crate::core) fn executor_attached(&mut self, reported: ReportedState) {
-        self.execution.revoke();
-        self.attachment = Attachment::Unchecked(reported);
-        self.check_reported_state();
+    /// Whether the executor is connected, with a state that belongs to this cluster.
+    pub(in crate::core) fn is_checked(&self) -> bool {
+        !matches!(self.state, State::Away | State::Unchecked { .. })
     }
 
-    /// The executor has disconnected. It reports its last applied operation when it comes back.
-    pub(in crate::core) fn executor_detached(&mut self) {
-        let needed_state = self.attachment.needs_state();
-        self.executor_away();
-        // The node may prepare a snapshot for the executor's previous state. It learns the next state only
-        // on a new stream.
-        let restores = self
-            .stream
-            .as_ref()
-            .is_some_and(|stream| stream.incoming.is_some());
-        if needed_state && !restores {
-            self.end_restore("the executor disconnected before the restore began".to_owned());
+    pub(in crate::core) fn needs_state(&self) -> bool {
+        self.state == State::NeedsState
+    }
+
+    /// The last operation in the executor's state, if execution can continue after it.
+    pub(super) fn applied(&self, executed: OperationIndex) -> Option<OperationIndex> {
+        match self.state {
+            State::Adopting(applied) => Some(applied),
+            State::Agreed => Some(executed),
+            State::Away | State::Unchecked { .. } | State::NeedsState => None,
         }
     }
 
-    /// The executor gets nothing more until it connects again.
-    pub(in crate::core) fn executor_away(&mut self) {
-        self.execution.revoke();
-        self.attachment = Attachment::Away;
-        self.copying.executor_gone();
+    pub(super) fn attached(&mut self, applied: OperationIndex, cluster: Option<ClusterId>) {
+        self.state = State::Unchecked { applied, cluster };
     }
 
-    /// Checks whether the executor's state belongs to this cluster, as soon as that is known.
-    pub(in crate::core) fn check_reported_state(&mut self) {
-        let Attachment::Unchecked(reported) = self.attachment else {
-            return;
+    pub(super) fn detached(&mut self) {
+        self.state = State::Away;
+    }
+
+    /// Checks whether a newly reported state belongs to the cluster `ours`, or to its `parent`. Returns whether
+    /// this call has accepted it.
+    pub(super) fn check(
+        &mut self,
+        ours: ClusterId,
+        parent: Option<Parent>,
+        is_node_connected: bool,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        let State::Unchecked { applied, cluster } = self.state else {
+            return false;
         };
-        let Some(ours) = self.cluster else { return };
-        if let Some(theirs) = reported.cluster.filter(|theirs| *theirs != ours) {
+        if let Some(theirs) = cluster.filter(|theirs| *theirs != ours) {
             // Only a node knows which cluster this cluster was recovered from.
-            if self.stream.is_none() {
-                return;
+            if !is_node_connected {
+                return false;
             }
-            let is_parent = |parent: &crate::core::Parent| {
-                parent.cluster == theirs && reported.applied <= parent.operation_index
-            };
-            if !self.parent.as_ref().is_some_and(is_parent) {
-                let why = format!(
-                    "its state belongs to cluster {theirs}, up to index {}, and this replicator to cluster {ours}: start it \
-                     with the data of this cluster, or without data",
-                    reported.applied
-                );
-                self.attachment = Attachment::Away;
-                self.effects.push(Effect::RefuseExecutor(why));
-                return;
+            if !parent.is_some_and(|parent| parent.cluster == theirs && applied <= parent.operation_index) {
+                self.state = State::Away;
+                effects.push(Effect::RefuseExecutor(format!(
+                    "its state belongs to cluster {theirs}, up to index {applied}, and this replicator to cluster {ours}: start it \
+                     with the data of this cluster, or without data"
+                )));
+                return false;
             }
         }
-        self.attachment = Attachment::Adopting(reported.applied);
-        self.adopt_when_known();
+        self.state = State::Adopting(applied);
+        true
     }
 
-    /// Continues after the executor's last applied operation, once its place is known.
-    pub(in crate::core) fn adopt_when_known(&mut self) {
-        let Attachment::Adopting(applied) = self.attachment else {
-            return;
+    /// Continues after the executor's last applied operation, once its place is known. Fails if the log no
+    /// longer has the operations after it.
+    pub(super) fn adopt_when_known(
+        &mut self,
+        config: &Config,
+        window: &mut Window,
+        log: &mut Reader<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        let applied = match self.state {
+            State::Adopting(applied) if applied <= log.commit() => applied,
+            _ => return Ok(()),
         };
-        if applied > self.commit.index || self.is_restoring() {
-            return;
+        if applied < log.base() {
+            self.state = State::NeedsState;
+            let first = log.base().saturating_add(1);
+            return Err(Refusal::NeedsState { applied, first });
         }
-        if applied < self.base.index {
-            return self.needs_state(applied);
-        }
-        if let Some(place) = self.known_place(applied) {
-            self.adopt(place);
-        } else if !self.adopting {
-            self.adopting = true;
-            if let Some(records) = self.read_log(ADOPTION_READ, applied, applied, 1) {
-                self.adoption_read_back(&records);
+        if let Some(place) = log.known_place(applied, window.executed()) {
+            self.adopt(place, config, window, effects);
+        } else if !self.reading {
+            self.reading = true;
+            if let Some(operations) = log.read_one(Purpose::Adoption, applied) {
+                self.read_back(&operations, log.base(), config, window, effects);
             }
         }
+        Ok(())
     }
 
-    /// The place of an operation, if it is known without a read from disk.
-    pub(in crate::core) fn known_place(&self, index: OperationIndex) -> Option<OperationPosition> {
-        let known = [OperationPosition::default(), self.base, self.execution.executed()];
-        let known = known.into_iter().find(|place| place.index == index);
-        let in_memory = || self.tail.range(index, index)?.next().map(Operation::place);
-        known.or_else(|| self.tail.place(index)).or_else(in_memory)
-    }
-
-    pub(in crate::core) fn adoption_read_back(&mut self, records: &[Operation]) {
-        self.adopting = false;
-        let Attachment::Adopting(applied) = self.attachment else {
-            return;
-        };
-        match records.first().filter(|found| found.index == applied) {
-            Some(found) if applied >= self.base.index => self.adopt(found.place()),
-            // The read was for another operation, or the log was compacted meanwhile.
-            _ => self.adopt_when_known(),
+    pub(super) fn read_back(
+        &mut self,
+        operations: &[Operation],
+        base: OperationIndex,
+        config: &Config,
+        window: &mut Window,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.reading = false;
+        // The executor may have reported another operation since, or the log may have been compacted.
+        if let Some(found) = operations.first()
+            && self.state == State::Adopting(found.index)
+            && found.index >= base
+        {
+            self.adopt(found.place(), config, window, effects);
         }
     }
 
-    fn adopt(&mut self, place: OperationPosition) {
-        let before = self.execution.executed().index;
-        if place.index != before {
-            self.notice(Notice::ExecutorGoesOn {
-                node: self.config.node,
-                after: place.index,
-                before,
-            });
+    fn adopt(
+        &mut self,
+        place: OperationPosition,
+        config: &Config,
+        window: &mut Window,
+        effects: &mut Vec<Effect>,
+    ) {
+        let (node, after, before) = (config.node, place.index, window.executed().index);
+        if after != before {
+            effects.push(Effect::Notice(Notice::ExecutorGoesOn { node, after, before }));
         }
-        if !self.config.planted.has(Bug::AppliedIndexIgnored) {
-            self.execution.continue_after(place);
+        if !config.planted.has(Bug::AppliedIndexIgnored) {
+            window.continue_after(place);
         }
-        self.attachment = Attachment::Agreed;
-    }
-
-    /// Closes the stream: the node learns from the position on the next stream that the executor needs a
-    /// snapshot.
-    fn needs_state(&mut self, applied: OperationIndex) {
-        self.attachment = Attachment::NeedsState(applied);
-        let Some(stream) = self.take_stream() else { return };
-        let refusal = Refusal::NeedsState {
-            applied,
-            first: self.base.index.saturating_add(1),
-        };
-        self.notice(Notice::Refused(refusal.clone()));
-        self.effects.push(Effect::Close(stream.id, refusal));
+        self.state = State::Agreed;
     }
 }

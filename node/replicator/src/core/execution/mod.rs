@@ -1,20 +1,26 @@
-//! Hands committed operations to the executor, in order and in runs of limited size.
+//! Hands committed operations to the executor, in order and in runs of limited size. It reads the log, and
+//! never changes it.
 
-pub(super) mod attachment;
+mod attachment;
+mod copying;
 pub(super) mod executor_state;
 pub(super) mod leadership;
+mod window;
 
-use std::collections::VecDeque;
-
-use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 use raftlog_raft::planted::Bug;
-use replicate_log::{Operation, OperationPosition};
+use raftlog_raft::replicated_state::Parent;
+use replicate_log::{Leading, Operation, OperationPosition};
 
-use super::effect::Effect;
-use super::replicator::{Phase, Replicator, fitting};
-
-/// ID of log reads for execution.
-pub(super) const EXECUTION_READ: u64 = 0;
+use super::config::Config;
+use super::effect::{Effect, Refusal, SnapshotState};
+use super::log::Log;
+use super::log::reader::{Purpose, Reader};
+use attachment::Attachment;
+use copying::Copying;
+use executor_state::STATE_HEADER_BYTES;
+use leadership::{ExecuteOn, Leadership};
+use window::Window;
 
 /// Operations for the executor, which executes them in order and one at a time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -26,172 +32,337 @@ pub struct Run {
     pub leader_term: Option<Term>,
 }
 
-/// The operations at the executor, and the last executed operation.
+/// Everything that the core knows about the executor.
 #[derive(Debug)]
 pub(super) struct Execution {
-    executed: OperationPosition,
-    /// Operations at the executor, in order, each with its weight.
-    handed_out: VecDeque<(OperationPosition, usize)>,
-    handed_out_bytes: usize,
-    /// The next run is being read from disk.
-    reading: bool,
-    /// The run that is being read is no longer next, and will be discarded.
-    discards_read: bool,
+    config: Config,
+    window: Window,
+    attachment: Attachment,
+    leadership: Leadership,
+    copying: Copying,
+    /// If every replicator executes: the last operation that was executed before the cluster was restored. It is
+    /// above the commit index until the node has sent those operations.
+    executed_by_parent: OperationIndex,
 }
 
 impl Execution {
-    pub(super) fn new(executed: OperationPosition) -> Self {
+    pub(super) fn new(config: Config, executed: OperationPosition, mark: Option<OperationPosition>) -> Self {
         Self {
-            executed,
-            handed_out: VecDeque::new(),
-            handed_out_bytes: 0,
-            reading: false,
-            discards_read: false,
+            window: Window::new(executed),
+            attachment: Attachment::new(config.executor),
+            // Without a mark, every replicator has executed these operations.
+            leadership: Leadership::new(mark.unwrap_or(executed)),
+            copying: Copying::default(),
+            executed_by_parent: 0,
+            config,
         }
     }
 
+    pub(super) fn assert_invariants(&self, commit: OperationIndex) {
+        self.window.assert_invariants(commit);
+        self.leadership
+            .assert_invariants(self.config.execute_on, commit, &self.window);
+        assert!(
+            self.window.is_idle() || self.attachment.is_agreed(),
+            "an executor has operations only while its state agrees: {:?}",
+            self.attachment
+        );
+    }
+
     pub(super) fn executed(&self) -> OperationPosition {
-        self.executed
+        self.window.executed()
     }
 
-    /// The last operation that the executor was given.
-    pub(super) fn given(&self) -> OperationPosition {
-        self.handed_out.back().map_or(self.executed, |(place, _)| *place)
+    /// The executed place for the next write.
+    pub(super) fn executed_to_record(&self) -> OperationPosition {
+        if self.config.planted.has(Bug::ExecutedRecordedEarly) {
+            self.window.given()
+        } else {
+            self.executed()
+        }
     }
 
-    pub(super) fn is_idle(&self) -> bool {
-        self.handed_out.is_empty()
+    /// The executed place that would survive a crash. An executor with its own state may have less than the
+    /// disk records.
+    pub(super) fn durable_executed(&self, on_disk: OperationPosition) -> OperationPosition {
+        std::cmp::min_by_key(on_disk, self.executed(), |place| place.index)
     }
 
-    /// The executor has no operations, and none are being read for it.
-    pub(super) fn is_quiet(&self) -> bool {
-        self.is_idle() && !self.reading
+    /// The last operation that no replicator will execute again, even after crashes and changes of the
+    /// leader.
+    pub(super) fn final_executed(&self, on_disk: OperationPosition) -> OperationPosition {
+        let executed = self.durable_executed(on_disk);
+        self.mark()
+            .filter(|mark| mark.index < executed.index)
+            .unwrap_or(executed)
+    }
+
+    /// The last operation in the executor's own state, if execution can continue after it.
+    pub(super) fn applied(&self) -> Option<OperationIndex> {
+        self.attachment.applied(self.executed().index)
+    }
+
+    pub(super) fn attachment(&self) -> &Attachment {
+        &self.attachment
+    }
+
+    /// Whether only the leader's replicator executes.
+    pub(super) fn is_on_leader(&self) -> bool {
+        self.config.execute_on == ExecuteOn::Leader
+    }
+
+    /// The mark, if only the leader's replicator executes.
+    pub(super) fn mark(&self) -> Option<OperationPosition> {
+        self.is_on_leader().then(|| self.leadership.mark())
+    }
+
+    /// The term in which the node leads and this replicator executes for all.
+    pub(super) fn leader_term(&self) -> Option<Term> {
+        self.leadership.term()
     }
 
     /// Number of operations at the executor.
     pub(super) fn operations(&self) -> usize {
-        self.handed_out.len()
+        self.window.operations()
     }
 
-    pub(super) fn done(&mut self, through: OperationIndex) {
-        while let Some((place, weight)) = self
-            .handed_out
-            .front()
-            .copied()
-            .filter(|(p, _)| p.index <= through)
-        {
-            self.executed = place;
-            self.handed_out_bytes -= weight;
-            self.handed_out.pop_front();
-        }
+    /// The executor has no operations, and none are being read for it.
+    pub(super) fn is_quiet(&self) -> bool {
+        self.window.is_idle() && !self.window.is_reading()
     }
 
-    /// Forgets the operations that the executor was given and has not reported as executed.
-    pub(super) fn revoke(&mut self) {
-        self.handed_out.clear();
-        self.handed_out_bytes = 0;
-        self.discards_read = self.reading;
+    /// Whether the executor lags, and can catch up while the node's messages are held back.
+    ///
+    /// With marks it cannot: the messages about leadership and marks would be stuck behind operations that wait
+    /// for those very messages. The nodes' logs are the limit then. And an executor that is ahead needs the very
+    /// operations that would be held back.
+    pub(super) fn can_catch_up(&self, commit: OperationIndex) -> bool {
+        !self.is_on_leader() && !self.attachment.is_ahead_of(commit) && self.executed().index < commit
     }
 
-    /// Continues after this operation. It may be before the current operation, if the executor has lost
-    /// state.
-    pub(super) fn continue_after(&mut self, place: OperationPosition) {
-        self.revoke();
-        self.executed = place;
-    }
-
-    fn next(&self) -> OperationIndex {
-        self.given().index + 1
-    }
-
-    fn hand_out(&mut self, run: &[Operation]) {
-        for operation in run {
-            self.handed_out.push_back((operation.place(), operation.weight()));
-            self.handed_out_bytes += operation.weight();
-        }
-    }
-}
-
-impl Replicator {
-    /// Whether too many operations wait for the executor, so that the log would grow without limit.
-    /// Uncommitted operations do not count: the node can only report their commit if the replicator reads its
-    /// messages. Nor does anything count before the node has sent `Start`.
-    pub(super) fn waits_for_executor(&self) -> bool {
-        let is_heard = self.stream.as_ref().is_some_and(|stream| stream.agreed.is_some());
-        // An executor that is ahead needs the very operations that would be held back.
-        if !is_heard || self.is_bounded_by_marks() || self.attachment.is_ahead_of(self.commit.index) {
-            return false;
-        }
-        let executed = self.execution.executed().index;
-        let segment = self.wal.segment_bytes();
-        let bytes_max = self.config.unexecuted_bytes_max.unwrap_or(3 * segment);
-        executed < self.commit.index && self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
-    }
-
-    /// Lowers the index at which the replicator is ready if operations are held back for the executor:
-    /// execution does not affect readiness.
-    pub(super) fn lower_ready_target(&mut self) {
-        if self.waits_for_executor() {
-            let commit = self.commit.index;
-            self.ready_at = self.ready_at.map(|target| target.min(commit));
-        }
+    fn may_execute(&self, commit: OperationIndex) -> bool {
+        let has_turn = !self.is_on_leader() || self.leadership.may_execute(self.executed().index, commit);
+        !self.window.is_reading() && self.attachment.is_agreed() && has_turn
     }
 
     /// Hands out committed operations while the executor has room.
-    pub(super) fn execute_more(&mut self) {
-        while self.can_execute() {
-            let last = if self.config.planted.has(Bug::ExecutedUncommitted) {
-                self.tail.last().index
-            } else {
-                self.commit.index
-            };
-            let first = self.execution.next();
-            // Hands out up to half of the limit at a time: a run costs less than single operations.
-            let bytes = self.config.executing_bytes_max / 2;
-            let count = self.config.executing_operations_max / 2;
-            let busy = self.execution.handed_out_bytes > bytes || self.execution.operations() > count;
-            if first > last || busy {
+    pub(super) fn execute_more(&mut self, log: &mut Reader<'_>, effects: &mut Vec<Effect>) {
+        let last = if self.config.planted.has(Bug::ExecutedUncommitted) {
+            log.last()
+        } else {
+            log.commit()
+        };
+        // Hands out up to half of the limit at a time: a run costs less than single operations.
+        let bytes = self.config.executing_bytes_max / 2;
+        let count = self.config.executing_operations_max / 2;
+        while self.may_execute(log.commit()) {
+            let first = self.window.given().index + 1;
+            if first > last || self.window.bytes() > bytes || self.window.operations() > count {
                 return;
             }
             let last = last.min(first.saturating_add(count as u64));
-            let in_memory = self.tail.range(first, last);
-            if let Some(run) = in_memory.map(|operations| fitting(operations, bytes)) {
-                self.hand_out(run);
-            } else {
-                self.execution.reading = true;
-                let last = last.min(self.tail.recent_from() - 1);
-                if let Some(run) = self.read_log(EXECUTION_READ, first, last, bytes) {
-                    self.read_back(EXECUTION_READ, run);
-                }
+            let cached = log.cached(first, last, bytes);
+            match cached.or_else(|| log.read(Purpose::Execution, first, last, bytes)) {
+                Some(run) => self.hand_out(run, effects),
+                None => self.window.begin_read(),
             }
         }
     }
 
-    /// Whether the executor may get operations now.
-    fn can_execute(&self) -> bool {
-        let waits = self.phase != Phase::Running || self.execution.reading || self.is_restoring();
-        !waits && self.attachment.may_execute() && self.may_execute_now()
+    /// Takes the next run from disk. If execution `is_paused`, the run is read again later.
+    pub(super) fn run_read_back(
+        &mut self,
+        run: Vec<Operation>,
+        commit: OperationIndex,
+        is_paused: bool,
+        effects: &mut Vec<Effect>,
+    ) {
+        if self.window.end_read() && !is_paused && self.may_execute(commit) {
+            self.hand_out(run, effects);
+        }
     }
 
-    fn hand_out(&mut self, operations: Vec<Operation>) {
-        self.execution.hand_out(&operations);
-        let leader_term = self.leadership.term();
-        self.effects.push(Effect::Execute(Run {
+    fn hand_out(&mut self, operations: Vec<Operation>, effects: &mut Vec<Effect>) {
+        self.window.hand_out(&operations);
+        let leader_term = self.leader_term();
+        effects.push(Effect::Execute(Run {
             operations,
             leader_term,
         }));
     }
 
-    /// Takes the next run from disk.
-    pub(super) fn execute_read_back(&mut self, run: Vec<Operation>) {
-        self.execution.reading = false;
-        let is_discarded = std::mem::take(&mut self.execution.discards_read);
-        if is_discarded || !self.can_execute() {
-            return;
+    pub(super) fn done(&mut self, through: OperationIndex) {
+        self.window.done(through);
+    }
+
+    /// The executor has connected and reported its state.
+    pub(super) fn attached(&mut self, applied: OperationIndex, cluster: Option<ClusterId>) {
+        self.window.revoke();
+        self.attachment.attached(applied, cluster);
+    }
+
+    /// The executor gets nothing more until it connects again.
+    pub(super) fn detach(&mut self) {
+        self.window.revoke();
+        self.attachment.detached();
+        self.copying.executor_gone();
+    }
+
+    /// See [`Attachment::check`].
+    pub(super) fn check_state(
+        &mut self,
+        ours: ClusterId,
+        parent: Option<Parent>,
+        is_node_connected: bool,
+        effects: &mut Vec<Effect>,
+    ) -> bool {
+        self.attachment.check(ours, parent, is_node_connected, effects)
+    }
+
+    /// See [`Attachment::adopt_when_known`].
+    pub(super) fn adopt_when_known(
+        &mut self,
+        log: &mut Reader<'_>,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), Refusal> {
+        self.attachment
+            .adopt_when_known(&self.config, &mut self.window, log, effects)
+    }
+
+    pub(super) fn adoption_read_back(
+        &mut self,
+        operations: &[Operation],
+        base: OperationIndex,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.attachment
+            .read_back(operations, base, &self.config, &mut self.window, effects);
+    }
+
+    /// The node reports whether it leads, and the mark. The error is its violation of the protocol.
+    pub(super) fn leading(
+        &mut self,
+        leading: Leading,
+        has_started: bool,
+        commit: OperationIndex,
+        effects: &mut Vec<Effect>,
+    ) -> Result<(), String> {
+        let mark = leading.execute_after;
+        if !self.is_on_leader() {
+            if leading.leads.is_some() {
+                return Err(
+                    "it sent its leadership status to a replicator with --execute-on every-node".to_owned(),
+                );
+            }
+            self.executed_by_parent = mark;
+            return Ok(());
         }
-        let expected = self.execution.next();
-        let found = run.first().map_or(0, |first| first.index);
-        assert_eq!(found, expected, "the log returns the requested operations");
-        self.hand_out(run);
+        if !has_started {
+            return Err("it sent its leadership status before the start message".to_owned());
+        }
+        if mark > commit {
+            return Err(format!(
+                "it reported index {mark} as executed, but this replicator's commit index is {commit}"
+            ));
+        }
+        self.leadership
+            .reported(leading, &self.config, &mut self.window, effects);
+        Ok(())
+    }
+
+    pub(super) fn node_disconnected(&mut self, effects: &mut Vec<Effect>) {
+        self.leadership.stop_leading(&mut self.window, effects);
+    }
+
+    /// The executor has released all revoked operations.
+    pub(super) fn released(&mut self) {
+        self.leadership.released();
+    }
+
+    /// See [`Leadership::follow_marks`].
+    pub(super) fn follow_marks(&mut self, log: &mut Reader<'_>, effects: &mut Vec<Effect>) {
+        if self.is_on_leader() {
+            self.leadership
+                .follow_marks(&self.config, &mut self.window, log, effects);
+        }
+    }
+
+    pub(super) fn mark_read_back(&mut self, operations: &[Operation]) {
+        self.leadership.read_back(operations);
+    }
+
+    /// Operations in the node's snapshots are executed. If they are beyond the mark, they were executed
+    /// before there were marks.
+    pub(super) fn covered_by_snapshots(&mut self, index: OperationIndex) {
+        self.leadership.announce(index);
+    }
+
+    /// Restored operations count as executed as soon as they are committed, so that both reach the disk together. A
+    /// state machine needs them for its state.
+    pub(super) fn skip_restored(&mut self, log: &Log) {
+        let index = self.executed_by_parent.min(log.commit().index);
+        if index > self.window.given().index
+            && !self.config.executor.has_state()
+            && let Some(place) = log.place(index)
+        {
+            self.window.continue_after(place);
+        }
+    }
+
+    /// The executor has the state of a snapshot within the log, which it lacked.
+    pub(super) fn state_restored(&mut self, place: OperationPosition) {
+        self.window.continue_after(place);
+    }
+
+    /// A snapshot has replaced the log.
+    pub(super) fn log_restored(&mut self, place: OperationPosition) {
+        self.window.continue_after(place);
+        self.leadership.restored(place);
+    }
+
+    pub(super) fn copy_begun(&mut self) {
+        self.copying.begun(self.window.executed());
+    }
+
+    pub(super) fn copied(&mut self, bytes: Option<u64>) {
+        self.copying
+            .ended(bytes, self.window.executed(), self.config.planted);
+    }
+
+    /// Returns a snapshot for the node, as soon as there are durably executed operations. `on_disk` is the
+    /// executed place on disk, and `kept` the index that the node's snapshots already cover.
+    ///
+    /// A snapshot pairs a state with the last operation in it. A replicator that has lost everything else can
+    /// continue directly after it, for these reasons:
+    ///
+    /// - Its place is at or below the executed place on disk, which is written after the operations
+    ///   themselves and only after the executor has executed them. So after a crash the replicator has never
+    ///   executed less than the snapshot contains, although the node may have dropped those operations.
+    /// - Place and state match. An executor without its own state has the same state everywhere. An executor
+    ///   with its own state copies it between two operations, and the snapshot has the place of the first of
+    ///   them, however long the copy takes and however many operations are executed meanwhile.
+    /// - If only the leader's replicator executes, the place is at or below the execution mark: the next
+    ///   leader's replicator continues there and needs all later operations.
+    /// - The place includes the term and the running hash of its operation, and a node accepts the snapshot
+    ///   only if its own log has the same there.
+    pub(super) fn snapshot(
+        &mut self,
+        on_disk: OperationPosition,
+        kept: OperationIndex,
+        effects: &mut Vec<Effect>,
+    ) -> Option<(OperationPosition, SnapshotState)> {
+        let executor = self.config.executor;
+        if !executor.has_state() {
+            let place = self.final_executed(on_disk);
+            return (place.index > 0).then(|| (place, SnapshotState::Whole(executor.empty_state())));
+        }
+        let durable = self.durable_executed(on_disk).index;
+        let can_copy = self.attachment.is_agreed() && self.executed().index > 0;
+        let (place, bytes) = self.copying.take_or_request(durable, kept, can_copy, effects)?;
+        let state = SnapshotState::Copied {
+            header: executor.header(),
+            bytes: bytes.saturating_add(STATE_HEADER_BYTES as u64),
+        };
+        Some((place, state))
     }
 }

@@ -1,58 +1,75 @@
-//! The identity file. It is written after the first batch of the log, so that a missing log can be
-//! distinguished from a new directory.
+//! The cluster and the node that the replicator is paired with, and the identity file that records them. That
+//! file is written after the first batch of the log, so that a missing log can be distinguished from a new
+//! directory.
 
+use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_storage::identity::Identity;
 use raftlog_storage::{DiskError, DiskErrorKind, OpId, Outcome};
 
 use crate::core::effect::Effect;
-use crate::core::replicator::Replicator;
 
 /// ID of the operation that writes the identity file. Those of the log count from 1.
 pub(in crate::core) const STORE_IDENTITY: OpId = OpId(u64::MAX);
 
-/// The identity on disk, and the identity that is being written.
 #[derive(Debug)]
-pub(in crate::core) struct IdentityFile {
+pub(in crate::core) struct Pairing {
+    /// Absent until the replicator has met a node. It changes only to a cluster that was recovered from it.
+    cluster: Option<ClusterId>,
+    /// The member ID of the last paired node.
+    member: Option<MemberId>,
     stored: Identity,
     storing: Option<Identity>,
 }
 
-impl IdentityFile {
-    pub(in crate::core) fn new(stored: Identity) -> Self {
+impl Pairing {
+    pub(super) fn new(stored: Identity) -> Self {
         Self {
+            cluster: stored.cluster,
+            member: stored.paired,
             stored,
             storing: None,
         }
+    }
+
+    pub(in crate::core) fn cluster(&self) -> Option<ClusterId> {
+        self.cluster
+    }
+
+    pub(in crate::core) fn member(&self) -> Option<MemberId> {
+        self.member
     }
 
     /// Whether no write is pending.
     pub(in crate::core) fn is_idle(&self) -> bool {
         self.storing.is_none()
     }
-}
 
-impl Replicator {
+    pub(in crate::core) fn pair(&mut self, cluster: ClusterId, member: MemberId) {
+        (self.cluster, self.member) = (Some(cluster), Some(member));
+    }
+
     /// A batch of the log is on disk, so the identity file may record that there is a log.
-    pub(in crate::core) fn store_identity(&mut self) {
+    pub(in crate::core) fn store(&mut self, effects: &mut Vec<Effect>) {
         let wanted = Identity {
             cluster: self.cluster,
             paired: self.member,
-            ..self.identity.stored.clone()
+            ..self.stored.clone()
         };
-        if self.identity.is_idle() && wanted != self.identity.stored {
-            self.effects.push(Effect::Disk(STORE_IDENTITY, wanted.store()));
-            self.identity.storing = Some(wanted);
+        if self.is_idle() && wanted != self.stored {
+            effects.push(Effect::Disk(STORE_IDENTITY, wanted.store()));
+            self.storing = Some(wanted);
         }
     }
 
-    pub(in crate::core) fn identity_stored(&mut self, result: Result<Outcome, DiskError>) {
-        let stored = self.identity.storing.take();
-        match (result, stored) {
-            (Ok(_), Some(stored)) => self.identity.stored = stored,
+    /// Takes the result of the write. An error is fatal.
+    pub(in crate::core) fn stored(&mut self, result: Result<Outcome, DiskError>) -> Result<(), DiskError> {
+        match (result, self.storing.take()) {
+            (Ok(_), Some(stored)) => self.stored = stored,
             // The next batch of the log retries this.
             (Err(error), _) if error.kind == DiskErrorKind::Full => {}
-            (Err(error), _) => self.fail(error.to_string()),
+            (Err(error), _) => return Err(error),
             (Ok(_), None) => {}
         }
+        Ok(())
     }
 }

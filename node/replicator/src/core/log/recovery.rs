@@ -8,10 +8,11 @@ use raftlog_storage::{Disk, Op, OpenError, Outcome, Visit, Wal, WalOptions};
 use replicate_log::{Operation, OperationPosition};
 
 use crate::core::config::Config;
+use crate::core::log::Log;
 use crate::core::log::durable_state::DurableState;
+use crate::core::log::identity::Pairing;
 use crate::core::log::record::OperationRecord;
 use crate::core::log::tail::LogTail;
-use crate::core::replicator::Replicator;
 
 /// The state of the log while it is read.
 ///
@@ -28,56 +29,48 @@ struct Recovering {
     state: DurableState,
 }
 
-impl Replicator {
-    /// Opens the data directory behind `disk`, or initializes it if it is empty. `random` provides the identity
-    /// of a new directory.
-    ///
-    /// # Errors
-    /// The directory belongs to another node or program, the log is corrupt, or the disk fails. Each error is one
-    /// line.
-    pub fn open(config: Config, disk: &mut dyn Disk, random: &mut dyn rand::Rng) -> Result<Self, OpenError> {
-        let directory = disk.directory();
-        let found = Identity::load(disk)?;
-        if let Some(identity) = &found {
-            identity.check(Program::Replicator, config.node, &directory)?;
-        }
-        let owner = found
-            .as_ref()
-            .map_or_else(|| MemberId::random(random), |identity| identity.member);
-        let options = WalOptions {
-            segment_bytes: config.segment_bytes,
-            planted: config.planted,
-            ..WalOptions::new(owner.get())
-        };
-        let volume_bytes = match disk.execute(&Op::Volume)? {
-            Outcome::Volume(bytes) => bytes,
-            other => unreachable!("the size of the volume was asked for, not {other:?}"),
-        };
-        let mut recovering = Recovering::default();
-        let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| recovering.visit(visit))?;
-        Identity::check_log(found.as_ref(), &recovery, &directory)?;
-        let identity = recovering.identity(found.as_ref(), config.node, owner);
-        if found.as_ref() != Some(&identity) {
-            disk.execute(&identity.store())?;
-        }
-        // A lost final batch does no harm: the node sends it again.
-        wal.repaired();
-        let state = recovering.state.clone();
-        let tail = recovering
-            .tail(recovery.compacted_through)
-            .map_err(|problem| OpenError::Corrupt {
-                file: format!("{directory}/log-start"),
-                offset: 0,
-                problem,
-            })?;
-        Ok(Self::recovered(
-            config,
-            (identity, volume_bytes),
-            wal,
-            tail,
-            state,
-        ))
+/// Returns the contents of the data directory, and the last state in its log.
+pub(in crate::core) fn open(
+    config: &Config,
+    disk: &mut dyn Disk,
+    random: &mut dyn rand::Rng,
+) -> Result<(Pairing, Log, DurableState), OpenError> {
+    let directory = disk.directory();
+    let found = Identity::load(disk)?;
+    if let Some(identity) = &found {
+        identity.check(Program::Replicator, config.node, &directory)?;
     }
+    let owner = found
+        .as_ref()
+        .map_or_else(|| MemberId::random(random), |identity| identity.member);
+    let options = WalOptions {
+        segment_bytes: config.segment_bytes,
+        planted: config.planted,
+        ..WalOptions::new(owner.get())
+    };
+    let volume_bytes = match disk.execute(&Op::Volume)? {
+        Outcome::Volume(bytes) => bytes,
+        other => unreachable!("the size of the volume was asked for, not {other:?}"),
+    };
+    let mut recovering = Recovering::default();
+    let (mut wal, recovery) = Wal::open(disk, options, &mut |visit| recovering.visit(visit))?;
+    Identity::check_log(found.as_ref(), &recovery, &directory)?;
+    let identity = recovering.identity(found.as_ref(), config.node, owner);
+    if found.as_ref() != Some(&identity) {
+        disk.execute(&identity.store())?;
+    }
+    // A lost final batch does no harm: the node sends it again.
+    wal.repaired();
+    let state = recovering.state.clone();
+    let tail = recovering
+        .tail(recovery.compacted_through)
+        .map_err(|problem| OpenError::Corrupt {
+            file: format!("{directory}/log-start"),
+            offset: 0,
+            problem,
+        })?;
+    let log = Log::recovered(config.clone(), wal, tail, state.clone(), volume_bytes);
+    Ok((Pairing::new(identity), log, state))
 }
 
 impl Recovering {

@@ -7,7 +7,7 @@ use replicate_log::{Operation, OperationPosition};
 
 /// The end of the log. Older operations are read back from disk.
 #[derive(Debug)]
-pub(in crate::core) struct LogTail {
+pub(super) struct LogTail {
     /// Consecutive and never empty. The first is the place of the commit index, or the place that the log
     /// begins after. The last is that of the last operation.
     places: VecDeque<OperationPosition>,
@@ -18,13 +18,13 @@ pub(in crate::core) struct LogTail {
 
 impl LogTail {
     /// The tail of a log that ends at this place.
-    pub(in crate::core) fn at(place: OperationPosition) -> Self {
+    pub(super) fn at(place: OperationPosition) -> Self {
         Self::recovered(VecDeque::from([place]))
     }
 
     /// The tail of a log on disk, from its places between commit index and end, at least one. Their
     /// operations are not in memory.
-    pub(in crate::core) fn recovered(places: VecDeque<OperationPosition>) -> Self {
+    pub(super) fn recovered(places: VecDeque<OperationPosition>) -> Self {
         assert!(!places.is_empty(), "there is always the commit place");
         Self {
             places,
@@ -33,31 +33,33 @@ impl LogTail {
         }
     }
 
-    /// The place of the last operation.
-    pub(in crate::core) fn last(&self) -> OperationPosition {
+    pub(super) fn first(&self) -> OperationPosition {
+        *self.places.front().expect("there is always the commit place")
+    }
+
+    pub(super) fn last(&self) -> OperationPosition {
         *self.places.back().expect("there is always the commit place")
     }
 
     /// The place of an operation, if it is at the commit index or above.
-    pub(in crate::core) fn place(&self, index: OperationIndex) -> Option<OperationPosition> {
+    pub(super) fn place(&self, index: OperationIndex) -> Option<OperationPosition> {
         let first = self.places.front()?.index;
         self.places.get(position(first, index)?).copied()
     }
 
     /// The first operation in memory, or the next index if none is.
-    pub(in crate::core) fn recent_from(&self) -> OperationIndex {
+    pub(super) fn recent_from(&self) -> OperationIndex {
         self.recent
             .front()
             .map_or(self.last().index + 1, |operation| operation.index)
     }
 
     /// Size of the operations in memory, in bytes.
-    pub(in crate::core) fn recent_bytes(&self) -> usize {
+    pub(super) fn recent_bytes(&self) -> usize {
         self.recent_bytes
     }
 
-    /// Appends the next operation.
-    pub(in crate::core) fn push(&mut self, operation: Operation) {
+    pub(super) fn push(&mut self, operation: Operation) {
         assert_eq!(operation.index, self.last().index + 1, "the log is dense");
         self.places.push_back(operation.place());
         self.recent_bytes += operation.weight();
@@ -66,7 +68,7 @@ impl LogTail {
 
     /// Truncates the log from `from` on, which must be above the commit index. Returns the dropped operations
     /// that were in memory.
-    pub(in crate::core) fn truncate(&mut self, from: OperationIndex) -> Vec<Operation> {
+    pub(super) fn truncate(&mut self, from: OperationIndex) -> Vec<Operation> {
         while self.last().index >= from {
             assert!(self.places.len() > 1, "committed operations are never dropped");
             self.places.pop_back();
@@ -85,14 +87,14 @@ impl LogTail {
     }
 
     /// Forgets the places before `index`.
-    pub(in crate::core) fn forget_places_below(&mut self, index: OperationIndex) {
+    pub(super) fn forget_places_below(&mut self, index: OperationIndex) {
         while self.places.len() > 1 && self.places.front().is_some_and(|place| place.index < index) {
             self.places.pop_front();
         }
     }
 
     /// Drops the oldest operations from memory until at most `bytes` remain, but none above `persisted`.
-    pub(in crate::core) fn evict(&mut self, bytes: usize, persisted: OperationIndex) {
+    pub(super) fn evict(&mut self, bytes: usize, persisted: OperationIndex) {
         while self.recent_bytes > bytes && self.recent.front().is_some_and(|first| first.index <= persisted) {
             let operation = self.recent.pop_front().expect("it is there");
             self.recent_bytes -= operation.weight();
@@ -100,7 +102,7 @@ impl LogTail {
     }
 
     /// Operations from `first` to `last`; `None` unless all of them are in memory.
-    pub(in crate::core) fn range(
+    pub(super) fn range(
         &self,
         first: OperationIndex,
         last: OperationIndex,

@@ -2,40 +2,43 @@
 //! left to the node.
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_raft::planted::Bug;
-use raftlog_storage::{Append, Ticket};
+use raftlog_storage::{Append, Ticket, Wal};
 use replicate_log::{Operation, OperationPosition};
 
+use super::durable_state::DurableState;
+use super::record::OperationRecord;
+use super::tail::LogTail;
 use crate::core::effect::Effect;
-use crate::core::log::durable_state::DurableState;
-use crate::core::log::record::OperationRecord;
-use crate::core::log::tail::LogTail;
-use crate::core::replicator::{Phase, Replicator};
 
-/// Operations and states that were passed to the log on disk, and those that it has written.
+/// Operations and states that were passed to the WAL, and those that it has written. In every state,
+/// `durable_executed ≤ persisted ≤ appended ≤` the last operation.
 #[derive(Debug)]
 pub(in crate::core) struct Writing {
-    /// The last operation that was passed to the log.
+    /// The last operation that was passed to the WAL. A truncation lowers it.
     appended: OperationIndex,
-    /// The log on disk has different operations from here on. The next write truncates them.
+    /// The WAL has different operations from here on, which the next write truncates. If present, it is
+    /// `appended + 1`.
     truncate_from: Option<OperationIndex>,
-    /// The last state that was passed to the log.
+    /// The last state that was passed to the WAL.
     state_written: DurableState,
-    /// Pending writes.
+    /// Pending writes, in the order of their tickets. None goes beyond `appended`.
     under_way: VecDeque<Written>,
-    /// The last operation on disk.
-    pub(in crate::core) persisted: OperationIndex,
-    /// The executed place on disk.
-    pub(in crate::core) durable_executed: OperationPosition,
+    /// The last operation on disk. A truncation lowers it. All later operations are in memory.
+    persisted: OperationIndex,
+    /// The executed place on disk. It is ahead of the executor after that has lost state, or has gone back to
+    /// the execution mark.
+    durable_executed: OperationPosition,
     /// The base in the state on disk.
-    pub(in crate::core) durable_base: OperationPosition,
-    /// Size of operations that were not passed to the log.
+    durable_base: OperationPosition,
+    /// Size of the operations above `appended`; at most `unpersisted_bytes`.
     unwritten_bytes: usize,
-    /// Size of operations that are not on disk.
-    pub(in crate::core) unpersisted_bytes: usize,
-    pub(in crate::core) full: bool,
+    /// Size of the operations above `persisted`; at most that of the operations in memory.
+    unpersisted_bytes: usize,
+    /// The disk is full, so `persisted` stands still. No invariant depends on it.
+    full: bool,
     /// A wake-up is pending.
     wake: bool,
 }
@@ -49,7 +52,7 @@ struct Written {
 }
 
 impl Writing {
-    pub(in crate::core) fn new(last: OperationIndex, state: DurableState) -> Self {
+    pub(super) fn new(last: OperationIndex, state: DurableState) -> Self {
         Self {
             appended: last,
             truncate_from: None,
@@ -65,18 +68,85 @@ impl Writing {
         }
     }
 
+    pub(super) fn assert_invariants(&self, tail: &LogTail) {
+        let (executed, last) = (self.durable_executed.index, tail.last().index);
+        let (persisted, appended) = (self.persisted, self.appended);
+        assert!(
+            [executed, persisted, appended, last].is_sorted(),
+            "durable executed {executed} <= persisted {persisted} <= appended {appended} <= last {last}"
+        );
+        assert!(
+            self.truncate_from.is_none_or(|from| from - 1 == appended),
+            "a truncation starts after the appended operations"
+        );
+        let bytes = [self.unwritten_bytes, self.unpersisted_bytes, tail.recent_bytes()];
+        assert!(
+            bytes.is_sorted(),
+            "unwritten <= unpersisted <= cached bytes: {bytes:?}"
+        );
+        assert_eq!(
+            (self.unwritten_bytes == 0, self.unpersisted_bytes == 0),
+            (appended == last, persisted == last),
+            "only operations that are not written or persisted count as such"
+        );
+    }
+
+    pub(in crate::core) fn persisted(&self) -> OperationIndex {
+        self.persisted
+    }
+
+    pub(in crate::core) fn durable_executed(&self) -> OperationPosition {
+        self.durable_executed
+    }
+
+    pub(in crate::core) fn durable_base(&self) -> OperationPosition {
+        self.durable_base
+    }
+
+    pub(in crate::core) fn unpersisted_bytes(&self) -> usize {
+        self.unpersisted_bytes
+    }
+
+    pub(in crate::core) fn is_disk_full(&self) -> bool {
+        self.full
+    }
+
+    pub(super) fn set_disk_full(&mut self, full: bool) {
+        self.full = full;
+    }
+
+    pub(super) fn unwritten_bytes(&self) -> usize {
+        self.unwritten_bytes
+    }
+
+    /// Whether the WAL has yet to get operations up to `last`, a truncation, or `state`.
+    pub(super) fn is_behind(&self, last: OperationIndex, state: &DurableState) -> bool {
+        self.appended < last || self.truncate_from.is_some() || self.state_written != *state
+    }
+
+    /// Asks for a wake-up, unless one is pending.
+    pub(super) fn wake_in(&mut self, delay: Duration, effects: &mut Vec<Effect>) {
+        if !std::mem::replace(&mut self.wake, true) {
+            effects.push(Effect::WakeIn(delay));
+        }
+    }
+
+    pub(super) fn woken(&mut self) {
+        self.wake = false;
+    }
+
     /// Whether no write is pending.
-    pub(in crate::core) fn is_idle(&self) -> bool {
+    pub(super) fn is_idle(&self) -> bool {
         self.under_way.is_empty()
     }
 
-    pub(in crate::core) fn took(&mut self, operation: &Operation) {
+    pub(super) fn took(&mut self, operation: &Operation) {
         self.unwritten_bytes += operation.weight();
         self.unpersisted_bytes += operation.weight();
     }
 
     /// The log was truncated from `from` on. `dropped` are the operations among them that were in memory.
-    pub(in crate::core) fn truncated(&mut self, from: OperationIndex, dropped: &[Operation]) {
+    pub(super) fn truncated(&mut self, from: OperationIndex, dropped: &[Operation]) {
         let weight_above = |index| -> usize {
             dropped
                 .iter()
@@ -98,7 +168,7 @@ impl Writing {
     }
 
     /// A snapshot on disk has replaced the log.
-    pub(in crate::core) fn restored(&mut self, state: DurableState) {
+    pub(super) fn restored(&mut self, state: DurableState) {
         let (full, wake) = (self.full, self.wake);
         *self = Self {
             full,
@@ -107,9 +177,39 @@ impl Writing {
         };
     }
 
-    /// The truncation that the next write has to include.
-    pub(in crate::core) fn take_truncation(&mut self) -> Option<OperationIndex> {
-        self.truncate_from.take()
+    /// Writes all operations, and the state after them, so that the state on disk never refers to missing
+    /// operations.
+    pub(super) fn write(&mut self, wal: &mut Wal<OperationRecord>, tail: &LogTail, state: DurableState) {
+        let (first, last) = (self.appended + 1, tail.last().index);
+        let truncate_from = self.truncate_from.take();
+        if truncate_from.is_some() || first <= last {
+            let records = match tail.range(first, last) {
+                Some(unwritten) => unwritten.cloned().map(OperationRecord).collect(),
+                None if first > last => Vec::new(),
+                None => panic!("operations {first} to {last} are not on disk and not in memory"),
+            };
+            let ticket = wal.append(Append {
+                truncate_from,
+                records,
+                state: None,
+            });
+            self.handed_to_log(ticket, last, None);
+        }
+        let ticket = wal.append(Append {
+            state: Some(state.encode()),
+            ..Append::default()
+        });
+        self.handed_to_log(ticket, last, Some(state));
+    }
+
+    /// Writes the state of a restored snapshot together with the pending truncation: a single write is either
+    /// complete after a crash, or missing.
+    pub(super) fn write_snapshot(&mut self, wal: &mut Wal<OperationRecord>, state: &DurableState) -> Ticket {
+        wal.append(Append {
+            truncate_from: self.truncate_from.take(),
+            records: Vec::new(),
+            state: Some(state.encode()),
+        })
     }
 
     fn handed_to_log(&mut self, ticket: Ticket, through: OperationIndex, state: Option<DurableState>) {
@@ -125,7 +225,8 @@ impl Writing {
         });
     }
 
-    pub(in crate::core) fn persisted(&mut self, ticket: Ticket, tail: &LogTail) {
+    /// Everything up to `ticket` is on disk.
+    pub(super) fn written(&mut self, ticket: Ticket, tail: &LogTail) {
         while let Some(written) = self.under_way.front().filter(|written| written.ticket <= ticket) {
             if written.through > self.persisted {
                 let operations = tail.range(self.persisted + 1, written.through);
@@ -138,86 +239,5 @@ impl Writing {
             }
             self.under_way.pop_front();
         }
-    }
-}
-
-impl Replicator {
-    pub(in crate::core) fn durable_state(&self) -> DurableState {
-        DurableState {
-            cluster: self.cluster,
-            member: self.member,
-            base: self.base,
-            commit: self.commit,
-            ages: self.compaction.ages.times(),
-            executed: if self.config.planted.has(Bug::ExecutedRecordedEarly) {
-                self.execution.given()
-            } else {
-                self.execution.executed()
-            },
-            mark: self.mark(),
-        }
-    }
-
-    pub(in crate::core) fn has_to_write(&self) -> bool {
-        let writing = &self.writing;
-        let unwritten = writing.appended < self.tail.last().index || writing.truncate_from.is_some();
-        // While a snapshot that replaces the log is being written, nothing else is.
-        self.installing.is_none() && (unwritten || writing.state_written != self.durable_state())
-    }
-
-    pub(in crate::core) fn write_when_due(&mut self) {
-        let now = self.phase == Phase::Stopping || self.writing.unwritten_bytes >= self.config.write_bytes;
-        if now && self.has_to_write() {
-            self.write();
-        }
-        let delay = if self.writing.full {
-            self.config.full_disk_delay
-        } else if self.has_to_write() {
-            self.config.write_delay
-        } else {
-            return;
-        };
-        if !self.writing.wake {
-            self.writing.wake = true;
-            self.effects.push(Effect::WakeIn(delay));
-        }
-    }
-
-    pub(in crate::core) fn woken(&mut self) {
-        self.writing.wake = false;
-        if self.writing.full
-            && let Some(event) = self.wal.retry()
-        {
-            self.wal_event(event);
-        }
-        if self.has_to_write() {
-            self.write();
-        }
-    }
-
-    /// Writes all operations, and the state after them, so that the state on disk never refers to missing
-    /// operations.
-    fn write(&mut self) {
-        let (last, state) = (self.tail.last().index, self.durable_state());
-        let truncate_from = self.writing.take_truncation();
-        let first = self.writing.appended + 1;
-        if truncate_from.is_some() || first <= last {
-            let records = match self.tail.range(first, last) {
-                Some(unwritten) => unwritten.cloned().map(OperationRecord).collect(),
-                None if first > last => Vec::new(),
-                None => panic!("operations {first} to {last} are not on disk and not in memory"),
-            };
-            let ticket = self.wal.append(Append {
-                truncate_from,
-                records,
-                state: None,
-            });
-            self.writing.handed_to_log(ticket, last, None);
-        }
-        let ticket = self.wal.append(Append {
-            state: Some(state.encode()),
-            ..Append::default()
-        });
-        self.writing.handed_to_log(ticket, last, Some(state));
     }
 }

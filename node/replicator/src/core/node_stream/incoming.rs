@@ -1,24 +1,42 @@
-//! A snapshot that the node is sending in chunks, and the destination of its state.
+//! A snapshot that the node sends because its log begins after the operations that this replicator
+//! needs.
+//!
+//! The previous state remains valid until the whole snapshot is on disk. A single write makes it durable: it
+//! truncates the uncommitted operations and records that the log begins at the snapshot's place, and that
+//! everything up to there is executed. Only then does the log drop its segments. If a crash prevents that,
+//! the next start repeats it.
+//!
+//! If the executor has its own state, it receives the snapshot's state in chunks, and the write waits until
+//! the executor has stored all of it. After a crash in between, the executor is ahead of this replicator, and
+//! reports that when it connects. An executor that has lost its state gets a snapshot even if the log here
+//! goes further: then the log stays, and execution goes back.
 
-use raftlog_raft::ids::OperationIndex;
+use bytes::{Buf as _, Bytes};
+use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::OperationPosition;
 
+use crate::core::effect::Effect;
 use crate::core::execution::executor_state::{ExecutorKind, STATE_HEADER_BYTES};
 
-/// A snapshot that the node is sending.
+/// Maximum size of chunks that the executor has not confirmed, in bytes.
+const UNTAKEN_BYTES_MAX: usize = 2 << 20;
+
 #[derive(Debug)]
 pub(in crate::core) struct IncomingSnapshot {
-    pub(in crate::core) place: OperationPosition,
+    place: OperationPosition,
+    executor: ExecutorKind,
+    /// At least the size of the header.
     size: u64,
+    /// At most `size`.
     received: u64,
-    pub(in crate::core) state: Target,
+    target: Target,
     /// The whole state has arrived and is accepted.
-    pub(in crate::core) complete: bool,
+    complete: bool,
 }
 
 /// The destination of the state.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::core) enum Target {
+enum Target {
     /// An executor with its own state may get it. That depends on the header, and on the executor's progress.
     Undecided,
     /// The executor has no state of its own: only the header is checked.
@@ -29,13 +47,19 @@ pub(in crate::core) enum Target {
     Skipped,
 }
 
+/// The executor that may get the state.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Recipient {
+    /// The ID that its restore would have.
+    pub(super) restore: u64,
+    /// The last operation in its state, if execution can continue after it.
+    pub(super) applied: Option<OperationIndex>,
+    pub(super) cluster: Option<ClusterId>,
+}
+
 impl IncomingSnapshot {
     /// Begins with an announced snapshot. The error is a phrase.
-    pub(in crate::core) fn new(
-        place: OperationPosition,
-        size: u64,
-        executor: ExecutorKind,
-    ) -> Result<Self, String> {
+    pub(super) fn new(place: OperationPosition, size: u64, executor: ExecutorKind) -> Result<Self, String> {
         let header = STATE_HEADER_BYTES as u64;
         if size < header || (!executor.has_state() && size > header) {
             return Err(format!(
@@ -44,9 +68,10 @@ impl IncomingSnapshot {
         }
         Ok(Self {
             place,
+            executor,
             size,
             received: 0,
-            state: if executor.has_state() {
+            target: if executor.has_state() {
                 Target::Undecided
             } else {
                 Target::Header(Vec::new())
@@ -56,16 +81,117 @@ impl IncomingSnapshot {
     }
 
     /// Size of the executor's own state, in bytes.
-    pub(in crate::core) fn state_bytes(&self) -> u64 {
+    fn state_bytes(&self) -> u64 {
         self.size - STATE_HEADER_BYTES as u64
     }
 
-    pub(in crate::core) fn is_whole(&self) -> bool {
+    pub(in crate::core) fn place(&self) -> OperationPosition {
+        self.place
+    }
+
+    pub(in crate::core) fn is_complete(&self) -> bool {
+        self.complete
+    }
+
+    /// The ID of the restore, if the executor gets the state.
+    pub(in crate::core) fn restore(&self) -> Option<u64> {
+        match self.target {
+            Target::Executor { restore, .. } => Some(restore),
+            _ => None,
+        }
+    }
+
+    /// Whether the next chunk could be passed on now. The first has to wait for an executor with its own state.
+    pub(in crate::core) fn takes_chunk(&self, is_executor_checked: bool) -> bool {
+        match self.target {
+            _ if self.complete => false,
+            Target::Undecided => is_executor_checked,
+            Target::Executor { untaken, .. } => untaken < UNTAKEN_BYTES_MAX,
+            Target::Header(_) | Target::Skipped => true,
+        }
+    }
+
+    /// Takes the next chunk, and returns whether the recipient's restore begins with it. The error is a phrase.
+    pub(super) fn take_chunk(
+        &mut self,
+        offset: u64,
+        mut data: Bytes,
+        recipient: Recipient,
+        effects: &mut Vec<Effect>,
+    ) -> Result<bool, String> {
+        self.count(offset, data.len())?;
+        let is_first = self.target == Target::Undecided;
+        if is_first {
+            self.executor
+                .check_header(&data)
+                .map_err(|why| self.problem(&why))?;
+            data.advance(STATE_HEADER_BYTES);
+            self.decide_target(recipient, effects);
+        }
+        let is_whole = self.is_whole();
+        match &mut self.target {
+            Target::Header(header) => {
+                header.extend_from_slice(&data);
+                if is_whole {
+                    self.executor
+                        .check_empty_state(header)
+                        .map_err(|why| self.problem(&why))?;
+                    self.complete = true;
+                }
+            }
+            Target::Executor { untaken, .. } => {
+                *untaken += data.len();
+                if !data.is_empty() {
+                    effects.push(Effect::RestoreChunk(data));
+                }
+            }
+            Target::Undecided | Target::Skipped => self.complete = is_whole,
+        }
+        Ok(is_first && self.restore().is_some())
+    }
+
+    /// An executor that already has all operations in the snapshot keeps its state.
+    fn decide_target(&mut self, recipient: Recipient, effects: &mut Vec<Effect>) {
+        let Recipient {
+            restore,
+            applied,
+            cluster,
+        } = recipient;
+        if applied.is_some_and(|applied| applied >= self.place.index) {
+            self.target = Target::Skipped;
+            return;
+        }
+        self.target = Target::Executor { restore, untaken: 0 };
+        effects.push(Effect::RestoreBegin {
+            restore,
+            place: self.place,
+            cluster,
+            bytes: self.state_bytes(),
+        });
+    }
+
+    /// The executor has confirmed a part of the state.
+    pub(super) fn taken(&mut self, bytes: usize) {
+        if let Target::Executor { untaken, .. } = &mut self.target {
+            *untaken = untaken.saturating_sub(bytes);
+        }
+    }
+
+    /// The executor reports that it has stored the whole state. The error is a phrase.
+    pub(super) fn stored(&mut self) -> Result<(), String> {
+        if !self.is_whole() {
+            return Err("it reported success before it had received the whole snapshot".to_owned());
+        }
+        self.complete = true;
+        Ok(())
+    }
+
+    fn is_whole(&self) -> bool {
         self.received == self.size
     }
 
     /// Checks the position of the next chunk. The error is a phrase.
-    pub(in crate::core) fn count(&mut self, offset: u64, bytes: usize) -> Result<(), String> {
+    fn count(&mut self, offset: u64, bytes: usize) -> Result<(), String> {
         let (have, bytes) = (self.received, bytes as u64);
         if bytes == 0 || offset != have || bytes > self.size - have {
             return Err(format!(
@@ -77,8 +203,7 @@ impl IncomingSnapshot {
         Ok(())
     }
 
-    /// A message about a problem with the state.
-    pub(in crate::core) fn problem(&self, why: &str) -> String {
+    fn problem(&self, why: &str) -> String {
         format!(
             "the snapshot's state at index {} cannot be used: {why}",
             self.place.index
@@ -87,7 +212,7 @@ impl IncomingSnapshot {
 }
 
 /// Checks whether this replicator needs a snapshot at `place`. The error is a phrase.
-pub(in crate::core) fn check_place(
+pub(super) fn check_place(
     place: OperationPosition,
     commit: OperationIndex,
     lacks_from: Option<OperationIndex>,

@@ -1,0 +1,66 @@
+//! Decides whether a node that opens a stream belongs to this replicator.
+
+use raftlog_raft::ids::{ClusterId, NodeNumber};
+use replicate_log::{Hello, OperationPosition};
+
+use crate::core::effect::Refusal;
+
+/// The facts that a node's first message is checked against.
+pub(in crate::core) struct Admission {
+    pub(in crate::core) node: NodeNumber,
+    /// The cluster of the data directory.
+    pub(in crate::core) cluster: Option<ClusterId>,
+    /// The cluster of the node that is already connected.
+    pub(in crate::core) connected: Option<ClusterId>,
+    pub(in crate::core) commit: OperationPosition,
+}
+
+impl Admission {
+    pub(in crate::core) fn refusal(&self, hello: &Hello) -> Option<Refusal> {
+        let (theirs, node, parent) = (hello.cluster_id, hello.node, hello.parent);
+        if node != self.node {
+            return Some(Refusal::WrongNode {
+                node,
+                ours: self.node,
+            });
+        }
+        let ours = self.cluster.filter(|ours| *ours != theirs)?;
+        let Some(parent) = parent.filter(|parent| parent.cluster == ours) else {
+            return Some(Refusal::WrongCluster { node, theirs, ours });
+        };
+        let OperationPosition {
+            index: commit,
+            running_hash,
+            ..
+        } = self.commit;
+        let is_past = commit < parent.operation_index
+            || commit == parent.operation_index && running_hash == parent.running_hash;
+        (!is_past).then_some(Refusal::OtherPast {
+            node,
+            theirs,
+            ours,
+            commit,
+        })
+    }
+
+    /// The reason to quarantine the data directory: the replicator's own node now belongs to a cluster that was
+    /// recovered from this cluster with fewer operations than are committed here. The executed operations
+    /// beyond that cannot be undone, so the replicator starts empty. While a node of the old cluster is
+    /// connected, that cluster still exists, and the other node is refused.
+    pub(in crate::core) fn quarantine_reason(&self, hello: &Hello) -> Option<(ClusterId, String)> {
+        let (theirs, node, parent) = (hello.cluster_id, hello.node, hello.parent);
+        let ours = self.cluster.filter(|ours| *ours != theirs && node == self.node)?;
+        if self.connected == Some(ours) {
+            return None;
+        }
+        let commit = self.commit.index;
+        let parent = parent.filter(|parent| parent.cluster == ours && commit > parent.operation_index)?;
+        let why = format!(
+            "node {node} now belongs to cluster {theirs}, which was recovered from cluster {ours} with operations up to index {}: \
+             everything that this replicator has beyond that, up to index {commit}, is lost to the cluster; start it again, and it \
+             moves its data into removed-{ours}, and receives and executes the operations of the cluster",
+            parent.operation_index
+        );
+        Some((ours, why))
+    }
+}

@@ -1,0 +1,135 @@
+//! Checks the node's start message and operations against the log, and applies them to it.
+
+use raftlog_raft::entry::OPERATION_BYTES_MAX;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_raft::planted::Bug;
+use replicate_log::{Operation, StartAction, StateSnapshot};
+
+use super::incoming::{IncomingSnapshot, check_place};
+use crate::core::config::Config;
+use crate::core::effect::Effect;
+use crate::core::log::Log;
+
+/// Why a message was rejected.
+pub(in crate::core) enum Rejected {
+    /// The node violated the protocol. Only the stream has to end.
+    Protocol(String),
+    /// The logs of node and replicator contradict each other. The process has to end.
+    Fatal(String),
+}
+
+/// Truncates the log if the node requires that. Returns the last index up to which both logs agree, or the
+/// snapshot that will replace the log, or the state of an executor that `needs_state`.
+pub(super) fn agree(
+    log: &mut Log,
+    config: &Config,
+    action: StartAction,
+    needs_state: bool,
+    effects: &mut Vec<Effect>,
+) -> Result<(Option<OperationIndex>, Option<IncomingSnapshot>), Rejected> {
+    let (node, last, commit) = (config.node, log.last().index, log.commit().index);
+    match action {
+        // Every node that can lead has all committed operations, so a node that has caught up agrees up
+        // to the commit index.
+        StartAction::WaitUntil(_) => Ok((Some(commit), None)),
+        StartAction::Restore(StateSnapshot { place, size }) => {
+            let lacks_from = needs_state.then_some(log.base().index);
+            check_place(place, commit, lacks_from)
+                .and_then(|()| IncomingSnapshot::new(place, size, config.executor))
+                .map(|incoming| (None, Some(incoming)))
+                .map_err(Rejected::Protocol)
+        }
+        StartAction::ResumeFrom(from) if from > commit && from <= last + 1 => Ok((Some(from - 1), None)),
+        StartAction::ResumeFrom(from) => Err(Rejected::Protocol(format!(
+            "it resumes from index {from}, but this replicator has committed {commit} and holds {last}"
+        ))),
+        StartAction::CutTo(to) if to < commit && !config.planted.has(Bug::CutBelowCommit) => {
+            Err(Rejected::Fatal(format!(
+                "node {node} wants index {} dropped, which is committed here (commit index {commit}): the data directory of \
+                 the node or of the replicator has the log of another cluster, or a different history; nothing was \
+                 dropped. Compare both with GetStatus of the other nodes, then restart the process that has the wrong data \
+                 with an empty data directory",
+                to + 1
+            )))
+        }
+        StartAction::CutTo(to) if to > last => Err(Rejected::Protocol(format!(
+            "it truncates the log to index {to}, but this replicator's log ends at {last}"
+        ))),
+        StartAction::CutTo(to) => {
+            log.truncate(to + 1, effects);
+            Ok((Some(to), None))
+        }
+    }
+}
+
+/// Takes consecutive operations. Returns the last index up to which both logs agree.
+pub(super) fn take_all(
+    log: &mut Log,
+    node: NodeNumber,
+    mut agreed: OperationIndex,
+    operations: Vec<Operation>,
+    effects: &mut Vec<Effect>,
+) -> Result<OperationIndex, Rejected> {
+    let mut next = None;
+    for operation in operations {
+        let index = operation.index;
+        if let Some(next) = next.filter(|next| *next != index) {
+            return Err(Rejected::Protocol(format!(
+                "it sent index {index} where {next} comes next"
+            )));
+        }
+        take(log, node, agreed, operation, effects)?;
+        agreed = index;
+        next = index.checked_add(1);
+    }
+    Ok(agreed)
+}
+
+/// Takes one operation after the last that both logs agree on. It may replace uncommitted operations.
+fn take(
+    log: &mut Log,
+    node: NodeNumber,
+    agreed: OperationIndex,
+    operation: Operation,
+    effects: &mut Vec<Effect>,
+) -> Result<(), Rejected> {
+    let (index, last) = (operation.index, log.last().index);
+    if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
+        let bytes = operation.data.len();
+        return Err(Rejected::Protocol(format!("operation {index} has {bytes} bytes")));
+    }
+    if index <= log.commit().index {
+        return Err(Rejected::Fatal(format!(
+            "node {node} sent an operation for index {index}, which is committed here (commit index {}): a committed \
+             operation is never replaced; find out whether the node or the replicator has the wrong data, and restart that \
+             process with an empty data directory",
+            log.commit().index
+        )));
+    }
+    if index > agreed + 1 {
+        return Err(Rejected::Protocol(format!(
+            "it sent index {index} where {} comes next",
+            agreed + 1
+        )));
+    }
+    let previous = log
+        .place(index - 1)
+        .expect("places are known from the commit index on");
+    let expected = operation.expected_hash(previous);
+    if operation.running_hash != expected {
+        return Err(Rejected::Fatal(format!(
+            "operation {index} of node {node} has running hash {:016x}, but this replicator computes {expected:016x}: \
+             the logs of node and replicator differ at or before index {index}; if the node's log is correct, start \
+             this replicator with an empty data directory",
+            operation.running_hash
+        )));
+    }
+    if log.place(index) == Some(operation.place()) {
+        return Ok(());
+    }
+    if index <= last {
+        log.truncate(index, effects);
+    }
+    log.append(operation);
+    Ok(())
+}
