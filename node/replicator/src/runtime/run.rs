@@ -153,7 +153,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         Some(ended) = servers.join_next() => return Err(format!("a gRPC server ended: {ended:?}")),
         ended = &mut http => return Err(format!("the HTTP server ended: {ended:?}")),
         signal = signals.next() => {
-            info!("Node {node}: its replicator stops on {signal}");
+            info!(%signal, "Node {node}: its replicator stops on {signal}");
             stopping.cancel();
             driver.await
         }
@@ -184,7 +184,7 @@ async fn open_directory(config: &Config) -> Result<FileDisk, String> {
     let (node, directory) = (config.node, config.data_dir.clone());
     let waits = move |error: &OpenError| {
         let seconds = IN_USE_MAX.as_secs();
-        info!("Node {node}: its replicator waits {seconds} s at most: {error}");
+        info!(%error, "Node {node}: its replicator waits {seconds} s at most: {error}");
     };
     let opening = tokio::task::spawn_blocking(move || FileDisk::open_within(&directory, IN_USE_MAX, waits));
     let opened = opening
@@ -203,6 +203,7 @@ fn resume_quarantine(config: &Config) -> Result<(), String> {
     })?;
     if let Some(place) = moved {
         info!(
+            directory = %place.display(),
             "Node {}: its replicator begins anew, what it held of another cluster is in {} now",
             config.node,
             place.display()
@@ -254,6 +255,9 @@ impl Listeners {
             serves.push(format!("{who} on {}", listener.address()?));
         }
         info!(
+            last_index = status.last.index,
+            commit_index = status.commit.index,
+            executed_index = status.executed.index,
             "Node {}: its replicator {} serves {}, HTTP on {}, from {}: total entries={}, commitIndex={}, executed={}",
             config.node,
             config.name,
@@ -324,6 +328,7 @@ fn means(config: &Config, calling: &CallingConfig, handle: &Handle, registry: &m
             letters
                 .inspect_err(|error| {
                     error!(
+                        %error,
                         "Node {}: cannot open the dead letters in {}: {error}; make them writable, or move them away, before a \
                          dead letter has to be recorded",
                         config.node,

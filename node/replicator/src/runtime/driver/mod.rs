@@ -1,6 +1,7 @@
 //! The core's task: it passes events to the core and carries out its effects.
 
 pub(super) mod disk_thread;
+mod notices;
 mod snapshot_chunks;
 
 use std::collections::BTreeMap;
@@ -20,7 +21,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::{info, warn};
+use tracing::warn;
 
 use super::executor::{Executor, FromMachine, Machine, Restore, Spool, ToMachine};
 use super::grpc::wire;
@@ -300,6 +301,7 @@ impl Driver {
                 let node = hello.node;
                 if self.core.position().on_leader && !to_node.knows_leaders {
                     warn!(
+                        peer = node,
                         "Node {node} does not say whether it leads, as it is of an older version: with --execute-on leader nothing is \
                          executed here until it is upgraded"
                     );
@@ -530,10 +532,7 @@ impl Driver {
         if let Notice::Restored { .. } = notice {
             self.metrics.snapshot_restored();
         }
-        match notice {
-            Notice::Refused(_) | Notice::DiskFull { full: true, .. } => warn!("{notice}"),
-            _ => info!("{notice}"),
-        }
+        notices::log(notice);
     }
 
     /// Sends a message to a node. Returns whether there was room for it.

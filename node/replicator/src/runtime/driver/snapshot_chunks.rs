@@ -92,8 +92,8 @@ async fn read(mut spool: Spool) -> Result<(Bytes, Spool), ()> {
     match reading.await {
         Ok((Ok(data), spool)) if !data.is_empty() => return Ok((data, spool)),
         Ok((Ok(_), _)) => warn!("a copy of the state machine is shorter than it was"),
-        Ok((Err(error), _)) => warn!("cannot read a copy of the state machine: {error}"),
-        Err(error) => warn!("cannot read a copy of the state machine: {error}"),
+        Ok((Err(error), _)) => warn!(%error, "cannot read a copy of the state machine: {error}"),
+        Err(error) => warn!(%error, "cannot read a copy of the state machine: {error}"),
     }
     Err(())
 }

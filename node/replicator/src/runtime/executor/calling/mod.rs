@@ -248,7 +248,14 @@ impl<E: Endpoint> CallingExecutor<E> {
     fn report_failure(&self, operation: &Operation, attempts: u64, failed: &Failed) {
         let (node, index, why) = (self.link.node, operation.index, &failed.why);
         if attempts == 1 {
-            warn!("Node {node}: {} fails at operation {index}: {why}", self.endpoint);
+            warn!(
+                index,
+                term = operation.term,
+                attempts,
+                error = why,
+                "Node {node}: {} fails at operation {index}: {why}",
+                self.endpoint
+            );
         }
         self.link.status.send_modify(|status| {
             status.connected = !matches!(failed.kind, Kind::Unsent | Kind::Unreached);
@@ -277,8 +284,15 @@ impl<E: Endpoint> CallingExecutor<E> {
             "start this replicator again"
         };
         error!(
+            index = call.operation.index,
+            term = call.operation.term,
+            leader_term = call.leader_term,
+            attempts,
+            error = why,
             "Node {}: nothing more is executed: {} fails at operation {}, attempt {attempts}: {why}; correct the cause, and {until}",
-            self.link.node, self.endpoint, call.operation.index
+            self.link.node,
+            self.endpoint,
+            call.operation.index
         );
         self.means.metrics.stopped();
         self.link.status.send_modify(|status| {
@@ -316,8 +330,13 @@ impl<E: Endpoint> CallingExecutor<E> {
             }
         }
         warn!(
+            index = operation.index,
+            term = operation.term,
+            attempts,
+            error = why,
             "Node {}: operation {} is skipped and recorded as a dead letter, after attempt {attempts}: {why}",
-            self.link.node, operation.index
+            self.link.node,
+            operation.index
         );
         self.means.metrics.skipped();
         self.link.status.send_modify(|status| {

@@ -44,7 +44,10 @@ impl<T> FromFile<T> {
         });
         if error != self.error {
             if let (Some(error), Some(_)) = (&error, &self.last) {
-                warn!("{error}; its previous contents stay in use");
+                warn!(
+                    flag = self.flag,
+                    error, "{error}; its previous contents stay in use"
+                );
             }
             self.error.clone_from(&error);
         }

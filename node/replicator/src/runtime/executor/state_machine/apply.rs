@@ -214,9 +214,11 @@ impl StateMachine {
     fn warn_of_change(&self, stream: &mut ApplyStream, index: OperationIndex) {
         if std::mem::take(&mut stream.warns_of_change) {
             warn!(
+                index,
                 "Node {}: the state machine at {} applied operation {index} again, with a different result than before: unless it was \
                  upgraded, it is not deterministic; run raftctl verify",
-                self.node, self.url
+                self.node,
+                self.url
             );
         }
     }
@@ -231,8 +233,8 @@ impl StateMachine {
             }
             Copied::Failed(why) => {
                 warn!(
-                    "Node {}: no snapshot of the state machine at {}: {why}",
-                    self.node, self.url
+                    error = why,
+                    "Node {}: no snapshot of the state machine at {}: {why}", self.node, self.url
                 );
                 self.status.send_modify(|status| {
                     let attempts = status

@@ -183,6 +183,8 @@ impl StateMachine {
     async fn wait(&mut self, failure: Failure) -> Next {
         if self.failures == 0 {
             warn!(
+                index = (failure.index > 0).then_some(failure.index),
+                error = failure.message,
                 "Node {}: {}; trying again",
                 self.node,
                 described(&self.url, &failure)
@@ -217,7 +219,10 @@ impl StateMachine {
     /// Clears the failure, and logs the recovery.
     fn clear_failure(&mut self) {
         if self.failures > 0 {
-            info!("Node {}: the state machine at {} goes on", self.node, self.url);
+            info!(
+                attempts = self.failures,
+                "Node {}: the state machine at {} goes on", self.node, self.url
+            );
         }
         self.failures = 0;
         self.status
