@@ -12,7 +12,7 @@ pub use runtime::fuzzing;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
-/// Runs the program with these arguments, of which the first is the program's name, until a signal stops it.
+/// Runs the replicator with these arguments, of which the first is the binary's name, until a signal stops it.
 /// Returns the exit code.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     runtime::main(args)

@@ -19,7 +19,7 @@ pub struct Config {
     /// The kind of executor.
     pub executor: ExecutorKind,
     /// Whether every replicator executes, or only the leader's. An executor with its own state always runs
-    /// beside every node.
+    /// next to every node.
     pub execute_on: ExecuteOn,
     /// Maximum size of persisted operations that stay in memory, in bytes. Older operations are read back
     /// from disk.

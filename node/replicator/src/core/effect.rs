@@ -23,7 +23,7 @@ pub enum Effect {
     Position(StreamId, Position),
     /// Send the progress to the node. Only the latest progress matters.
     Progress(StreamId, Progress),
-    /// Send the node the snapshot that it ordered. Only the latest snapshot matters.
+    /// Send the node the snapshot that it requested. Only the latest snapshot matters.
     Snapshot(StreamId, Snapshot),
     /// Ask the node for a read index.
     AskReadIndex(StreamId, ReadIndexId),
@@ -122,7 +122,7 @@ pub enum Story {
     },
 }
 
-/// Why the replicator ended a node's stream. The log prints these texts.
+/// Why the replicator ended a node's stream. These texts are released log lines, so they keep their words.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Refusal {
     /// The node and the data directory belong to different clusters.
@@ -200,10 +200,10 @@ pub enum Refusal {
     Stopping,
 }
 
-/// The snapshot that a node ordered by [`ToReplicator::TakeSnapshot`](super::ToReplicator::TakeSnapshot).
+/// The snapshot that a node requested by [`ToReplicator::TakeSnapshot`](super::ToReplicator::TakeSnapshot).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The node's ID for the order.
+    /// The node's ID for the request.
     pub id: u64,
     /// The last operation in the snapshot.
     pub place: OperationPosition,

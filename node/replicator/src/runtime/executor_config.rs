@@ -10,7 +10,7 @@ use super::executor::{CommandLine, OnFailure, Policy};
 use super::executor_flags::{ExecMode, Executor, ExecutorFlags, KeyFormat};
 use crate::core::ExecutorKind;
 
-/// Port of the state machine on this machine, unless an address is given.
+/// Port of the state machine on this host, unless an address is given.
 const STATE_MACHINE_PORT: u16 = 7001;
 /// Operations are opaque bytes.
 const CONTENT_TYPE: &str = "application/octet-stream";
@@ -73,7 +73,7 @@ impl ExecutorConfig {
         }
     }
 
-    /// The error is one line that names the flag and a valid value.
+    /// The error is one line with the flag and a valid value.
     pub(super) fn from_flags(flags: ExecutorFlags) -> Result<Self, String> {
         refuse_flags_without_effect(&flags)?;
         Ok(match flags.executor {

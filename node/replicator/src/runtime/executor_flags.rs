@@ -67,7 +67,7 @@ pub(super) struct ExecutorFlags {
     )]
     pub(super) http_token_file: Option<PathBuf>,
 
-    /// File with the CAs to trust, in PEM format, with --executor http and an https:// URL.
+    /// File with the CA certificates to trust, in PEM format, with --executor http and an https:// URL.
     /// Read again when it changes [default: those that the system trusts]
     #[arg(long, env = "REPLICATOR_HTTP_CA", value_name = "FILE")]
     pub(super) http_ca: Option<PathBuf>,
@@ -123,7 +123,7 @@ pub(super) enum Executor {
     Http,
     /// Runs a command for each operation, or sends all operations to one process, a line each
     Exec,
-    /// Applies each operation to your own program, which serves raftlog.v1.StateMachine
+    /// Applies each operation to your own application, which serves raftlog.v1.StateMachine
     StateMachine,
 }
 

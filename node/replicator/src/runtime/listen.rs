@@ -13,7 +13,6 @@ use tokio::net::{TcpListener, UnixListener, UnixStream};
 /// `IP:PORT`, or `unix:///PATH`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum ListenAddress {
-    /// A TCP port.
     Tcp(SocketAddr),
     /// A unix socket at an absolute path.
     Unix(PathBuf),
@@ -45,7 +44,6 @@ impl fmt::Display for ListenAddress {
     }
 }
 
-/// An open listener.
 pub(super) enum Listener {
     Tcp(TcpListener),
     Unix(UnixListener, SocketFile),
@@ -71,7 +69,7 @@ impl Drop for SocketFile {
     }
 }
 
-/// Binds an address. The error names the flag and says what to do.
+/// Binds an address. The error mentions the flag and says what to do.
 pub(super) async fn bind(flag: &str, address: &ListenAddress) -> Result<Listener, String> {
     match address {
         ListenAddress::Tcp(address) => http::bind(flag, *address).await.map(Listener::Tcp),

@@ -35,7 +35,7 @@ use telemetry::story;
 
 const PROGRAM: &str = "raft-replicator";
 /// Maximum number of threads for everything except the disk and stdout. Otherwise half of the CPUs,
-/// like the node beside it.
+/// like its node.
 const WORKERS_MAX: usize = 2;
 /// Maximum time that the exit waits for connections.
 const SHUTDOWN_MAX: Duration = Duration::from_millis(500);

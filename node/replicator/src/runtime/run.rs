@@ -55,7 +55,8 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     // last.
     let _lock = disk.lock();
     let mut signals = Signals::listen().map_err(|error| format!("cannot listen to signals: {error}"))?;
-    // A port in use ends the process before it writes anything. During a long recovery, the ports stay closed, so that clients go elsewhere.
+    // A port in use ends the process before it writes anything. During a long recovery, the ports stay closed, so
+    // that clients go elsewhere.
     drop(Listeners::bind(&config).await?);
     resume_quarantine(&config)?;
     let core_config = core::Config {
@@ -199,7 +200,9 @@ async fn open_directory(config: &Config) -> Result<FileDisk, String> {
 fn resume_quarantine(config: &Config) -> Result<(), String> {
     let directory = config.data_dir.display();
     let moved = quarantine::resume(&config.data_dir).map_err(|error| {
-        format!("cannot move data aside in {directory}: {error}; move them away by hand and start it again")
+        format!(
+            "cannot move data aside in {directory}: {error}; move the data away by hand and start it again"
+        )
     })?;
     if let Some(place) = moved {
         info!(
@@ -286,7 +289,7 @@ fn start_executor(
     link.status.send_modify(|status| status.on_leader = on_leader);
     executor.results.register(registry);
     executor.hashes.register(registry);
-    let mut means = |calling: &CallingConfig| means(config, calling, handle, registry);
+    let mut setup = |calling: &CallingConfig| calling_setup(config, calling, handle, registry);
     match &config.executor {
         ExecutorConfig::Log => {
             executor::start_log(link, logging.format(), logging.lines().clone(), handle.clone());
@@ -294,16 +297,16 @@ fn start_executor(
         ExecutorConfig::Http {
             http: config,
             calling,
-        } => executor::start_calling(Http::new(config)?, link, means(calling)),
+        } => executor::start_calling(Http::new(config)?, link, setup(calling)),
         ExecutorConfig::Exec {
             mode,
             command,
             calling,
         } => {
-            let (command, means) = (command.clone(), means(calling));
+            let (command, setup) = (command.clone(), setup(calling));
             match mode {
-                ExecMode::Operation => executor::start_calling(PerOperation::new(command), link, means),
-                ExecMode::Lines => executor::start_calling(ByLines::new(command), link, means),
+                ExecMode::Operation => executor::start_calling(PerOperation::new(command), link, setup),
+                ExecMode::Lines => executor::start_calling(ByLines::new(command), link, setup),
             }
         }
         ExecutorConfig::StateMachine { url } => {
@@ -317,7 +320,12 @@ fn start_executor(
 }
 
 /// The settings and state that an executor needs for its calls.
-fn means(config: &Config, calling: &CallingConfig, handle: &Handle, registry: &mut Registry) -> CallingSetup {
+fn calling_setup(
+    config: &Config,
+    calling: &CallingConfig,
+    handle: &Handle,
+    registry: &mut Registry,
+) -> CallingSetup {
     let directory = &config.data_dir;
     let dead_letters = match calling.policy.on_failure {
         OnFailure::Stop => None,

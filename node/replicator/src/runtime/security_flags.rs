@@ -16,11 +16,11 @@ pub(super) struct SecurityFlags {
     #[arg(long, env = "REPLICATOR_TLS_KEY", hide_env_values = true, value_name = "FILE")]
     tls_key: Option<PathBuf>,
 
-    /// Peer CA of the cluster (PEM). The replicator then requires a certificate of it from its node, except on a unix socket
+    /// Peer CA of the cluster (PEM). The replicator then requires its node to present a certificate from this CA, except on a unix socket
     #[arg(long, env = "REPLICATOR_TLS_CA", value_name = "FILE")]
     tls_ca: Option<PathBuf>,
 
-    /// Certificate for clients; repeated or comma-separated. Clients get the first that can be used, or that of a CA which they name
+    /// Certificate for clients; repeated or comma-separated. Clients get the first that can be used, or one from a CA that they request
     /// [default: that of --tls-cert]
     #[arg(
         long,
@@ -40,7 +40,7 @@ pub(super) struct SecurityFlags {
     )]
     serving_key: Vec<PathBuf>,
 
-    /// CA of the certificates by which clients show their identity
+    /// CA that issues client certificates, for mTLS
     #[arg(long, env = "REPLICATOR_CLIENT_CA", value_name = "FILE")]
     client_ca: Option<PathBuf>,
 

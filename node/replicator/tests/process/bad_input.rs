@@ -109,7 +109,7 @@ async fn an_unusable_directory_is_reported() {
     let used = directory.path().join("used");
     let program = Program::start(&used);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
-    // Each operation is written separately, so that corruption to the first is not a torn end.
+    // Each operation is written separately, so that corruption of the first is not a torn end.
     for operation in &Log::numbered(3).0 {
         node.feed(std::slice::from_ref(operation), operation.index).await;
         node.progress(|progress| progress.durable_executed_index == operation.index)

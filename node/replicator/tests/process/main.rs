@@ -1,4 +1,4 @@
-//! Tests of the real program with a mock node.
+//! Tests of the real binary with a mock node.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 

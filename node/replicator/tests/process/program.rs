@@ -12,7 +12,7 @@ use std::time::Duration;
 use raftlog_proto::v1::operation_log_client::OperationLogClient;
 use tonic::transport::Channel;
 
-/// Time limit for conditions, which is long enough for a busy machine.
+/// Time limit for conditions, which is long enough for a busy host.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
 /// The lines on stdout so far, with a signal for new lines.
@@ -85,7 +85,7 @@ impl Program {
         Self::start_held_up(command).0
     }
 
-    /// Starts a program whose stdout is not read after the first line, until the sender is dropped.
+    /// Starts a replicator whose stdout is not read after the first line, until the sender is dropped.
     pub(crate) fn start_held_up(mut command: Command) -> (Self, Sender<()>) {
         let mut child = command.spawn().unwrap();
         let lines = Lines::default();

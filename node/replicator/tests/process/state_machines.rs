@@ -145,7 +145,7 @@ async fn a_failed_operation_is_reported_and_retried_until_it_succeeds() {
     assert_eq!(told.count(), 1, "{lines:#?}");
 }
 
-/// As if an upgraded program had lost its last operations, and applied them again by other rules.
+/// As if an upgraded application had lost its last operations, and applied them again by other rules.
 #[test_support::test]
 async fn hashes_of_results_are_served_and_follow_the_state() {
     // The response is larger than a connection's window.

@@ -18,7 +18,7 @@ pub enum ExecutorKind {
     Http,
     /// Runs commands. It has no state of its own.
     Exec,
-    /// A program of the user's that has its own state, of any size, and knows its last applied operation.
+    /// A user's application that has its own state, of any size, and knows its last applied operation.
     StateMachine,
 }
 
@@ -66,7 +66,7 @@ impl ExecutorKind {
         };
         if *version != VERSION {
             return Err(format!(
-                "it has version {version}, and this program reads {VERSION}: use the program that the other replicators use"
+                "it has version {version}, and this binary reads {VERSION}: use the binary that the other replicators use"
             ));
         }
         let theirs = Self::ALL.into_iter().find(|kind| kind.byte() == *executor);

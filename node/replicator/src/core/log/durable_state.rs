@@ -68,7 +68,7 @@ impl DurableState {
             Ok(version @ VERSION_WITHOUT_BASE..=VERSION) => version,
             Ok(other) => {
                 return Err(format!(
-                    "the replicator's state has version {other}, this program reads {VERSION}"
+                    "the replicator's state has version {other}, this binary reads {VERSION}"
                 ));
             }
             Err(_) => return Err("the replicator's state is empty".to_owned()),

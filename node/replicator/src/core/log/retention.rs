@@ -4,7 +4,7 @@
 //! Operations are dropped as soon as they exceed any of the limits. The log is dropped by whole segments, so
 //! up to a segment more is kept. Operations that are still needed are never dropped, and operations that
 //! exceed the share of the volume are never kept. Nor are operations whose space others need: the node on the same
-//! volume, and several replicators on one machine.
+//! volume, and several replicators on one host.
 
 use std::time::Duration;
 

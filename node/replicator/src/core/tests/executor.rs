@@ -596,7 +596,7 @@ fn copy_is_sent_only_after_its_place_is_durable() {
     assert!(given(&mut rig));
 }
 
-/// Entries without operations also fill a node's log. The node orders a snapshot to compact them, even if
+/// Entries without operations also fill a node's log. The node requests a snapshot to compact them, even if
 /// nothing was executed since its last snapshot.
 #[test]
 fn order_without_new_operations_is_answered() {

@@ -281,7 +281,7 @@ impl Rig {
     }
 
     /// Kills the process and restarts it on the same disk. Pending disk operations may have been carried out
-    /// in part. After a power failure, only synced data is certain to exist.
+    /// in part. After a power failure, only fsynced data is certain to exist.
     pub(super) fn restart(&mut self, power_failure: bool) {
         let under_way: Vec<Op> = self.disk_queue.drain(..).map(|(_, op)| op).collect();
         if power_failure {

@@ -133,7 +133,7 @@ fn snapshots_contain_durably_executed_operations() {
     assert_eq!(
         snapshots(&mut rig),
         std::slice::from_ref(&expected),
-        "the last order is answered once"
+        "the last request is answered once"
     );
     // Operations that are not durably executed are not in the snapshot.
     rig.feed(stream, &[], 3);

@@ -12,7 +12,6 @@ use tracing::warn;
 use crate::core::{STATE_HEADER_BYTES, Snapshot, SnapshotState};
 use crate::runtime::executor::Spool;
 
-/// Size of a chunk.
 const CHUNK_BYTES: u64 = 512 << 10;
 
 /// The state to send.

@@ -136,6 +136,6 @@ pub(super) fn start_log(link: Link, format: LogFormat, lines: Lines, handle: Han
 }
 
 /// Starts an executor that calls an endpoint or a command for each operation.
-pub(super) fn start_calling(endpoint: impl Endpoint, link: Link, means: CallingSetup) {
-    tokio::spawn(CallingExecutor::new(endpoint, link, means).run());
+pub(super) fn start_calling(endpoint: impl Endpoint, link: Link, setup: CallingSetup) {
+    tokio::spawn(CallingExecutor::new(endpoint, link, setup).run());
 }

@@ -123,7 +123,6 @@ impl Watchers {
         })
     }
 
-    /// Adds a watch.
     pub(in crate::runtime) fn watch(&self, peer: Option<SocketAddr>, next: OperationIndex) -> Watch {
         let mut watches = locked(&self.watches);
         watches.last_id += 1;

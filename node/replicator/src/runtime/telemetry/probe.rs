@@ -26,7 +26,7 @@ struct StatusBody {
     node: NodeNumber,
     /// `--name`.
     name: String,
-    /// The version of this program.
+    /// The version of this binary.
     version: &'static str,
     git_commit: &'static str,
     cluster_id: Option<String>,
@@ -70,7 +70,7 @@ struct StatusBody {
     disk_full: bool,
     /// Size of the volume with the data directory.
     disk_bytes: u64,
-    /// Bytes on that volume that programs can still use.
+    /// Bytes on that volume that processes can still use.
     disk_free_bytes: u64,
     executor: ExecutorBody,
     /// The part of the log that is kept for clients that watch.

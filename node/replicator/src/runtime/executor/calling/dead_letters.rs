@@ -22,7 +22,6 @@ const OLD_FILE: &str = "dead-letters.old.jsonl";
 /// Enough for two dead letters of the maximum length.
 pub(in crate::runtime) const BYTES_MIN: u64 = 4 << 20;
 
-/// A line.
 #[derive(Debug, Serialize)]
 struct Letter<'a> {
     index: u64,
@@ -44,8 +43,8 @@ pub(in crate::runtime) struct DeadLetters {
 
 impl DeadLetters {
     /// Opens the files in a directory. A line that a crash cut off is dropped, as its operation does not count
-    /// as executed. The last whole line is written again: if its sync failed, the page cache still shows it,
-    /// but no later sync would write it to disk.
+    /// as executed. The last whole line is written again: if its fsync failed, the page cache still shows it,
+    /// but no later fsync would write it to disk.
     pub(in crate::runtime) fn open(directory: &Path, bytes_max: u64) -> io::Result<Self> {
         let mut file = open(directory)?;
         let bytes = whole_lines(&mut file, None)?;
@@ -109,7 +108,7 @@ impl DeadLetters {
     }
 }
 
-/// Opens the newer file for appending, and syncs its name.
+/// Opens the newer file for appending, and fsyncs its directory.
 fn open(directory: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     let file = options

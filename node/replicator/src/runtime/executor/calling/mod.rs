@@ -50,7 +50,6 @@ pub(in crate::runtime) struct Call<'a> {
     pub(super) node: NodeNumber,
     /// The cluster that committed the operation.
     pub(in crate::runtime) cluster: ClusterId,
-    /// The operation.
     pub(in crate::runtime) operation: &'a Operation,
     /// The term in which the node leads, with `--execute-on leader`: an endpoint that has seen a higher term
     /// may refuse the call.
@@ -82,11 +81,10 @@ pub(in crate::runtime) struct CallingSetup {
     pub(in crate::runtime) stop: CancellationToken,
 }
 
-/// The task.
 pub(super) struct CallingExecutor<E> {
     endpoint: E,
     link: Link,
-    means: CallingSetup,
+    setup: CallingSetup,
 }
 
 /// How the execution of an operation ended.
@@ -103,11 +101,11 @@ enum Done {
 }
 
 impl<E: Endpoint> CallingExecutor<E> {
-    pub(super) fn new(endpoint: E, link: Link, means: CallingSetup) -> Self {
+    pub(super) fn new(endpoint: E, link: Link, setup: CallingSetup) -> Self {
         Self {
             endpoint,
             link,
-            means,
+            setup,
         }
     }
 
@@ -116,7 +114,7 @@ impl<E: Endpoint> CallingExecutor<E> {
         let (_, no_queries) = mpsc::channel(1);
         let queries = std::mem::replace(&mut self.link.queries, no_queries);
         tokio::spawn(refuse(queries, self.link.status.borrow().kind.clone()));
-        let stop = self.means.stop.clone();
+        let stop = self.setup.stop.clone();
         self.execute_all().await;
         // After execution has stopped, runs that arrive still have to be released.
         let runs = &mut self.link.runs;
@@ -132,7 +130,7 @@ impl<E: Endpoint> CallingExecutor<E> {
     }
 
     async fn execute_all(&mut self) {
-        let stop = self.means.stop.clone();
+        let stop = self.setup.stop.clone();
         loop {
             let run = tokio::select! {
                 run = self.link.runs.recv() => run,
@@ -160,7 +158,7 @@ impl<E: Endpoint> CallingExecutor<E> {
                             () = run.revoked().cancelled() => {}
                             () = stop.cancelled() => return,
                         }
-                        self.means.metrics.resumed();
+                        self.setup.metrics.resumed();
                         self.clear_status().await;
                         break;
                     }
@@ -181,13 +179,13 @@ impl<E: Endpoint> CallingExecutor<E> {
     }
 
     async fn execute(&mut self, cluster: ClusterId, run: &Run, operation: &Operation) -> Done {
-        let stop = self.means.stop.clone();
+        let stop = self.setup.stop.clone();
         let mut call = Call {
             node: self.link.node,
             cluster,
             operation,
             leader_term: run.leader_term,
-            timeout: self.means.attempt_timeout,
+            timeout: self.setup.attempt_timeout,
             trace: None,
         };
         let revoked = run.revoked();
@@ -196,7 +194,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             if revoked.is_cancelled() {
                 return Done::Revoked;
             }
-            self.means.metrics.attempt_begins(attempts > 0);
+            self.setup.metrics.attempt_begins(attempts > 0);
             let span = spans::execution(operation);
             call.trace = span.as_ref().map(|span| span.context().clone());
             let begin = Instant::now();
@@ -205,7 +203,7 @@ impl<E: Endpoint> CallingExecutor<E> {
                 () = stop_grace(&stop) => return Done::Stopping,
                 () = revoked.cancelled() => return Done::Revoked,
             };
-            self.means.metrics.attempt_took(begin.elapsed(), outcome.is_err());
+            self.setup.metrics.attempt_took(begin.elapsed(), outcome.is_err());
             if let Some(mut span) = span {
                 span.number("raftlog.attempt", attempts + 1);
                 match &outcome {
@@ -229,8 +227,8 @@ impl<E: Endpoint> CallingExecutor<E> {
             attempts += 1;
             counted += u64::from(failed.kind.is_counted());
             self.report_failure(operation, attempts, &failed);
-            let random = self.means.random.random();
-            let wait = match self.means.policy.after(failed.kind, attempts, counted, random) {
+            let random = self.setup.random.random();
+            let wait = match self.setup.policy.after(failed.kind, attempts, counted, random) {
                 Next::RetryIn(wait) => wait,
                 Next::GiveUp(OnFailure::Stop) => return self.stop_execution(&call, attempts, &failed.why),
                 Next::GiveUp(OnFailure::Skip) => return self.skip(&call, attempts, failed.why).await,
@@ -294,7 +292,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             self.endpoint,
             call.operation.index
         );
-        self.means.metrics.stopped();
+        self.setup.metrics.stopped();
         self.link.status.send_modify(|status| {
             status.connected = false;
             status.stopped = true;
@@ -304,14 +302,14 @@ impl<E: Endpoint> CallingExecutor<E> {
 
     async fn skip(&mut self, call: &Call<'_>, attempts: u64, why: String) -> Done {
         let operation = call.operation;
-        let letters = self.means.dead_letters.take();
-        let place = self.means.dead_letters_at.clone();
+        let letters = self.setup.dead_letters.take();
+        let place = self.setup.dead_letters_at.clone();
         let recorded = record(letters, place, operation.clone(), attempts, why.clone()).await;
         match recorded {
             Ok((letters, deletes_oldest)) => {
-                self.means.dead_letters = Some(letters);
+                self.setup.dead_letters = Some(letters);
                 if deletes_oldest {
-                    self.means.metrics.dead_letters_dropped();
+                    self.setup.metrics.dead_letters_dropped();
                     warn!(
                         "Node {}: the older half of the dead letters was deleted to make room: process dead letters sooner, or \
                          raise --dead-letters-max",
@@ -338,7 +336,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             self.link.node,
             operation.index
         );
-        self.means.metrics.skipped();
+        self.setup.metrics.skipped();
         self.link.status.send_modify(|status| {
             status.failure = None;
             status.skipped_operations = status.skipped_operations.saturating_add(1);
@@ -378,7 +376,7 @@ async fn refuse(mut queries: mpsc::Receiver<Query>, kind: String) {
     while let Some(query) = queries.recv().await {
         let executed = query.executed;
         let why = format!(
-            "the executor {kind} answers no queries: query the program that it calls, or use --executor state-machine"
+            "the executor {kind} answers no queries: query the application that it calls, or use --executor state-machine"
         );
         let result = Err(Refused::Invalid(why));
         query.asker.answer(Answer { executed, result });

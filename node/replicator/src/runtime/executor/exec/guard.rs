@@ -1,10 +1,10 @@
 //! The guard: a process between the replicator and a command, which ensures that no process of the command
 //! outlives either of them.
 //!
-//! The guard is this program itself, started with a first argument that no user types. It passes its stdin on
+//! The guard is this binary itself, started with a first argument that no user types. It passes its stdin on
 //! to the command; stdout and stderr belong to the command. The replicator keeps the guard's stdin open for
-//! as long as the command may run: its end is the order to kill, and `kill -9` of the replicator gives that
-//! order too. The guard is a subreaper: processes whose parents have ended become its children, even if they
+//! as long as the command may run: closing it requests the kill, and `kill -9` of the replicator closes
+//! it too. The guard is a subreaper: processes whose parents have ended become its children, even if they
 //! have moved to another group or session. So it finds every process of the command, and exits only after all
 //! of them have ended. No process is left to process 1, which may be the replicator.
 

@@ -13,9 +13,9 @@ use tokio::time::{sleep, timeout};
 use super::answer::End;
 use super::{CommandLine, guard};
 
-/// This program, even where its file was replaced.
+/// This binary, even where its file was replaced.
 const OWN_PROGRAM: &str = "/proc/self/exe";
-/// `raftctl` contains this program too, and recognizes it by this name.
+/// `raftctl` contains the replicator too, and recognizes it by this name.
 const PROGRAM_NAME: &str = "raft-replicator";
 /// A guard that takes longer than this to end is killed.
 const END_MAX: Duration = Duration::from_secs(15);

@@ -1,4 +1,4 @@
-//! The executor `exec`: commands on this machine.
+//! The executor `exec`: commands on this host.
 
 mod answer;
 pub(in crate::runtime) mod guard;
@@ -16,7 +16,7 @@ use super::calling::Call;
 pub(in crate::runtime) use lines::ByLines;
 pub(in crate::runtime) use operation::PerOperation;
 
-/// A program and its arguments, run without a shell.
+/// An executable and its arguments, run without a shell.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(in crate::runtime) struct CommandLine {
     program: OsString,
@@ -24,7 +24,7 @@ pub(in crate::runtime) struct CommandLine {
 }
 
 impl CommandLine {
-    /// `None` without a program.
+    /// `None` without an executable.
     pub(in crate::runtime) fn new(words: impl IntoIterator<Item = OsString>) -> Option<Self> {
         let mut words = words.into_iter();
         let program = words.next().filter(|program| !program.is_empty())?;
@@ -52,11 +52,11 @@ impl FromStr for CommandLine {
             )
         })?;
         Self::new(words.into_iter().map(OsString::from))
-            .ok_or_else(|| format!("no program is named; {EXAMPLE}"))
+            .ok_or_else(|| format!("the command is empty; {EXAMPLE}"))
     }
 }
 
-/// Only the program: arguments may be secrets.
+/// Only the executable: arguments may be secrets.
 impl fmt::Display for CommandLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.program.display().fmt(f)

@@ -1,4 +1,4 @@
-//! Settings that are read from files, and read again before each attempt: tokens and CAs are renewed while
+//! Settings that are read from files, and read again before each attempt: tokens and CA certificates are renewed while
 //! the replicator runs.
 
 use std::fs::File;
@@ -9,7 +9,7 @@ use raftlog_tls::secrets::shown_path;
 use tokio::task::spawn_blocking;
 use tracing::warn;
 
-/// The largest file, which has room for all CAs that a system trusts.
+/// The largest file, which has room for all CA certificates that a system trusts.
 const BYTES_MAX: u64 = 4 << 20;
 
 /// A value that is made from the contents of a file.

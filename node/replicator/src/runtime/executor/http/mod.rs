@@ -249,7 +249,7 @@ async fn body(mut response: Response, bytes_max: usize, until: Instant) -> Body 
     }
 }
 
-/// The causes of an error. The outermost error is left out: it says little, and names the URL with its
+/// The causes of an error. The outermost error is left out: it says little, and contains the URL with its
 /// password.
 fn chain(error: &reqwest::Error) -> String {
     let mut causes: Vec<String> = Vec::new();

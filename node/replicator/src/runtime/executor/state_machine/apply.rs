@@ -34,7 +34,6 @@ const MESSAGES_MAX: usize = 2;
 /// Timeout for a query.
 const QUERY_MAX: Duration = Duration::from_secs(30);
 
-/// An open stream.
 struct ApplyStream {
     client: StateMachineClient<Channel>,
     requests: mpsc::Sender<ApplyRequest>,
@@ -370,7 +369,7 @@ fn check(position: &ApplyPosition) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first line of a message from a user's program, for log lines and statuses.
+/// The first line of a message from a user's application, for log lines and statuses.
 pub(super) fn first_line(message: &str) -> String {
     const CHARS_MAX: usize = 500;
     let line = message.lines().next().unwrap_or_default();
@@ -413,7 +412,7 @@ async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
     } = query;
     let asking = client.query(StateMachineQueryRequest { query: text });
     let result = match timeout(QUERY_MAX, asking).await {
-        // The program has restarted since then, and has not caught up.
+        // The application has restarted since then, and has not caught up.
         Ok(Ok(response)) if response.get_ref().applied_index < executed.index => Err(Refused::Busy(format!(
             "the state machine has applied operations up to {} only, and has to reach {} again: try again later",
             response.get_ref().applied_index,

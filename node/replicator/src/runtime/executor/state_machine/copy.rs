@@ -164,7 +164,7 @@ async fn spool(
     }
     let mut file = file.ok_or("the snapshot stream ended before it named its last operation")?;
     file.flush().await.map_err(failed)?;
-    // The copy need not survive a crash, but only a sync reports data that could not be written.
+    // The copy need not survive a crash, but only an fsync reports data that could not be written.
     file.sync_data().await.map_err(failed)?;
     file.rewind().await.map_err(failed)?;
     let file = file.into_std().await;

@@ -1,4 +1,4 @@
-//! The executor `state-machine`: a user's program that has its own state, and serves
+//! The executor `state-machine`: a user's application that has its own state, and serves
 //! `raftlog.v1.StateMachine`.
 //!
 //! One task in one of three modes: it has operations applied ([`apply`]), passes a snapshot on ([`restore`]),
@@ -87,7 +87,6 @@ pub(in crate::runtime) struct Machine {
     pub(in crate::runtime) from: mpsc::Receiver<FromMachine>,
 }
 
-/// The task.
 pub(in crate::runtime) struct StateMachine {
     node: NodeNumber,
     url: String,
