@@ -200,7 +200,7 @@ async fn another_clusters_replicator_directory_is_refused() {
     swap(&ours, &theirs, &aside);
     cluster.start_all();
     cluster.wait_until_unready(1, &["q4node1"]).await;
-    let told = |line: &str| line.contains("this replicator's data directory to cluster");
+    let told = |line: &str| line.contains("this replicator's data folder to cluster");
     cluster
         .node(1)
         .process()
@@ -235,7 +235,7 @@ async fn a_node_with_another_clusters_directory_does_not_join() {
     swap(&ours, &theirs, &aside);
     cluster.node(1).start();
     cluster.wait_until_unready(1, &["q4node1"]).await;
-    let told = |line: &str| line.contains("this replicator's data directory to cluster");
+    let told = |line: &str| line.contains("this replicator's data folder to cluster");
     cluster
         .node(1)
         .process()
