@@ -1,4 +1,4 @@
-//! The errors of all services in this package: a gRPC code, one line for people, and a reason for programs in `google.rpc.ErrorInfo`.
+//! The errors of all services in this package: a gRPC code, one line for people, and a reason for applications in `google.rpc.ErrorInfo`.
 
 use std::collections::HashMap;
 use std::error::Error;

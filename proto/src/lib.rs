@@ -1,4 +1,4 @@
-//! The wire contract of the Raft Log Replicator, generated from the `.proto` files beside it.
+//! The wire contract of the Raft Log Replicator, generated from the `.proto` files of this crate.
 
 #[cfg(feature = "grpc")]
 mod codec;

@@ -5,16 +5,62 @@ use std::{
     time::Duration,
 };
 
-use raftlog_client::{Client, Endpoint, Error};
-use raftlog_proto::v1::{Member, NodeStatus, Role};
+use raftlog_client::{
+    Client, Endpoint,
+    probe::{Cause, ProbeError},
+};
+use raftlog_proto::v1::{Member, NodeStatus, NotReadyKind, NotReadyReason, Role};
 use serde::Serialize;
 
 use crate::args::Origin;
 use crate::executor_status::ExecutorView;
-use crate::text;
+use crate::{released, text};
 
-/// The error of a member that no port-forward leads to.
-pub(crate) const POD_IS_SILENT: &str = "its pod does not answer";
+/// Why an address gives no status.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Silence {
+    /// Nothing listens there.
+    Refused,
+    /// The connection or the answer takes too long.
+    TimedOut,
+    /// Another member answers there.
+    OtherNode,
+    /// No port-forward leads to it.
+    Pod,
+    /// The server and raftctl disagree about TLS or credentials.
+    Untrusted,
+    Failed,
+}
+
+/// The error of an endpoint. JSON has only the message.
+#[derive(Clone, Debug, Serialize, PartialEq, Eq)]
+#[serde(transparent)]
+pub(crate) struct NoStatus {
+    #[serde(skip)]
+    pub(crate) kind: Silence,
+    message: String,
+}
+
+impl NoStatus {
+    pub(crate) fn new(kind: Silence, message: impl Into<String>) -> Self {
+        Self {
+            kind,
+            message: message.into(),
+        }
+    }
+}
+
+impl From<ProbeError> for NoStatus {
+    fn from(error: ProbeError) -> Self {
+        let kind = match error.cause {
+            Cause::Refused => Silence::Refused,
+            Cause::TimedOut => Silence::TimedOut,
+            Cause::Untrusted => Silence::Untrusted,
+            _ => Silence::Failed,
+        };
+        Self::new(kind, error.message)
+    }
+}
 
 /// The response of an endpoint.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
@@ -22,7 +68,7 @@ pub(crate) struct NodeView {
     pub(crate) endpoint: String,
     /// The error, if there is no status.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) unreachable: Option<String>,
+    pub(crate) unreachable: Option<NoStatus>,
     /// The node number of a member that another member names, if it cannot be reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unreachable_node: Option<u32>,
@@ -34,6 +80,15 @@ pub(crate) struct NodeView {
     pub(crate) is_found: bool,
     #[serde(skip_serializing_if = "Option::is_none", flatten)]
     pub(crate) status: Option<View>,
+}
+
+impl NodeView {
+    /// Why there is no status, in one line.
+    pub(crate) fn error(&self) -> &str {
+        self.unreachable
+            .as_ref()
+            .map_or("no answer", |error| &error.message)
+    }
 }
 
 /// The status that a node reports, with the field names of the gRPC API.
@@ -62,6 +117,8 @@ pub(crate) struct View {
     pub(crate) members: Vec<Member>,
     pub(crate) ready: bool,
     pub(crate) reason: String,
+    #[serde(skip)]
+    pub(crate) not_ready_reasons: Vec<NotReadyReason>,
     /// Members that the node fails to reach.
     pub(crate) unreachable_members: Vec<UnreachableMember>,
     pub(crate) disk_full: bool,
@@ -106,6 +163,12 @@ pub(crate) struct View {
     pub(crate) last_contacts: BTreeMap<u64, u64>,
 }
 
+impl View {
+    pub(crate) fn has_reason(&self, kind: NotReadyKind) -> bool {
+        self.not_ready_reasons.iter().any(|reason| reason.kind() == kind)
+    }
+}
+
 /// Failed attempts at a snapshot since the last success.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub(crate) struct SnapshotFailureView {
@@ -122,7 +185,7 @@ pub(crate) struct UnreachableMember {
     pub(crate) message: String,
 }
 
-type Answer = (Endpoint, Result<NodeStatus, Error>);
+type Answer = (Endpoint, Result<NodeStatus, NoStatus>);
 
 /// Requests the status of all endpoints, and then of the members that they name. Unless the user chose the endpoints, those without a
 /// node are left out as soon as a cluster is found.
@@ -148,7 +211,12 @@ pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: Origin) ->
     }
     let endpoints = members.iter().map(|(address, _)| address.clone());
     let found = if origin == Origin::Forwarded {
-        let silent = |endpoint| (endpoint, Err(Error::Failed(POD_IS_SILENT.to_owned())));
+        let silent = |endpoint| {
+            (
+                endpoint,
+                Err(NoStatus::new(Silence::Pod, "its pod does not answer")),
+            )
+        };
         endpoints.map(silent).collect()
     } else {
         request(client, endpoints.collect(), timeout).await
@@ -189,8 +257,8 @@ async fn request(client: &Client, endpoints: Vec<Endpoint>, timeout: Duration) -
         .map(|endpoint| {
             let client = client.clone();
             tokio::spawn(async move {
-                let status = client.status_of(&endpoint, timeout).await;
-                (endpoint, status)
+                let status = client.probe(&endpoint, timeout).await;
+                (endpoint, status.map_err(NoStatus::from))
             })
         })
         .collect();
@@ -246,7 +314,10 @@ fn found_view((endpoint, status): Answer, member: &Member) -> NodeView {
         if status.member_id == member.member_id {
             Ok(status)
         } else {
-            Err(Error::Failed("another node answers at this address".to_owned()))
+            Err(NoStatus::new(
+                Silence::OtherNode,
+                "another node answers at this address",
+            ))
         }
     });
     let view = NodeView {
@@ -266,14 +337,7 @@ fn found_view((endpoint, status): Answer, member: &Member) -> NodeView {
 fn node_view((endpoint, status): Answer) -> NodeView {
     let (unreachable, status) = match status {
         Ok(status) => (None, Some(view(status))),
-        Err(error) => {
-            let message = error.to_string();
-            let without_endpoint = message
-                .strip_prefix(&format!("{endpoint}: "))
-                .unwrap_or(&message)
-                .to_owned();
-            (Some(without_endpoint), None)
-        }
+        Err(error) => (Some(error), None),
     };
     NodeView {
         endpoint: endpoint.to_string(),
@@ -285,7 +349,8 @@ fn node_view((endpoint, status): Answer) -> NodeView {
     }
 }
 
-fn view(status: NodeStatus) -> View {
+fn view(mut status: NodeStatus) -> View {
+    released::add_typed_reasons(&mut status);
     let role = role_name(status.role());
     let members = status.configuration.unwrap_or_default().members;
     let replicator_address = status
@@ -323,6 +388,7 @@ fn view(status: NodeStatus) -> View {
         members,
         ready: status.ready,
         reason: status.reason,
+        not_ready_reasons: status.not_ready_reasons,
         unreachable_members: unreachable.collect(),
         disk_full: status.disk_full,
         first_index: status.first_index,
@@ -386,6 +452,7 @@ pub(crate) mod tests {
             members: Vec::new(),
             ready: true,
             reason: "follows node 1".to_owned(),
+            not_ready_reasons: Vec::new(),
             unreachable_members: Vec::new(),
             disk_full: false,
             first_index: 1,
@@ -424,7 +491,10 @@ pub(crate) mod tests {
     pub(crate) fn unreachable(node: u32) -> NodeView {
         NodeView {
             endpoint: format!("127.0.0.1:500{node}"),
-            unreachable: Some("cannot connect: Connection refused (os error 111)".to_owned()),
+            unreachable: Some(NoStatus::new(
+                Silence::Refused,
+                "cannot connect: Connection refused (os error 111)",
+            )),
             unreachable_node: None,
             unreachable_member: None,
             is_found: false,
@@ -456,7 +526,7 @@ pub(crate) mod tests {
         let refused = || {
             (
                 Endpoint::parse("b:1").unwrap(),
-                Err(Error::Failed("no".to_owned())),
+                Err(NoStatus::new(Silence::Failed, "no")),
             )
         };
         for (answers, expected) in [
@@ -490,12 +560,6 @@ pub(crate) mod tests {
     #[test]
     fn response_of_an_endpoint_is_converted() {
         let endpoint = Endpoint::parse("127.0.0.1:5001").unwrap();
-        let refused = Err(Error::Failed("127.0.0.1:5001: cannot connect: no".to_owned()));
-        assert_eq!(
-            node_view((endpoint.clone(), refused)).unreachable.unwrap(),
-            "cannot connect: no"
-        );
-
         let status = NodeStatus {
             node: 1,
             cluster_id: 0xc1,

@@ -1,6 +1,6 @@
 //! The status of the executor of a node.
 
-use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, RestoreProgress};
+use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, RestoreProgress};
 use serde::Serialize;
 
 use crate::text;
@@ -31,6 +31,8 @@ pub(crate) struct FailureView {
     pub(crate) index: u64,
     pub(crate) message: String,
     pub(crate) attempts: u64,
+    #[serde(skip)]
+    pub(crate) kind: ExecutorFailureKind,
 }
 
 /// The progress of a restore.
@@ -44,6 +46,7 @@ pub(crate) struct RestoreView {
 impl From<ExecutorStatus> for ExecutorView {
     fn from(status: ExecutorStatus) -> Self {
         let failure = |failure: ExecutorFailure| FailureView {
+            kind: failure.kind(),
             index: failure.index,
             message: failure.message,
             attempts: failure.attempts,
@@ -122,6 +125,7 @@ mod tests {
             index,
             message: "no".into(),
             attempts,
+            ..ExecutorFailure::default()
         };
         let restore = RestoreProgress {
             index: 7,

@@ -192,7 +192,7 @@ fn evaluate(nodes: &[NodeView]) -> Health {
             // The leader knows a later configuration.
             Some(None) => {}
             None => {
-                let error = node.unreachable.as_deref().unwrap_or("no answer");
+                let error = node.error();
                 remarks.push(format!("{name}: cannot be reached from here: {error}"));
             }
         }
@@ -250,7 +250,7 @@ fn problems(nodes: &[NodeView], views: &[&View], leader: Option<u32>, term: u64)
         match &node.status {
             None if node.unreachable_member.is_some() => {}
             None => {
-                let error = node.unreachable.as_deref().unwrap_or("no answer");
+                let error = node.error();
                 problems.push(format!("{}: unreachable: {error}", node.endpoint));
             }
             Some(view) if !view.ready => {

@@ -23,6 +23,7 @@ mod member;
 mod output;
 mod program;
 mod query;
+mod released;
 mod replicators;
 mod run;
 mod snapshot;

@@ -83,7 +83,7 @@ fn named(nodes: &[NodeView]) -> Replicators {
     let mut found = Replicators::default();
     for node in nodes {
         let Some(view) = &node.status else {
-            let error = node.unreachable.as_deref().unwrap_or("no answer");
+            let error = node.error();
             found
                 .missing
                 .push(format!("the node at {} does not name it: {error}", node.endpoint));

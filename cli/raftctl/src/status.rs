@@ -83,7 +83,7 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
     let (mut rows, mut notes) = (Vec::new(), Vec::new());
     for node in nodes {
         let Some(view) = &node.status else {
-            let error = node.unreachable.as_deref().unwrap_or_default();
+            let error = node.error();
             notes.push(format!("{}: {error}", node.endpoint));
             let mut row = vec!["-".to_owned(); TERMINAL_TITLES.len()];
             row.splice(
@@ -208,7 +208,7 @@ fn yes_or_no(is_ready: bool) -> String {
 }
 
 fn unreachable_row(node: &NodeView) -> Vec<String> {
-    let error = node.unreachable.as_deref().unwrap_or_default();
+    let error = node.error();
     let member = number(node.unreachable_node.map(u64::from));
     [
         &member,

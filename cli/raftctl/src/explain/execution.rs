@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_proto::v1::ExecutorFailureKind;
+
 use crate::{
     cluster_status::View,
     executor_status::{ExecutorView, FailureView},
@@ -117,8 +119,7 @@ fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &Fail
 
 /// Whether a state machine cannot be reached. A state machine that ends at an operation fails instead.
 fn is_away(executor: &ExecutorView) -> bool {
-    let has_no_connection =
-        |failure: &FailureView| failure.index == 0 && failure.message.starts_with("no connection");
+    let has_no_connection = |failure: &FailureView| failure.kind == ExecutorFailureKind::Unreachable;
     executor.kind == "state-machine"
         && !executor.connected
         && executor.failure.as_ref().is_none_or(has_no_connection)

@@ -1,8 +1,12 @@
 //! Why there is no cluster, or no leader.
 
 use crate::{
-    cluster_status::View,
-    explain::{finding::Finding, situation::Situation, words},
+    cluster_status::{Silence, View},
+    explain::{
+        finding::Finding,
+        situation::{Situation, reasons_except},
+        words,
+    },
 };
 
 pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
@@ -24,7 +28,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
 fn no_answer(situation: &Situation<'_>) -> Finding {
     let mut errors: Vec<&str> = Vec::new();
     for node in situation.nodes {
-        let error = node.unreachable.as_deref().unwrap_or("no answer");
+        let error = node.error();
         if !errors.contains(&error) {
             errors.push(error);
         }
@@ -34,10 +38,11 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
         .iter()
         .map(|node| node.endpoint.as_str())
         .collect();
-    if errors
+    let mut silences = situation
+        .nodes
         .iter()
-        .any(|error| error.contains("this port requires TLS") || error.contains("certificate"))
-    {
+        .filter_map(|node| node.unreachable.as_ref());
+    if silences.any(|silence| silence.kind == Silence::Untrusted) {
         return Finding {
             problem: "tls",
             nodes: Vec::new(),
@@ -63,10 +68,10 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
 }
 
 fn not_formed(situation: &Situation<'_>) -> Finding {
-    let reasons = situation.unformed.iter().map(|view| {
-        let reason = view.reason.strip_prefix("not ready: ").unwrap_or(&view.reason);
-        format!("node {} {reason}", view.node)
-    });
+    let reasons = situation
+        .unformed
+        .iter()
+        .map(|view| format!("node {} {}", view.node, reasons_except(view, &[])));
     Finding {
         problem: "not-formed",
         nodes: numbers(&situation.unformed),

@@ -1,10 +1,12 @@
 //! Why members do not answer, or are not ready.
 
+use raftlog_proto::v1::NotReadyKind;
+
 use crate::{
-    cluster_status::{NodeView, POD_IS_SILENT, UnreachableMember, View},
+    cluster_status::{NodeView, Silence, UnreachableMember, View},
     explain::{
         finding::Finding,
-        situation::{Situation, hears_leader, is_about_leader, reasons},
+        situation::{Situation, hears_leader, reasons_except},
         words,
     },
 };
@@ -18,58 +20,37 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     findings
 }
 
-/// Why an address gives no status.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Silence {
-    /// Nothing listens there.
-    Refused,
-    /// The connection or the answer takes too long.
-    TimedOut,
-    /// Another member answers there.
-    OtherNode,
-    /// No port-forward leads to it.
-    Pod,
-    Failed,
+/// The kinds of silence that get a finding each, in the order of the report.
+const SILENCES: [Silence; 5] = [
+    Silence::Refused,
+    Silence::TimedOut,
+    Silence::OtherNode,
+    Silence::Pod,
+    Silence::Failed,
+];
+
+fn silence(node: &NodeView) -> Option<Silence> {
+    match node.unreachable.as_ref()?.kind {
+        // While other nodes accept the same credentials, the message of the error is the best advice.
+        Silence::Untrusted => Some(Silence::Failed),
+        kind => Some(kind),
+    }
 }
 
-impl Silence {
-    const ALL: [Self; 5] = [
-        Self::Refused,
-        Self::TimedOut,
-        Self::OtherNode,
-        Self::Pod,
-        Self::Failed,
-    ];
-
-    fn of(node: &NodeView) -> Self {
-        let error = node.unreachable.as_deref().unwrap_or_default();
-        if error == POD_IS_SILENT {
-            Self::Pod
-        } else if error.contains("refused") {
-            Self::Refused
-        } else if error.contains("no answer") || error.contains("no connection") {
-            Self::TimedOut
-        } else if error.contains("another node answers") {
-            Self::OtherNode
-        } else {
-            Self::Failed
-        }
-    }
-
-    fn problem(self) -> &'static str {
-        match self {
-            Self::Refused => "not-running",
-            Self::TimedOut => "not-responding",
-            Self::OtherNode => "wrong-address",
-            Self::Pod | Self::Failed => "unreachable",
-        }
+fn problem(kind: Silence) -> &'static str {
+    match kind {
+        Silence::Refused => "not-running",
+        Silence::TimedOut => "not-responding",
+        Silence::OtherNode => "wrong-address",
+        Silence::Pod | Silence::Untrusted | Silence::Failed => "unreachable",
     }
 }
 
 fn silent(situation: &Situation<'_>) -> Vec<Finding> {
     // The leader hears from members that cannot be reached from here, for example through a port-forward.
     let silent = situation.nodes.iter().filter(|node| {
-        node.status.is_none() && (Silence::of(node) == Silence::OtherNode || !situation.answers_leader(node))
+        node.status.is_none()
+            && (silence(node) == Some(Silence::OtherNode) || !situation.answers_leader(node))
     });
     let is_explained = |node: &&NodeView| {
         node.unreachable_node
@@ -81,11 +62,11 @@ fn silent(situation: &Situation<'_>) -> Vec<Finding> {
         let nodes: Vec<&NodeView> = silent
             .iter()
             .copied()
-            .filter(|node| Silence::of(node) == kind)
+            .filter(|node| silence(node) == Some(kind))
             .collect();
         (!nodes.is_empty()).then(|| describe(kind, &nodes, situation, all_voters_answer))
     };
-    Silence::ALL.into_iter().filter_map(of_kind).collect()
+    SILENCES.into_iter().filter_map(of_kind).collect()
 }
 
 fn describe(
@@ -97,8 +78,7 @@ fn describe(
     let numbers: Vec<u32> = nodes.iter().filter_map(|node| node.unreachable_node).collect();
     let names: Vec<String> = nodes.iter().map(|node| name(node)).collect();
     let names = words::sentence(&words::list(&names));
-    let error = nodes.iter().find_map(|node| node.unreachable.as_deref());
-    let error = error.unwrap_or("no answer");
+    let error = nodes.first().map_or("no answer", |node| node.error());
     let is_are = words::either(nodes.len(), "is", "are");
     let (cause, next) = match kind {
         Silence::Refused => (
@@ -120,11 +100,11 @@ fn describe(
             format!("{names} cannot be reached: the pod is missing, does not run, or is cut off"),
             "`kubectl describe raft` shows the reason that the operator sees, and `kubectl describe pod` the events of the pod",
         ),
-        Silence::Failed if !numbers.is_empty() => (
+        Silence::Untrusted | Silence::Failed if !numbers.is_empty() => (
             format!("{names} cannot be reached: {error}"),
             "check that its machine or pod runs, and the network to it",
         ),
-        Silence::Failed => (
+        Silence::Untrusted | Silence::Failed => (
             format!("{names} cannot be used: {error}"),
             "check the address in --endpoints, and that a node listens there: `raftctl status`",
         ),
@@ -145,7 +125,7 @@ fn describe(
         };
     }
     Finding {
-        problem: kind.problem(),
+        problem: problem(kind),
         nodes: numbers,
         cause,
         consequence: situation.reserve(),
@@ -162,18 +142,14 @@ fn name(node: &NodeView) -> String {
 
 /// The reasons that no other rule explains.
 fn not_ready(view: &View) -> Option<Finding> {
-    let others = reasons(view).filter(|reason| {
-        let is_explained = is_about_leader(reason)
-            || reason.starts_with("cannot reach Node")
-            || reason.starts_with("and ")
-            || (reason.starts_with("its replicator ") && reason.ends_with(" is not connected"));
-        !is_explained
-    });
-    let others: Vec<&str> = others.collect();
+    let others = reasons_except(
+        view,
+        &[NotReadyKind::NoLeader, NotReadyKind::ReplicatorDisconnected],
+    );
     if others.is_empty() {
         return None;
     }
-    let was_removed = is_removed(view);
+    let was_removed = view.has_reason(NotReadyKind::Removed);
     let next = if was_removed {
         format!(
             "stop node {} permanently, or start it again and run `raftctl member add {}`",
@@ -188,14 +164,10 @@ fn not_ready(view: &View) -> Option<Finding> {
     Some(Finding {
         problem: if was_removed { "removed" } else { "not-ready" },
         nodes: vec![view.node],
-        cause: format!("Node {} is not ready: {}", view.node, others.join("; ")),
+        cause: format!("Node {} is not ready: {others}", view.node),
         consequence: "Until then, clients and load balancers should use the other nodes".to_owned(),
         next,
     })
-}
-
-fn is_removed(view: &View) -> bool {
-    reasons(view).any(|reason| reason.contains("was removed"))
 }
 
 fn follows(view: &View, situation: &Situation<'_>) -> bool {
@@ -219,7 +191,7 @@ fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
             ),
         };
     }
-    let reason = view.reason.strip_prefix("not ready: ").unwrap_or(&view.reason);
+    let reason = reasons_except(view, &[]);
     Finding {
         problem: "not-added",
         nodes: vec![view.node],
@@ -235,7 +207,7 @@ fn deposed(situation: &Situation<'_>) -> Option<Finding> {
     let behind = situation
         .members
         .iter()
-        .filter(|view| !follows(view, situation) && !is_removed(view));
+        .filter(|view| !follows(view, situation) && !view.has_reason(NotReadyKind::Removed));
     let behind: Vec<u32> = behind.map(|view| view.node).collect();
     if behind.is_empty() {
         return None;

@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use raftlog_proto::v1::NotReadyKind;
+
 use crate::{
     cluster_status::{NodeView, View},
     explain::words,
@@ -135,22 +137,15 @@ impl<'a> Situation<'a> {
 /// Whether a node leads with a majority, or hears from the leader. Only the reason tells, as a node that has just lost its leader still
 /// names it.
 pub(crate) fn hears_leader(view: &View) -> bool {
-    view.leader.is_some() && !reasons(view).any(is_about_leader)
+    view.leader.is_some() && !view.has_reason(NotReadyKind::NoLeader)
 }
 
-/// The reasons why a node is not ready.
-pub(crate) fn reasons(view: &View) -> impl Iterator<Item = &str> {
-    let reason = if view.ready { "" } else { view.reason.as_str() };
-    let reason = reason.strip_prefix("not ready: ").unwrap_or(reason);
-    reason.split("; ").filter(|part| !part.is_empty())
-}
-
-pub(crate) fn is_about_leader(reason: &str) -> bool {
-    [
-        "no leader is known",
-        "has not heard from Leader",
-        "a majority has not responded",
-    ]
-    .iter()
-    .any(|part| reason.contains(part))
+/// Why a node is not ready, in one line, without the reasons of these kinds.
+pub(crate) fn reasons_except(view: &View, kinds: &[NotReadyKind]) -> String {
+    let reasons = view
+        .not_ready_reasons
+        .iter()
+        .filter(|reason| !kinds.contains(&reason.kind()));
+    let messages: Vec<&str> = reasons.map(|reason| reason.message.as_str()).collect();
+    messages.join("; ")
 }

@@ -1,9 +1,9 @@
-use raftlog_proto::v1::{GetLogStatusResponse, Member};
+use raftlog_proto::v1::{ExecutorFailureKind, GetLogStatusResponse, Member, NotReadyKind, NotReadyReason};
 
 use super::{dead_letters::Letter, operation::State, *};
 use crate::{
     cluster_status::{
-        SnapshotFailureView, UnreachableMember, View,
+        NoStatus, Silence, SnapshotFailureView, UnreachableMember, View,
         tests::{healthy, unreachable},
     },
     executor_status::{ExecutorView, FailureView, RestoreView},
@@ -25,23 +25,29 @@ fn with(changed: impl IntoIterator<Item = NodeView>) -> Vec<NodeView> {
     nodes
 }
 
-fn failed(node: u32, error: &str) -> NodeView {
+fn failed(node: u32, kind: Silence, error: &str) -> NodeView {
     NodeView {
-        unreachable: Some(error.to_owned()),
+        unreachable: Some(NoStatus::new(kind, error)),
         ..unreachable(node)
     }
 }
 
-fn not_ready(node: u32, reason: &str) -> NodeView {
-    changed(node, |view| {
-        (view.ready, view.reason) = (false, format!("not ready: {reason}"));
-    })
+fn set_reason(view: &mut View, kind: NotReadyKind, message: &str) {
+    view.ready = false;
+    view.not_ready_reasons = vec![NotReadyReason {
+        kind: kind.into(),
+        message: message.to_owned(),
+    }];
+}
+
+fn not_ready(node: u32, kind: NotReadyKind, message: &str) -> NodeView {
+    changed(node, |view| set_reason(view, kind, message))
 }
 
 fn leaderless(node: u32) -> NodeView {
     changed(node, |view| {
-        (view.leader, view.role, view.ready) = (None, "pre-candidate", false);
-        view.reason = "not ready: no leader is known in term 3".to_owned();
+        (view.leader, view.role) = (None, "pre-candidate");
+        set_reason(view, NotReadyKind::NoLeader, "in any words");
     })
 }
 
@@ -54,7 +60,7 @@ fn leaderless_with(node: u32, change: impl FnOnce(&mut View)) -> NodeView {
 fn unformed(node: u32, reason: &str) -> NodeView {
     changed(node, |view| {
         (view.cluster_id, view.role, view.leader) = (String::new(), "unformed", None);
-        (view.ready, view.reason) = (false, format!("not ready: {reason}"));
+        set_reason(view, NotReadyKind::Unformed, reason);
     })
 }
 
@@ -77,6 +83,7 @@ fn failure(index: u64) -> FailureView {
         index,
         message: "status 503".to_owned(),
         attempts: 4,
+        kind: ExecutorFailureKind::Failed,
     }
 }
 
@@ -90,7 +97,7 @@ fn out_of_reach(node: u32) -> UnreachableMember {
 }
 
 /// A member that another member names, and that does not answer here.
-fn found(node: u32, error: &str) -> NodeView {
+fn found(node: u32, kind: Silence, error: &str) -> NodeView {
     let member = Member {
         member_id: node.into(),
         node,
@@ -101,7 +108,7 @@ fn found(node: u32, error: &str) -> NodeView {
         unreachable_node: Some(node),
         unreachable_member: Some(member),
         is_found: true,
-        ..failed(node, error)
+        ..failed(node, kind, error)
     }
 }
 
@@ -148,11 +155,7 @@ fn reasons_for_no_leader_are_found() {
             view.unreachable_members = (1..=5).filter(|other| *other != node).map(out_of_reach).collect();
         })
     };
-    let lost_majority = changed(1, |view| {
-        view.ready = false;
-        view.reason =
-            "not ready: leads, but a majority has not responded within the election timeout".to_owned();
-    });
+    let lost_majority = not_ready(1, NotReadyKind::NoLeader, "has no majority");
     check(vec![
         ("nothing is wrong", with([]), &[], &[]),
         (
@@ -163,9 +166,15 @@ fn reasons_for_no_leader_are_found() {
         ),
         (
             "a name that does not exist",
-            vec![failed(1, "its name cannot be resolved")],
+            vec![failed(1, Silence::Failed, "its name cannot be resolved")],
             &["no-answer"],
             &["cannot be resolved", "--endpoints"],
+        ),
+        (
+            "a server that is not trusted",
+            vec![failed(1, Silence::Untrusted, "in any words"), unreachable(2)],
+            &["tls"],
+            &["in any words", "--cacert"],
         ),
         (
             "no cluster yet",
@@ -235,7 +244,7 @@ fn reasons_for_members_that_are_not_ready_are_found() {
         ),
         (
             "a paused node",
-            with([failed(5, "no answer within 2000 ms")]),
+            with([failed(5, Silence::TimedOut, "no answer within 2000 ms")]),
             &["not-responding"],
             &["paused", "kill -CONT"],
         ),
@@ -259,7 +268,7 @@ fn reasons_for_members_that_are_not_ready_are_found() {
                 healthy(2),
                 healthy(3),
                 healthy(4),
-                found(5, "another node answers at this address"),
+                found(5, Silence::OtherNode, "another node answers at this address"),
             ],
             &["wrong-address"],
             &["Node 5 at", "--advertise"],
@@ -271,7 +280,7 @@ fn reasons_for_members_that_are_not_ready_are_found() {
                 healthy(2),
                 healthy(3),
                 healthy(4),
-                found(5, "no connection within 2000 ms"),
+                found(5, Silence::TimedOut, "no connection within 2000 ms"),
             ],
             &[],
             &[],
@@ -290,13 +299,21 @@ fn reasons_for_members_that_are_not_ready_are_found() {
         ),
         (
             "a removed node",
-            with([not_ready(5, "was removed from the cluster with configuration 9")]),
+            with([not_ready(
+                5,
+                NotReadyKind::Removed,
+                "was removed from the cluster with configuration 9",
+            )]),
             &["removed"],
             &["configuration 9", "stop node 5"],
         ),
         (
             "a corrupt log",
-            with([not_ready(5, "the end of its log was corrupt")]),
+            with([not_ready(
+                5,
+                NotReadyKind::Recovering,
+                "the end of its log was corrupt",
+            )]),
             &["not-ready"],
             &["was corrupt"],
         ),
@@ -381,7 +398,7 @@ fn reasons_for_missing_execution_are_found() {
         received_bytes: 1,
         total_bytes: 4,
     };
-    let mut disconnected = not_ready(5, "its replicator q4node5 is not connected");
+    let mut disconnected = not_ready(5, NotReadyKind::ReplicatorDisconnected, "in any words");
     disconnected.status.as_mut().unwrap().executed_index = None;
     check(vec![
         (
@@ -438,6 +455,18 @@ fn reasons_for_missing_execution_are_found() {
             })]),
             &["executor-away"],
             &["state machine of node 5 is not connected"],
+        ),
+        (
+            "a state machine that cannot be reached",
+            with([executor(5, |view| {
+                (view.kind, view.connected) = ("state-machine".to_owned(), false);
+                view.failure = Some(FailureView {
+                    kind: ExecutorFailureKind::Unreachable,
+                    ..failure(0)
+                });
+            })]),
+            &["executor-away"],
+            &["is not connected to its replicator: status 503"],
         ),
         (
             "a slow executor",

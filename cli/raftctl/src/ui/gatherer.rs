@@ -109,7 +109,7 @@ fn member(node: &NodeView, contacts: &BTreeMap<String, u64>) -> Member {
         },
         None => Member {
             address,
-            error: Some(node.unreachable.clone().unwrap_or_else(|| "no answer".to_owned())),
+            error: Some(node.error().to_owned()),
             node: node.unreachable_node,
             ..Member::default()
         },

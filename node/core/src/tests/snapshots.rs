@@ -107,6 +107,7 @@ fn failure_of_the_executors_copies_is_reported() {
         index: 7,
         message: "no copy".to_owned(),
         attempts: 3,
+        ..ExecutorFailure::default()
     };
     let status = |snapshot_failure| {
         FromReplicator::Executor(ExecutorStatus {

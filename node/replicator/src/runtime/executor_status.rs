@@ -69,6 +69,7 @@ pub(super) fn remark(status: &ExecutorStatus) -> String {
         index,
         message,
         attempts,
+        ..
     }) = &status.failure
     else {
         return format!("; executor {kind}");
@@ -92,6 +93,7 @@ mod tests {
             index,
             message: "no".to_owned(),
             attempts,
+            ..ExecutorFailure::default()
         };
         for (failure, stopped, expected) in [
             (None, false, "; executor http"),

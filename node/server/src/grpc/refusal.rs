@@ -315,6 +315,7 @@ mod tests {
                     index,
                     message: message.into(),
                     attempts: 1,
+                    ..Default::default()
                 }),
                 ..Default::default()
             }))

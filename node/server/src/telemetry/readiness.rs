@@ -3,6 +3,7 @@
 
 use std::fmt::Write as _;
 
+use raftlog_proto::v1::{NotReadyKind, NotReadyReason};
 use raftlog_telemetry::http::Answer;
 
 use raftlog_core::{MemberProgress, Role, SnapshotFailure, Status, Unreachable};
@@ -12,9 +13,10 @@ const UNREACHABLE_SHOWN_MAX: usize = 8;
 
 /// Whether the node is ready, with the reason in one line.
 pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) -> Answer {
-    let missing = missing(status, replicator_name, stopping);
+    let missing = not_ready_reasons(status, replicator_name, stopping);
     let unreachable = unreachable(status);
     if !missing.is_empty() {
+        let missing: Vec<String> = missing.into_iter().map(|reason| reason.message).collect();
         return Answer {
             yes: false,
             why: format!("not ready: {}{unreachable}", missing.join("; ")),
@@ -111,29 +113,50 @@ fn log_problems(status: &Status) -> String {
 }
 
 /// The conditions for readiness that are not met.
-fn missing(status: &Status, replicator_name: &str, stopping: bool) -> Vec<String> {
-    let mut missing = Vec::new();
+pub(crate) fn not_ready_reasons(
+    status: &Status,
+    replicator_name: &str,
+    stopping: bool,
+) -> Vec<NotReadyReason> {
+    let mut reasons = Vec::new();
+    let mut add = |kind: NotReadyKind, message: &str| {
+        reasons.push(NotReadyReason {
+            kind: kind.into(),
+            message: message.to_owned(),
+        });
+    };
     if stopping {
-        missing.push("stopping".to_owned());
+        add(NotReadyKind::Stopping, "stopping");
     }
-    match (&status.waiting_for, status.cluster_id) {
-        (Some(waiting), _) => missing.push(waiting.clone()),
-        (None, None) => missing.push("does not belong to a cluster yet".to_owned()),
-        (None, Some(_)) => {}
-    }
+    let waiting = status.waiting_for.as_deref();
     if status.cluster_id.is_none() {
-        return missing;
+        add(
+            NotReadyKind::Unformed,
+            waiting.unwrap_or("does not belong to a cluster yet"),
+        );
+        return reasons;
+    }
+    match waiting {
+        Some(waiting) if status.was_removed => add(NotReadyKind::Removed, waiting),
+        Some(waiting) => add(NotReadyKind::Recovering, waiting),
+        None => {}
     }
     if !status.is_member {
-        missing.push("is not in the applied configuration".to_owned());
+        add(
+            NotReadyKind::NotInConfiguration,
+            "is not in the applied configuration",
+        );
     }
     if !status.leader_is_live {
-        missing.push(no_leader(status));
+        add(NotReadyKind::NoLeader, &no_leader(status));
     }
     if !status.replicator.connected {
-        missing.push(format!("its replicator {replicator_name} is not connected"));
+        add(
+            NotReadyKind::ReplicatorDisconnected,
+            &format!("its replicator {replicator_name} is not connected"),
+        );
     }
-    missing
+    reasons
 }
 
 fn no_leader(status: &Status) -> String {
@@ -328,5 +351,54 @@ pub(crate) mod tests {
             assert!(!answer.why.contains('\n'));
         }
         assert!(!readiness(&follower(), "q4node1", true).yes);
+    }
+
+    #[test]
+    fn each_unmet_condition_has_a_kind() {
+        let waits =
+            |was_removed| with(|s| (s.waiting_for, s.was_removed) = (Some("waits".into()), was_removed));
+        let alone = with(|s| (s.is_member, s.leader_is_live, s.replicator.connected) = (false, false, false));
+        let unformed = Status {
+            cluster_id: None,
+            ..waits(true)
+        };
+        for (status, stopping, expected) in [
+            (follower(), false, &[][..]),
+            (follower(), true, &[NotReadyKind::Stopping]),
+            (unformed, false, &[NotReadyKind::Unformed]),
+            (waits(true), false, &[NotReadyKind::Removed]),
+            (waits(false), false, &[NotReadyKind::Recovering]),
+            (
+                alone,
+                false,
+                &[
+                    NotReadyKind::NotInConfiguration,
+                    NotReadyKind::NoLeader,
+                    NotReadyKind::ReplicatorDisconnected,
+                ],
+            ),
+        ] {
+            let reasons = not_ready_reasons(&status, "q4node1", stopping);
+            let kinds: Vec<_> = reasons.iter().map(NotReadyReason::kind).collect();
+            assert_eq!(kinds, expected);
+        }
+    }
+
+    /// Released versions of `raftctl explain` split the reason at "; " and match these phrases. The tests of the core pin "was removed".
+    #[test]
+    fn phrases_that_released_raftctl_matches_stay() {
+        let why = |change: fn(&mut Status)| {
+            let mut status = with(|s| s.leader_is_live = false);
+            change(&mut status);
+            readiness(&status, "q4node1", false).why
+        };
+        assert!(why(|_| {}).starts_with("not ready: has not heard from Leader"));
+        assert!(why(|s| s.leader = None).contains("no leader is known"));
+        assert!(why(|s| s.role = Role::Leader).contains("a majority has not responded"));
+        assert!(
+            why(|s| s.replicator.connected = false).ends_with("; its replicator q4node1 is not connected")
+        );
+        let isolated = why(|s| s.unreachable = vec![unreachable_member(); 10].into());
+        assert!(isolated.contains("; cannot reach Node") && isolated.contains("; and 2 more"));
     }
 }

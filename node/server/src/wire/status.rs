@@ -75,6 +75,7 @@ pub(crate) fn status_to_wire(
         replicator: Some(replicator),
         ready: ready.yes,
         reason: ready.why,
+        not_ready_reasons: readiness::not_ready_reasons(status, &config.replicator_name, stopping),
         version: raftlog_version::VERSION.into(),
         git_commit: raftlog_version::COMMIT.into(),
         bootstrap: status.bootstrap.as_deref().map(configuration_to_wire),

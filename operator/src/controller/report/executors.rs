@@ -201,6 +201,7 @@ mod tests {
                         index,
                         message: message.into(),
                         attempts: 12,
+                        ..ExecutorFailure::default()
                     }),
                     stopped,
                     ..ExecutorStatus::default()

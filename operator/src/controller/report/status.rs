@@ -347,6 +347,7 @@ mod tests {
                             index: 42,
                             message: format!("HTTP 503, {attempts}"),
                             attempts,
+                            ..ExecutorFailure::default()
                         }),
                         skipped_operations: 3,
                         ..ExecutorStatus::default()

@@ -6,14 +6,13 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
     future::Future,
-    io,
     pin::Pin,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
 
 use raftlog_net::names::{Names, name_in};
-use raftlog_text::{causes, one_line, root_cause};
+use raftlog_text::{one_line, root_cause};
 use tonic::transport::{Endpoint as Settings, Error};
 
 use crate::{
@@ -21,6 +20,7 @@ use crate::{
     endpoint::Endpoint,
     error::MESSAGE_CHARS_MAX,
     options::Options,
+    probe::Cause,
     security::{Identity, Security},
 };
 
@@ -43,37 +43,30 @@ pub(crate) struct Channels {
 /// Why there is no connection to an endpoint.
 #[derive(Debug)]
 pub(crate) struct NoConnection {
+    pub(crate) cause: Cause,
     /// One line that does not name the endpoint.
     pub(crate) message: String,
     /// The client and the server do not agree on TLS or certificates, which does not change by itself.
     pub(crate) is_untrusted: bool,
 }
 
-impl From<String> for NoConnection {
-    fn from(message: String) -> Self {
-        let is_untrusted = false;
+impl NoConnection {
+    fn new(cause: Cause, message: String) -> Self {
         Self {
+            cause,
             message,
-            is_untrusted,
+            is_untrusted: cause == Cause::Untrusted,
         }
     }
 }
 
 impl From<Error> for NoConnection {
     fn from(error: Error) -> Self {
-        let message = root_cause(&error);
-        Self {
-            message: one_line(&message, MESSAGE_CHARS_MAX),
-            is_untrusted: has_invalid_data(&error),
-        }
+        Self::new(
+            Cause::of(&error),
+            one_line(&root_cause(&error), MESSAGE_CHARS_MAX),
+        )
     }
-}
-
-/// Whether a TLS handshake failed because of the content of a message. Failures of the network have other kinds.
-fn has_invalid_data(error: &Error) -> bool {
-    causes(error)
-        .filter_map(|cause| cause.downcast_ref::<io::Error>())
-        .any(|error| error.kind() == io::ErrorKind::InvalidData)
 }
 
 /// The state of a client for times in which names cannot be resolved.
@@ -194,7 +187,8 @@ impl Outage {
             let opened = self.names.connect(&uri, certificates, timeout, settings).await?;
             let connection = Connection::new(opened.channel, identity);
             if opened.is_remembered && !self.is_same_cluster(connection.clone()).await {
-                return Err(NoConnection::from(
+                return Err(NoConnection::new(
+                    Cause::Other,
                     "its name cannot be resolved, and its last address is not known to be of this cluster"
                         .to_owned(),
                 ));
@@ -203,7 +197,10 @@ impl Outage {
         };
         match tokio::time::timeout(timeout, connecting).await {
             Ok(connected) => connected,
-            Err(_) => Err(format!("no connection within {} ms", timeout.as_millis()).into()),
+            Err(_) => Err(NoConnection::new(
+                Cause::TimedOut,
+                format!("no connection within {} ms", timeout.as_millis()),
+            )),
         }
     }
 
@@ -247,6 +244,7 @@ impl Outage {
 #[cfg(test)]
 mod tests {
     use std::{
+        io,
         net::SocketAddr,
         sync::atomic::{AtomicBool, AtomicU64, Ordering},
     };

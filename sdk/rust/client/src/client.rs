@@ -27,6 +27,7 @@ use crate::{
     endpoint::Endpoint,
     error::{Class, Error, classify_status, describe, is_denied, reason_of, reason_of_denial},
     options::Options,
+    probe::{Cause, ProbeError},
     retry::{Attempts, Failure, Step, Verdict},
     security::{Identity, Security},
     session::Session,
@@ -338,9 +339,28 @@ impl Client {
 
     /// Requests the status of a node. The request is neither forwarded nor retried.
     pub async fn status_of(&self, endpoint: &Endpoint, timeout: Duration) -> Result<NodeStatus, Error> {
-        self.fetch_status(endpoint, timeout)
+        self.probe(endpoint, timeout)
             .await
-            .map_err(|message| Error::Failed(format!("{endpoint}: {message}")))
+            .map_err(|error| Error::Failed(format!("{endpoint}: {error}")))
+    }
+
+    /// Like [`Client::status_of`], with the cause of a failure. This is no stable interface.
+    #[doc(hidden)]
+    pub async fn probe(&self, endpoint: &Endpoint, timeout: Duration) -> Result<NodeStatus, ProbeError> {
+        let fetch = async {
+            let channel = self.connect(endpoint, timeout).await?;
+            let status = status_through(channel).await;
+            status.map_err(|status| self.attempt_failed(endpoint, &status))
+        };
+        match tokio::time::timeout(timeout, fetch).await {
+            Ok(answer) => {
+                answer.map_err(|FailedAttempt { cause, message, .. }| ProbeError { cause, message })
+            }
+            Err(_) => Err(ProbeError {
+                cause: Cause::TimedOut,
+                message: format!("no answer within {} ms", timeout.as_millis()),
+            }),
+        }
     }
 
     /// Transfers leadership to `node`, or to a voter that the leader selects. Returns the new leader and its term.
@@ -550,6 +570,7 @@ impl Client {
                     Failure::NotConnected
                 },
                 reason: String::new(),
+                cause: failed.cause,
                 message: format!("cannot connect: {}", failed.message),
             })
     }
@@ -582,6 +603,11 @@ impl Client {
             };
             return FailedAttempt {
                 failure: Failure::Answered(class),
+                cause: if status.code() == Code::Unauthenticated {
+                    Cause::Untrusted
+                } else {
+                    Cause::Other
+                },
                 reason: reason_of_denial(status),
                 message,
             };
@@ -591,15 +617,17 @@ impl Client {
         } else {
             Failure::Answered(classify_status(status))
         };
-        let message = match failure {
-            Failure::Answered(Class::NotANode) if identity.certificates().is_none() => {
-                format!("{NOT_A_NODE}, or give the CA (--cacert) if it requires TLS")
-            }
-            Failure::Answered(Class::NotANode) => NOT_A_NODE.to_owned(),
-            _ => message,
+        let (cause, message) = match failure {
+            Failure::Answered(Class::NotANode) if identity.certificates().is_none() => (
+                Cause::NotANode,
+                format!("{NOT_A_NODE}, or give the CA (--cacert) if it requires TLS"),
+            ),
+            Failure::Answered(Class::NotANode) => (Cause::NotANode, NOT_A_NODE.to_owned()),
+            _ => (Cause::of(status), message),
         };
         FailedAttempt {
             failure,
+            cause,
             reason,
             message,
         }
@@ -639,30 +667,11 @@ impl Client {
     /// Whether the node at `leader` leads the cluster of the node at `target`. On this network, the advertised address may belong
     /// to another host.
     async fn leads_same_cluster(&self, target: &Endpoint, leader: &Endpoint, timeout: Duration) -> bool {
-        let (current, candidate) = tokio::join!(
-            self.fetch_status(target, timeout),
-            self.fetch_status(leader, timeout)
-        );
+        let (current, candidate) = tokio::join!(self.probe(target, timeout), self.probe(leader, timeout));
         matches!((current, candidate), (Ok(current), Ok(candidate))
             if current.cluster_id != 0
                 && current.cluster_id == candidate.cluster_id
                 && candidate.role() == v1::Role::Leader)
-    }
-
-    async fn fetch_status(&self, endpoint: &Endpoint, timeout: Duration) -> Result<NodeStatus, String> {
-        let fetch = async {
-            let channel = self
-                .connect(endpoint, timeout)
-                .await
-                .map_err(|failed| failed.message)?;
-            status_through(channel)
-                .await
-                .map_err(|status| self.attempt_failed(endpoint, &status).message)
-        };
-        match tokio::time::timeout(timeout, fetch).await {
-            Ok(answer) => answer,
-            Err(_) => Err(format!("no answer within {} ms", timeout.as_millis())),
-        }
     }
 
     /// Connects to the peer address of the node that `channel` is connected to.
@@ -677,6 +686,7 @@ impl Client {
 #[derive(Clone, Debug)]
 pub(crate) struct FailedAttempt {
     pub(crate) failure: Failure,
+    pub(crate) cause: Cause,
     pub(crate) reason: String,
     pub(crate) message: String,
 }
@@ -686,6 +696,7 @@ impl FailedAttempt {
     pub(crate) fn timed_out() -> Self {
         Self {
             failure: Failure::Unanswered,
+            cause: Cause::TimedOut,
             reason: String::new(),
             message: "no answer in time".to_owned(),
         }
@@ -725,7 +736,12 @@ impl Writes {
 impl Call {
     /// The error of a call that ended with `verdict` after the failed attempt `last`.
     pub(crate) fn error_for(&self, verdict: Verdict, target: &Endpoint, last: FailedAttempt) -> Error {
-        let FailedAttempt { reason, message, .. } = last;
+        let FailedAttempt {
+            cause,
+            reason,
+            message,
+            ..
+        } = last;
         let (action, seconds) = (self.action, self.timeout.as_secs_f64());
         let unchanged = self.writes.unchanged();
         let separator = if unchanged.is_empty() { ";" } else { "," };
@@ -770,11 +786,7 @@ impl Call {
                  see `raftctl status`"
             )),
             Verdict::NoNode => {
-                let is = if message.starts_with(NOT_A_NODE) {
-                    " is"
-                } else {
-                    ":"
-                };
+                let is = if cause == Cause::NotANode { " is" } else { ":" };
                 Error::NoLeader(format!("cannot {action}: {target}{is} {message}{unchanged}"))
             }
             Verdict::Unknown => self.unknown(target, &message, reason),

@@ -60,6 +60,8 @@ mod endpoint;
 mod error;
 mod operation_log;
 mod options;
+#[doc(hidden)]
+pub mod probe;
 mod results;
 mod retry;
 mod security;

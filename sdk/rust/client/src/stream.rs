@@ -13,6 +13,7 @@ use crate::{
     client::{Call, Client, FailedAttempt, Writes, check_operation, operations},
     endpoint::Endpoint,
     error::{Class, Error},
+    probe::Cause,
     retry::{Attempts, Failure, Step},
     session::SEQUENCES_MAX,
     window::{Answered, Window},
@@ -314,6 +315,7 @@ enum Event {
 
 fn protocol_error(message: String) -> FailedAttempt {
     FailedAttempt {
+        cause: Cause::Other,
         failure: Failure::Answered(Class::Unknown { repeat: true }),
         reason: String::new(),
         message,

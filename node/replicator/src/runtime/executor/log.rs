@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::time::SystemTime;
 
-use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus};
+use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus};
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_telemetry::lines::{Lines, Problem};
 use raftlog_telemetry::logging::LogFormat;
@@ -130,6 +130,7 @@ impl LogExecutor {
         let failure = problem.map(|Problem { why, attempts }| ExecutorFailure {
             index,
             message: why,
+            kind: ExecutorFailureKind::Failed.into(),
             attempts,
         });
         self.status

@@ -472,6 +472,7 @@ fn a_stopped_executor_degrades_a_cluster_that_stays_ready() {
                     index: 7,
                     message: "HTTP 400".into(),
                     attempts: 1,
+                    ..ExecutorFailure::default()
                 }),
                 stopped: true,
                 ..ExecutorStatus::default()

@@ -9,7 +9,7 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus};
+use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus};
 use raftlog_raft::ids::{ClusterId, NodeNumber, Term};
 use raftlog_trace::TraceContext;
 use rand::{Rng, RngExt as _};
@@ -257,7 +257,13 @@ impl<E: Endpoint> CallingExecutor<E> {
         }
         self.link.status.send_modify(|status| {
             status.connected = !matches!(failed.kind, Kind::Unsent | Kind::Unreached);
+            let kind = if status.connected {
+                ExecutorFailureKind::Failed
+            } else {
+                ExecutorFailureKind::Unreachable
+            };
             status.failure = Some(ExecutorFailure {
+                kind: kind.into(),
                 index,
                 message: why.clone(),
                 attempts,

@@ -8,7 +8,8 @@ use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
 use raftlog_proto::v1::{
     AppliedOperation, ApplyFailed, ApplyHello, ApplyOperations, ApplyPosition, ApplyRequest, ApplyResponse,
-    ApplyResults, ExecutorFailure, StateMachineQueryRequest, apply_request, apply_response,
+    ApplyResults, ExecutorFailure, ExecutorFailureKind, StateMachineQueryRequest, apply_request,
+    apply_response,
 };
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use tokio::sync::mpsc;
@@ -201,7 +202,7 @@ impl StateMachine {
             }
             Some(apply_response::Message::Failed(ApplyFailed { index, message })) => {
                 let message = first_line(&message);
-                Err(Next::Wait(Failure { index, message }))
+                Err(Next::Wait(Failure::at(index, message)))
             }
             Some(apply_response::Message::Position(_)) | None => Err(Next::Wait(Failure::new(
                 "it sent its position again, or an unknown message",
@@ -243,6 +244,7 @@ impl StateMachine {
                     status.snapshot_failure = Some(ExecutorFailure {
                         index: applied,
                         message: why,
+                        kind: ExecutorFailureKind::Failed.into(),
                         attempts: attempts.saturating_add(1),
                     });
                 });
@@ -344,10 +346,9 @@ async fn open(url: &str, node: NodeNumber, cluster: ClusterId) -> Result<Opened,
             check(&position)?;
             Ok((client, requests, responses, position))
         }
-        Some(apply_response::Message::Failed(ApplyFailed { index, message })) => Err(Failure {
-            index,
-            message: first_line(&message),
-        }),
+        Some(apply_response::Message::Failed(ApplyFailed { index, message })) => {
+            Err(Failure::at(index, first_line(&message)))
+        }
         _ => Err(Failure::new("its first answer on Apply is not its position")),
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_proto::MESSAGE_BYTES_MAX;
 use raftlog_proto::v1::state_machine_client::StateMachineClient;
-use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, RestoreProgress};
+use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, RestoreProgress};
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_text::root_cause;
 use raftlog_time::Backoff;
@@ -124,12 +124,25 @@ struct Failure {
     /// The operation that failed; 0 where no single operation did.
     index: OperationIndex,
     message: String,
+    kind: ExecutorFailureKind,
 }
 
 impl Failure {
     fn new(message: impl Into<String>) -> Self {
-        let message = message.into();
-        Self { index: 0, message }
+        Self::at(0, message.into())
+    }
+
+    fn at(index: OperationIndex, message: String) -> Self {
+        let kind = ExecutorFailureKind::Failed;
+        Self { index, message, kind }
+    }
+
+    /// Released versions of `raftctl explain` match the first two words.
+    fn no_connection(why: &str) -> Self {
+        Self {
+            kind: ExecutorFailureKind::Unreachable,
+            ..Self::new(format!("no connection{why}"))
+        }
     }
 
     fn status(status: &tonic::Status) -> Self {
@@ -198,6 +211,7 @@ impl StateMachine {
             status.failure = Some(ExecutorFailure {
                 index: failure.index,
                 message: failure.message,
+                kind: failure.kind.into(),
                 attempts,
             });
         });
@@ -257,8 +271,8 @@ async fn connect(url: &str) -> Result<StateMachineClient<Channel>, Failure> {
         .initial_connection_window_size(WINDOW_BYTES);
     let channel = match timeout(CONNECT_MAX, endpoint.connect()).await {
         Ok(Ok(channel)) => channel,
-        Ok(Err(error)) => return Err(Failure::new(format!("no connection: {}", root_cause(&error)))),
-        Err(_) => return Err(Failure::new(format!("no connection within {CONNECT_MAX:?}"))),
+        Ok(Err(error)) => return Err(Failure::no_connection(&format!(": {}", root_cause(&error)))),
+        Err(_) => return Err(Failure::no_connection(&format!(" within {CONNECT_MAX:?}"))),
     };
     Ok(StateMachineClient::new(channel)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -266,7 +280,7 @@ async fn connect(url: &str) -> Result<StateMachineClient<Channel>, Failure> {
 }
 
 fn described(url: &str, failure: &Failure) -> String {
-    let Failure { index, message } = failure;
+    let Failure { index, message, .. } = failure;
     match index {
         0 => format!("the state machine at {url} takes no operations: {message}"),
         index => format!("the state machine at {url} fails at operation {index}: {message}"),
@@ -282,4 +296,19 @@ fn refuse_query(query: Query) {
         executed,
         result: Err(Refused::Busy(why)),
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn failure_to_connect_has_its_kind_and_the_words_that_released_raftctl_matches() {
+        let failure = Failure::no_connection(": refused");
+        assert_eq!(
+            (failure.index, failure.kind),
+            (0, ExecutorFailureKind::Unreachable)
+        );
+        assert_eq!(failure.message, "no connection: refused");
+    }
 }

@@ -1,0 +1,70 @@
+//! Why a node gives no status, as a type: raftctl diagnoses a cluster from it. This is no stable interface.
+
+use std::io;
+
+use raftlog_text::causes;
+use thiserror::Error;
+
+/// The cause of a failed attempt to reach a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cause {
+    /// Nothing listens at the address.
+    Refused,
+    /// The connection or the answer takes too long.
+    TimedOut,
+    /// Client and server disagree about TLS, or one does not accept the credentials of the other.
+    Untrusted,
+    /// Another kind of server listens at the address.
+    NotANode,
+    /// Only the message tells.
+    Other,
+}
+
+impl Cause {
+    /// Classifies an error of the transport by the I/O errors among its sources.
+    pub(crate) fn of(error: &(dyn std::error::Error + 'static)) -> Self {
+        let cause = causes(error).find_map(|cause| match cause.downcast_ref::<io::Error>()?.kind() {
+            io::ErrorKind::ConnectionRefused => Some(Self::Refused),
+            io::ErrorKind::TimedOut => Some(Self::TimedOut),
+            // A TLS handshake failed because of the content of a message. Failures of the network have other kinds.
+            io::ErrorKind::InvalidData => Some(Self::Untrusted),
+            _ => None,
+        });
+        cause.unwrap_or(Self::Other)
+    }
+}
+
+/// A failed request for the status of a node.
+#[derive(Clone, Debug, Error, PartialEq, Eq)]
+#[error("{message}")]
+#[non_exhaustive]
+pub struct ProbeError {
+    /// What a caller can act on.
+    pub cause: Cause,
+    /// One line, without the endpoint.
+    pub message: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::net::TcpSocket;
+
+    use super::*;
+    use crate::{Client, Endpoint, Options};
+
+    #[tokio::test]
+    async fn closed_port_and_silent_server_are_told_apart() {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let endpoint = Endpoint::parse(&socket.local_addr().unwrap().to_string()).unwrap();
+        let client = Client::new(vec![endpoint.clone()], Options::default()).unwrap();
+        let refused = client.probe(&endpoint, Duration::from_secs(20)).await;
+        assert_eq!(refused.unwrap_err().cause, Cause::Refused);
+        let _listener = socket.listen(1).unwrap();
+        let silent = client.probe(&endpoint, Duration::from_millis(100)).await;
+        assert_eq!(silent.unwrap_err().cause, Cause::TimedOut);
+    }
+}
