@@ -16,7 +16,7 @@ use super::view::raft::hex;
 use super::view::stateful_set::{Origin, StatefulSetView};
 use crate::crd::RaftCluster;
 use crate::crd::status::{Images, MemberStatus};
-use crate::resources::pod::has_latest_defaults;
+use crate::resources::pod_defaults::PodDefaults;
 use crate::resources::record::{Formation, Record};
 use crate::resources::tests::{cluster, images};
 use crate::resources::tls::has_certificates;
@@ -34,6 +34,7 @@ pub(crate) fn first_record() -> Record {
     Record {
         default_images: images(),
         ignored_restart: Some(String::new()),
+        pod_defaults: Some(PodDefaults::LATEST),
         ..Record::default()
     }
 }
@@ -86,6 +87,7 @@ impl World {
             ignored_restart: Some(String::new()),
             is_restored: false,
             peer_tls: None,
+            pod_defaults: Some(PodDefaults::LATEST),
         };
         for node in 1..=replicas {
             world.pod(node).ready = true;
@@ -119,7 +121,7 @@ impl World {
             deleting: false,
             replicas,
             revision: pod::revision(&self.template()).map(str::to_owned),
-            has_latest_defaults: has_latest_defaults(&self.template()),
+            pod_defaults: PodDefaults::LATEST,
             has_certificates: has_certificates(&self.template()),
             restarted_at: None,
             size: Some("1Gi".into()),

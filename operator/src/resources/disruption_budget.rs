@@ -15,9 +15,14 @@ use crate::crd::RaftCluster;
 /// have a quorum.
 const UNHEALTHY_POD_EVICTION_POLICY: &str = "IfHealthyBudget";
 
+/// A budget has the name of its cluster.
+pub fn name(cluster: &RaftCluster) -> String {
+    cluster.name_any()
+}
+
 /// PodDisruptionBudget `demo`. A single replica has none: its Kubernetes node could never be drained.
 pub fn build(cluster: &RaftCluster) -> Resource {
-    let name = cluster.name_any();
+    let name = name(cluster);
     let wanted = cluster.spec.pod_disruption_budget.enabled && cluster.spec.replicas > 1;
     let body = wanted.then(|| {
         json!({

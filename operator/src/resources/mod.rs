@@ -15,6 +15,7 @@ pub mod names;
 pub mod network_policy;
 pub mod placement;
 pub mod pod;
+pub mod pod_defaults;
 pub mod record;
 pub mod requests;
 pub mod service_account;

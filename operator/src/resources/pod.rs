@@ -10,6 +10,7 @@ use super::names::{
     self, CLIENT_PORT, NODE_HTTP_PORT, PEER_PORT, REPLICATOR_HTTP_PORT, REPLICATOR_PORT, VOLUME,
 };
 use super::placement::placement;
+use super::pod_defaults::PodDefaults;
 use super::requests::{self, Requests};
 use super::stopping::{grace_seconds, machine_grace_seconds, replicator_lingers_seconds};
 use super::{bootstrap, executor, extras, state_machine, tls};
@@ -27,53 +28,35 @@ const SOCKET: &str = "unix:///run/raftlog/replicator.sock";
 /// Properties of a template that a cluster keeps, as others would restart its pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PinnedSettings {
-    /// Whether it has the defaults of this version, or else those of the first release.
-    pub latest_defaults: bool,
+    /// The defaults that the cluster was created with.
+    pub defaults: PodDefaults,
     /// Whether its pods read certificates.
     pub certificates: bool,
 }
 
 impl PinnedSettings {
-    /// Those of a template in use.
-    pub fn of(template: &Value) -> Self {
-        Self {
-            latest_defaults: has_latest_defaults(template),
-            certificates: tls::has_certificates(template),
+    fn listen(self) -> &'static str {
+        if self.defaults >= PodDefaults::SECOND {
+            "[::]"
+        } else {
+            "0.0.0.0"
         }
     }
-
-    fn listen(self) -> &'static str {
-        if self.latest_defaults { "[::]" } else { "0.0.0.0" }
-    }
-}
-
-/// Whether a template has the latest defaults. Those of the first release have no requests for resources, and listen on IPv4 only.
-pub fn has_latest_defaults(template: &Value) -> bool {
-    let containers = template.pointer("/spec/containers").and_then(Value::as_array);
-    let variables = containers
-        .into_iter()
-        .flatten()
-        .filter_map(|container| container.get("env")?.as_array());
-    variables.flatten().any(|variable| {
-        let value = variable.get("value").and_then(Value::as_str);
-        variable.get("name").and_then(Value::as_str) == Some("RAFT_LISTEN")
-            && value.is_some_and(|value| value.starts_with('['))
-    })
 }
 
 /// The template of all pods. It does not depend on the number of replicas.
 pub fn template(cluster: &RaftCluster, images: &Images) -> Value {
-    default_template(cluster, images, true)
+    default_template(cluster, images, PodDefaults::LATEST)
 }
 
 /// The template with the defaults of the first release.
 pub fn first_template(cluster: &RaftCluster, images: &Images) -> Value {
-    default_template(cluster, images, false)
+    default_template(cluster, images, PodDefaults::FIRST)
 }
 
-fn default_template(cluster: &RaftCluster, images: &Images, latest_defaults: bool) -> Value {
+fn default_template(cluster: &RaftCluster, images: &Images, defaults: PodDefaults) -> Value {
     let kept = PinnedSettings {
-        latest_defaults,
+        defaults,
         certificates: tls::is_wanted(cluster),
     };
     template_with(cluster, images, kept)
@@ -106,7 +89,7 @@ pub fn revision(template: &Value) -> Option<&str> {
 fn pod(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
     let spec = &cluster.spec;
     let or_none = |requests: Requests| {
-        if kept.latest_defaults {
+        if kept.defaults >= PodDefaults::SECOND {
             requests
         } else {
             requests::NONE
@@ -345,18 +328,6 @@ mod tests {
         let variables = container["env"].as_array().unwrap();
         let found = variables.iter().find(|variable| variable["name"] == name)?;
         found["value"].as_str().map(str::to_owned)
-    }
-
-    #[test]
-    fn templates_of_the_first_release_are_recognized() {
-        for spec in [
-            "replicas: 3",
-            "resources: {node: {limits: {cpu: 1, memory: 1Gi}}, replicator: {requests: {cpu: 1, memory: 1Gi}}}",
-        ] {
-            let (cluster, images) = (cluster(spec), images());
-            assert!(has_latest_defaults(&template(&cluster, &images)), "{spec}");
-            assert!(!has_latest_defaults(&first_template(&cluster, &images)), "{spec}");
-        }
     }
 
     #[test]

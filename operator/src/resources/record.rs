@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use super::meta::{Component, metadata};
+use super::pod_defaults::PodDefaults;
 use super::{Kind, Resource, names};
 use crate::crd::RaftCluster;
 use crate::crd::status::Images;
@@ -56,6 +57,9 @@ pub struct Record {
     /// The TLS mode between nodes; none for a cluster without certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_tls: Option<Mode>,
+    /// The defaults of pods, for times without a StatefulSet; none in records of released operators.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pod_defaults: Option<PodDefaults>,
 }
 
 /// A failed rollout.
@@ -116,6 +120,7 @@ mod tests {
             ignored_restart: Some("2026-01-01T00:00:00Z".into()),
             is_restored: true,
             peer_tls: Some(Mode::Prefer),
+            pod_defaults: Some(PodDefaults::FIRST),
         };
         let body = record.resource(&cluster("replicas: 1")).body.unwrap();
         assert_eq!(Record::parse(&body).unwrap(), record);

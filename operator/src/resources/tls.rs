@@ -277,13 +277,14 @@ mod tests {
     use raftlog_tls::ca::Purpose;
 
     use super::super::pod::{self, PinnedSettings};
+    use super::super::pod_defaults::PodDefaults;
     use super::super::tests::{cluster, images};
     use super::*;
     use crate::authority::Certified;
 
     fn template(spec: &str) -> Value {
         let kept = PinnedSettings {
-            latest_defaults: true,
+            defaults: PodDefaults::LATEST,
             certificates: true,
         };
         pod::template_with(&cluster(spec), &images(), kept)

@@ -155,7 +155,7 @@ impl Applier {
                     .await
                     .map_err(failed)
             }
-            Step::EvictPod { pod, uid, .. } => self.evict_pod(pod, uid).await.map_err(failed),
+            Step::EvictPod { budget, pod, uid, .. } => self.evict_pod(budget, pod, uid).await.map_err(failed),
             Step::Bootstrap { node, request } => membership::bootstrap(&self.dialer, ip(node)?, request)
                 .await
                 .map_err(refused),
@@ -245,7 +245,7 @@ impl Applier {
         Ok(())
     }
 
-    async fn evict_pod(&mut self, pod: &str, uid: &str) -> Result<(), CallError> {
+    async fn evict_pod(&mut self, budget: &str, pod: &str, uid: &str) -> Result<(), CallError> {
         let api: Api<Pod> = Api::namespaced(self.client.clone(), &self.namespace);
         let parameters = EvictParams {
             delete_options: Some(DeleteParams::default().preconditions(same_uid(uid))),
@@ -254,7 +254,7 @@ impl Applier {
         let target = Target::Pod(pod.to_owned());
         match call(api.evict(pod, &parameters)).await {
             Ok(_) => self.expectations.deleted(target, uid, Instant::now()),
-            Err(error) if error.code() == Some(429) && self.is_eviction_admitted(pod).await? => {
+            Err(error) if error.code() == Some(429) && self.is_eviction_admitted(budget, pod).await? => {
                 self.delete::<Pod>(pod, uid, target, DeleteParams::default())
                     .await?;
             }
@@ -266,10 +266,9 @@ impl Applier {
     /// Whether the PodDisruptionBudget already counts the pod as evicted. The API server first charges the budget and then deletes the pod.
     /// If the operator ends in between, the request is cancelled, and the budget refuses every eviction for two minutes, even of the same
     /// pod.
-    async fn is_eviction_admitted(&self, pod: &str) -> Result<bool, CallError> {
-        let (cluster, _ordinal) = pod.rsplit_once('-').unwrap_or_default();
+    async fn is_eviction_admitted(&self, budget: &str, pod: &str) -> Result<bool, CallError> {
         let api: Api<PodDisruptionBudget> = Api::namespaced(self.client.clone(), &self.namespace);
-        let budget = call(api.get_opt(cluster)).await?;
+        let budget = call(api.get_opt(budget)).await?;
         let disrupted = budget.and_then(|budget| budget.status?.disrupted_pods);
         Ok(disrupted.is_some_and(|pods| pods.contains_key(pod)))
     }

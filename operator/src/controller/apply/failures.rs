@@ -30,6 +30,8 @@ pub struct Attempt {
 /// A step that has failed and not succeeded since.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Failure {
+    /// Label of the step.
+    pub step: &'static str,
     /// Such as `Forbidden`.
     pub reason: &'static str,
     /// One line: what failed, and what to do.
@@ -67,6 +69,7 @@ impl Failures {
         let is_new = last_reported.is_none_or(|failure| failure.message != attempt.message);
         let pause = pause(attempt.step, attempts);
         let failure = Failure {
+            step: attempt.step,
             reason: attempt.reason,
             message: attempt.message,
             attempts,
@@ -87,12 +90,9 @@ impl Failures {
         self.by_subject.clear();
     }
 
-    /// Reported failures with their subjects.
-    pub fn reported(&self) -> impl Iterator<Item = (&str, &Failure)> {
-        self.by_subject
-            .iter()
-            .filter(|(_, failure)| failure.reported)
-            .map(|(subject, failure)| (subject.as_str(), failure))
+    /// The failures that users were told about.
+    pub fn reported(&self) -> impl Iterator<Item = &Failure> {
+        self.by_subject.values().filter(|failure| failure.reported)
     }
 
     /// Forgets failures of steps that are no longer wanted.
@@ -166,6 +166,7 @@ mod tests {
         };
         let (evicted, evicted_uid, evicted_why) = (pod.clone(), uid.clone(), why.clone());
         let evict = Step::EvictPod {
+            budget: "demo".into(),
             pod: evicted,
             uid: evicted_uid,
             why: evicted_why,

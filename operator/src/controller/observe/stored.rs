@@ -7,7 +7,6 @@ use serde_json::{Value, json};
 
 use super::validation::validate;
 use crate::crd::RaftCluster;
-use crate::crd::spec::RaftClusterSpec;
 use crate::crd::status::RaftClusterStatus;
 
 /// Maximum number of unknown fields in a message.
@@ -83,27 +82,30 @@ pub fn parse_cluster(object: &DynamicObject) -> Result<RaftCluster, Refusal> {
 
 /// The CRD may be newer than this operator. To ignore a field such as `tls` would report a cluster as ready that is not what its spec says.
 fn parse(object: Value) -> Result<RaftCluster, Refusal> {
-    let invalid =
-        |error| Refusal::invalid_spec(format!("the RaftCluster cannot be parsed: {error}; correct it"));
     let mut unknown = Vec::new();
-    if let Some(spec) = object.get("spec") {
-        let _: RaftClusterSpec =
-            serde_ignored::deserialize(spec, |path| unknown.push(field_name(&path))).map_err(invalid)?;
+    let cluster =
+        serde_ignored::deserialize(object, |path| unknown.extend(spec_field(&path))).map_err(|error| {
+            Refusal::invalid_spec(format!("the RaftCluster cannot be parsed: {error}; correct it"))
+        })?;
+    if unknown.is_empty() {
+        Ok(cluster)
+    } else {
+        Err(Refusal::unknown_fields(&unknown))
     }
-    if !unknown.is_empty() {
-        return Err(Refusal::unknown_fields(&unknown));
-    }
-    serde_json::from_value(object).map_err(invalid)
 }
 
-/// A field of the spec, as `kubectl` calls it.
-fn field_name(path: &Path<'_>) -> String {
+/// A field as `kubectl` calls it; none outside the spec.
+fn spec_field(path: &Path<'_>) -> Option<String> {
     match path {
-        Path::Root => "spec".to_owned(),
-        Path::Seq { parent, index } => format!("{}[{index}]", field_name(parent)),
-        Path::Map { parent, key } => format!("{}.{key}", field_name(parent)),
+        Path::Root => None,
+        Path::Map {
+            parent: Path::Root,
+            key,
+        } => (key == "spec").then(|| key.clone()),
+        Path::Map { parent, key } => Some(format!("{}.{key}", spec_field(parent)?)),
+        Path::Seq { parent, index } => Some(format!("{}[{index}]", spec_field(parent)?)),
         Path::Some { parent } | Path::NewtypeStruct { parent } | Path::NewtypeVariant { parent } => {
-            field_name(parent)
+            spec_field(parent)
         }
     }
 }

@@ -27,11 +27,9 @@ pub(super) fn replace(
     if set.deleting {
         return Verdict::Wait("waits until its StatefulSet is created again".into());
     }
-    let is_known = match &observed.record.good_template {
-        Some(good) => pod::revision(good) == revision,
-        // Templates that are too large are not recorded. Then only the StatefulSet shows which defaults its pods have.
-        None => set.has_latest_defaults,
-    };
+    // Templates that are too large are not recorded.
+    let good = observed.record.good_template.as_ref();
+    let is_known = good.is_none_or(|good| pod::revision(good) == revision);
     let is_settled = set.revision.as_deref() == revision && is_known;
     if !is_settled || raft.leader.is_none() || raft.is_changing() {
         return Verdict::Pass;

@@ -167,6 +167,7 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
         good_template: chosen.good_template,
         failed: chosen.failed,
         ignored_restart: Some(ignored_restart(observed)),
+        pod_defaults: Some(observed.pod_defaults()),
         peer_tls: tls::next_mode(desired, observed, &raft),
         is_restored: observed.record.is_restored
             || (desired.begins_with_an_archive() && (observed.is_formed() || observed.has_kept_data())),
@@ -194,6 +195,7 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
     let size = observed.stateful_set.as_ref().and_then(|set| set.size.as_deref());
     plan.objects.push(stateful_set(
         desired,
+        observed,
         &chosen.template,
         replicas,
         &chosen.origin,
@@ -206,7 +208,14 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
     }
     let successor = || {
         let size = &desired.cluster.spec.storage.size;
-        stateful_set(desired, &chosen.template, replicas, &chosen.origin, size)
+        stateful_set(
+            desired,
+            observed,
+            &chosen.template,
+            replicas,
+            &chosen.origin,
+            size,
+        )
     };
     // Pods restart only if the StatefulSet has the new template already, and not while users have to decide which data to keep.
     let applied = observed
@@ -222,7 +231,11 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
         .or_else(|| formation)
         .or_else(|| members::change(desired, observed, &raft))
         .or_else(|| lost_volumes::replace(desired, observed, &raft))
-        .or_else(|| restarts.map_or(Verdict::Pass, |revision| restart::next(revision, observed, &raft)))
+        .or_else(|| {
+            restarts.map_or(Verdict::Pass, |revision| {
+                restart::next(revision, desired, observed, &raft)
+            })
+        })
         .or_else(|| claim_template::replace(plan.revision.as_deref(), desired, observed, &raft, successor));
     match verdict {
         Verdict::Do(step) => plan.step = Some(step),
@@ -242,6 +255,7 @@ fn ignored_restart(observed: &Observed) -> String {
 /// The StatefulSet with the chosen template. `size` is that of new PVCs.
 fn stateful_set(
     desired: &Desired<'_>,
+    observed: &Observed,
     template: &Value,
     replicas: u32,
     origin: &Origin,
@@ -249,7 +263,12 @@ fn stateful_set(
 ) -> Resource {
     let mut resource = resources::stateful_set::build(desired.cluster, template, replicas, size);
     if let Some(body) = &mut resource.body {
-        body["metadata"]["annotations"] = json!(origin.annotations());
+        let mut annotations = origin.annotations();
+        annotations.insert(
+            resources::pod_defaults::ANNOTATION,
+            observed.pod_defaults().annotation(),
+        );
+        body["metadata"]["annotations"] = json!(annotations);
     }
     resource
 }

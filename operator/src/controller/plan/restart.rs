@@ -1,11 +1,12 @@
 //! Restarts pods that have an outdated template, or are older than the latest `kubectl rollout restart`, without losing the quorum: pods
 //! that do not vote at once, then unready voters by deletion, then ready voters by eviction, and the leader last.
 
-use super::Verdict;
 use super::step::Step;
+use super::{Desired, Verdict};
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
 use crate::controller::view::raft::Raft;
+use crate::resources::disruption_budget;
 
 /// A pod that is not ready for this time is not merely between two probes.
 const UNREADY_SECONDS: i64 = 10;
@@ -46,7 +47,12 @@ fn had_time_to_elect(pod: &PodView) -> bool {
 }
 
 /// Restarts the next outdated pod of a voter.
-pub(super) fn next(revision: Option<&str>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+pub(super) fn next(
+    revision: Option<&str>,
+    desired: &Desired<'_>,
+    observed: &Observed,
+    raft: &Raft<'_>,
+) -> Verdict {
     let outdated = || outdated(revision, observed);
     // The highest ordinal comes first, as in rolling updates of a StatefulSet.
     let Some((_, pod)) = outdated().next_back() else {
@@ -89,8 +95,8 @@ pub(super) fn next(revision: Option<&str>, observed: &Observed, raft: &Raft<'_>)
     }
     let leads = |node: u32| raft.leader.is_some_and(|(leader, _)| leader == node);
     match outdated().rev().find(|(node, _)| !leads(*node)) {
-        Some((_, follower)) => evict(follower, observed),
-        None => restart_leader(pod, observed, raft),
+        Some((_, follower)) => evict(follower, desired, observed),
+        None => restart_leader(pod, desired, observed, raft),
     }
 }
 
@@ -154,7 +160,7 @@ fn is_single(raft: &Raft<'_>) -> bool {
 }
 
 /// Transfers leadership first. The successor is up to date already, as all followers have restarted before.
-fn restart_leader(pod: &PodView, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+fn restart_leader(pod: &PodView, desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
     let Some((leader, status)) = raft.leader else {
         return Verdict::Pass;
     };
@@ -169,7 +175,7 @@ fn restart_leader(pod: &PodView, observed: &Observed, raft: &Raft<'_>) -> Verdic
             to: successor.node,
             why: format!("node {} leads, as node {leader} restarts", successor.node),
         }),
-        None => evict(pod, observed),
+        None => evict(pod, desired, observed),
     }
 }
 
@@ -182,8 +188,9 @@ fn delete(pod: &PodView, why: &str) -> Verdict {
     })
 }
 
-fn evict(pod: &PodView, observed: &Observed) -> Verdict {
+fn evict(pod: &PodView, desired: &Desired<'_>, observed: &Observed) -> Verdict {
     Verdict::Do(Step::EvictPod {
+        budget: disruption_budget::name(desired.cluster),
         pod: pod.name.clone(),
         uid: pod.uid.clone(),
         why: cause(pod, observed).to_owned(),

@@ -128,6 +128,8 @@ pub enum Step {
     },
     /// Evict a pod, if the PodDisruptionBudget allows it.
     EvictPod {
+        /// The name of the PodDisruptionBudget.
+        budget: String,
         /// The pod's name.
         pod: String,
         /// The pod's UID.
@@ -138,12 +140,15 @@ pub enum Step {
 }
 
 impl Step {
+    /// The label of [`Step::GrowClaim`].
+    pub const GROW: &str = "grow";
+
     /// The label of its kind in metrics.
     pub fn label(&self) -> &'static str {
         match self {
             Self::Label { .. } => "label",
             Self::AnnotateClaim { .. } | Self::KeepClaim { .. } | Self::OwnClaim { .. } => "annotate",
-            Self::GrowClaim { .. } => "grow",
+            Self::GrowClaim { .. } => Self::GROW,
             Self::ReplaceStatefulSet { .. } | Self::ReplaceVolume { .. } => "replace",
             Self::Bootstrap { .. } => "bootstrap",
             Self::ChangeMembership { .. } => "membership",

@@ -24,15 +24,14 @@ pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings
 
 /// The properties of the template in use, or else of the last that worked, or else those of a new cluster.
 fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
-    let in_use = observed.stateful_set.as_ref().map(|set| PinnedSettings {
-        latest_defaults: set.has_latest_defaults,
-        certificates: set.has_certificates,
-    });
-    let recorded = || observed.record.good_template.as_ref().map(PinnedSettings::of);
-    in_use.or_else(recorded).unwrap_or(PinnedSettings {
-        latest_defaults: true,
-        certificates: desired.certificates_by_default,
-    })
+    let in_use = observed.stateful_set.as_ref().map(|set| set.has_certificates);
+    let recorded = || observed.record.good_template.as_ref().map(has_certificates);
+    PinnedSettings {
+        defaults: observed.pod_defaults(),
+        certificates: in_use
+            .or_else(recorded)
+            .unwrap_or(desired.certificates_by_default),
+    }
 }
 
 fn is_ready(desired: &Desired<'_>, observed: &Observed) -> bool {

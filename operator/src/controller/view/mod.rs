@@ -22,6 +22,7 @@ use self::tls::Certificates;
 use crate::controller::observe::archiver::ArchiveView;
 use crate::crd::status::STATE_DIVERGED;
 use crate::crd::status::{Images, MemberStatus, RaftClusterStatus};
+use crate::resources::pod_defaults::PodDefaults;
 use crate::resources::record::Record;
 
 /// Everything that a cluster's next step depends on.
@@ -61,6 +62,21 @@ pub struct Observed {
 }
 
 impl Observed {
+    /// The defaults of the pods in use, or else the recorded ones, or else those of a new cluster.
+    pub fn pod_defaults(&self) -> PodDefaults {
+        let in_use = self.stateful_set.as_ref().map(|set| set.pod_defaults);
+        let released = || {
+            self.record
+                .good_template
+                .as_ref()
+                .map(PodDefaults::of_released_template)
+        };
+        in_use
+            .or(self.record.pod_defaults)
+            .or_else(released)
+            .unwrap_or(PodDefaults::LATEST)
+    }
+
     /// Whether the pod is older than the latest `kubectl rollout restart`, except for requests that earlier versions of the operator
     /// ignored.
     pub fn awaits_restart(&self, pod: &PodView) -> bool {

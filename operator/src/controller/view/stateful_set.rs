@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use serde_json::Value;
 
 use crate::resources::meta::RESTARTED_AT;
-use crate::resources::pod::has_latest_defaults;
 use crate::resources::pod::revision;
+use crate::resources::pod_defaults::PodDefaults;
 use crate::resources::tls::has_certificates;
 
 /// Annotation: the generation of the spec that the template was made for.
@@ -29,8 +29,8 @@ pub struct StatefulSetView {
     pub replicas: u32,
     /// The revision of its template.
     pub revision: Option<String>,
-    /// Whether its template has the defaults of this version, or else those of the first release.
-    pub has_latest_defaults: bool,
+    /// The defaults that its template was made with.
+    pub pod_defaults: PodDefaults,
     /// Whether its pods read certificates.
     pub has_certificates: bool,
     /// The latest `kubectl rollout restart`.
@@ -56,7 +56,7 @@ impl StatefulSetView {
                 .pointer("/spec/template")
                 .and_then(revision)
                 .map(str::to_owned),
-            has_latest_defaults: body.pointer("/spec/template").is_some_and(has_latest_defaults),
+            pod_defaults: PodDefaults::of_stateful_set(body),
             has_certificates: body.pointer("/spec/template").is_some_and(has_certificates),
             restarted_at: body
                 .pointer("/spec/template/metadata/annotations")

@@ -1,6 +1,7 @@
 use std::collections::BTreeMap;
 
 use super::*;
+use crate::resources::pod_defaults::PodDefaults;
 
 #[test]
 fn claims_of_removed_members_are_deleted_after_their_pods() {
@@ -140,11 +141,12 @@ fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
             world.observed.record.good_template.as_mut().unwrap()["metadata"]["annotations"]["raftlog.io/revision"] =
                 json!("old");
         }),
-        ("its pods would get default requests", |world| {
+        ("the defaults of its pods are not recorded yet", |world| {
             // No template is recorded, as a pod is not ready.
             world.observed.record.good_template = None;
             world.pod(2).ready = false;
-            world.observed.stateful_set.as_mut().unwrap().has_latest_defaults = false;
+            world.observed.stateful_set.as_mut().unwrap().pod_defaults = PodDefaults::FIRST;
+            world.observed.record.pod_defaults = None;
             let revision = Some(world.revision());
             for node in 1..=3 {
                 world.pod(node).revision.clone_from(&revision);

@@ -1,4 +1,6 @@
 use super::*;
+use crate::controller::view::stateful_set::StatefulSetView;
+use crate::resources::pod_defaults::{self, PodDefaults};
 
 #[test]
 fn a_failed_rollout_stops_and_restores_the_last_good_template() {
@@ -136,7 +138,8 @@ fn pods_without_requests_neither_restart_nor_get_any() {
         world.pod(node).revision.clone_from(&revision);
     }
     let mut set = world.observed.stateful_set.take().unwrap();
-    (set.revision, set.has_latest_defaults) = (revision.clone(), false);
+    (set.revision, set.pod_defaults) = (revision.clone(), PodDefaults::FIRST);
+    world.observed.record.pod_defaults = None;
     let requests = |world: &World| {
         let plan = world.plan();
         let template = &World::stateful_set_of(&plan)["spec"]["template"];
@@ -161,6 +164,40 @@ fn pods_without_requests_neither_restart_nor_get_any() {
         requests(&World::new("replicas: 3")).contains("memory"),
         "a new cluster has them"
     );
+}
+
+#[test]
+fn objects_of_released_operators_get_the_annotation_and_keep_their_template() {
+    let new = World::formed(3);
+    let first = pod::first_template(&new.cluster, &new.images);
+    for (template, annotation) in [(first, "1"), (new.template(), "2")] {
+        let mut world = World::formed(3);
+        let released = resources::stateful_set::build(&world.cluster, &template, 3, "1Gi");
+        world.observed.stateful_set = released.body.as_ref().map(StatefulSetView::new);
+        world.observed.record.good_template = Some(template.clone());
+        world.observed.record.pod_defaults = None;
+        for node in 1..=3 {
+            world.pod(node).revision = pod::revision(&template).map(str::to_owned);
+        }
+        let applied = |world: &World| {
+            let plan = world.plan();
+            assert_eq!((&plan.step, plan.wants_rollout), (&None, false));
+            let set = World::stateful_set_of(&plan).clone();
+            assert_eq!(set["spec"]["template"], template);
+            assert_eq!(
+                set["metadata"]["annotations"][pod_defaults::ANNOTATION],
+                annotation
+            );
+            set
+        };
+        world.observed.stateful_set = Some(StatefulSetView::new(&applied(&world)));
+        world.observed.record = world.record();
+        applied(&world);
+        // The record alone is enough.
+        world.observed.stateful_set = None;
+        world.observed.record.good_template = None;
+        applied(&world);
+    }
 }
 
 /// A ConfigMap holds 1 MiB: the operator would try to write the record for ever.

@@ -46,7 +46,7 @@ impl Context<'_> {
 
     fn failed_step(&self) -> Option<ConditionState> {
         let mut failures = self.failures.reported();
-        let (_, failure) = failures.find(|(subject, failure)| !is_resize_refusal(subject, failure))?;
+        let failure = failures.find(|failure| !is_resize_refusal(failure))?;
         Some(degraded(failure.reason, failure.message.clone()))
     }
 

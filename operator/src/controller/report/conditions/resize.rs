@@ -4,12 +4,10 @@ use super::Context;
 use super::lost::replacement;
 use crate::controller::apply::failures::Failure;
 use crate::controller::plan::claim_template;
+use crate::controller::plan::step::Step;
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::claim::ClaimView;
 use crate::quantity::bytes;
-
-/// How subjects of steps that grow a volume begin.
-pub(super) const GROW: &str = "grow ";
 
 impl Context<'_> {
     /// The size of the smallest volume of a wanted pod.
@@ -68,9 +66,9 @@ impl Context<'_> {
         let refused = self
             .failures
             .reported()
-            .find(|(subject, failure)| is_resize_refusal(subject, failure));
+            .find(|failure| is_resize_refusal(failure));
         match refused {
-            Some((_, failure)) => ConditionState::new(
+            Some(failure) => ConditionState::new(
                 "StorageResizeUnsupported",
                 true,
                 "Refused",
@@ -91,10 +89,10 @@ impl Context<'_> {
 }
 
 /// Whether the storage class refuses to grow a volume. Missing RBAC permissions and exceeded quotas have the same HTTP codes, but are
-/// ordinary failures.
-pub(super) fn is_resize_refusal(subject: &str, failure: &Failure) -> bool {
+/// ordinary failures, and the API server tells them apart only in its message.
+pub(super) fn is_resize_refusal(failure: &Failure) -> bool {
     const OTHER_REFUSALS: [&str; 2] = ["exceeded quota", "cannot patch resource"];
-    subject.starts_with(GROW)
+    failure.step == Step::GROW
         && matches!(failure.reason, "Forbidden" | "Refused")
         && !OTHER_REFUSALS.iter().any(|other| failure.message.contains(other))
 }

@@ -4,12 +4,12 @@ use jiff::Timestamp;
 use raftlog_client::{ResultComparison, ResultDifference};
 use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, ReplicatorStatus, Role, SnapshotFailure};
 
-use super::resize::GROW;
 use super::*;
 use crate::authority::Reported;
 use crate::controller::apply::failures::Attempt;
 use crate::controller::fixture::World;
 use crate::controller::observe::archiver::ArchiveView;
+use crate::controller::plan::step::Step;
 use crate::controller::report::absence::Absence;
 use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING};
 use crate::controller::report::disks;
@@ -81,6 +81,13 @@ fn ready_world(replicas: u32) -> World {
     let mut world = World::formed(replicas);
     world.status(1, |status| status.ready = true);
     world
+}
+
+fn growth(reason: &'static str, message: &str) -> Attempt {
+    Attempt {
+        step: Step::GROW,
+        ..attempt(reason, message)
+    }
 }
 
 fn attempt(reason: &'static str, message: &str) -> Attempt {
@@ -370,8 +377,7 @@ fn only_a_storage_class_that_refuses_makes_a_resize_unsupported() {
         ("Unreachable", "no response", false, "Unreachable"),
     ] {
         let mut failures = Failures::default();
-        let subject = format!("{GROW}PersistentVolumeClaim data-demo-0");
-        failures.failed(subject, attempt(reason, message), Instant::now());
+        failures.failed("a".into(), growth(reason, message), Instant::now());
         let world = ready_world(3);
         let resize = find(&world, &failures, "StorageResizeUnsupported");
         assert_eq!(resize.is, Some(unsupported), "{message}");
@@ -386,7 +392,7 @@ fn only_a_storage_class_that_refuses_makes_a_resize_unsupported() {
 #[test]
 fn a_refused_resize_names_the_next_volume_to_replace() {
     let mut failures = Failures::default();
-    failures.failed(format!("{GROW}x"), attempt("Forbidden", "no"), Instant::now());
+    failures.failed("a".into(), growth("Forbidden", "no"), Instant::now());
     let mut world = ready_world(3);
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
     let message = |world: &World| find(world, &failures, "StorageResizeUnsupported").message;
@@ -406,7 +412,7 @@ fn a_refused_resize_names_the_next_volume_to_replace() {
 #[test]
 fn no_volume_is_named_for_replacement_unless_all_members_have_caught_up() {
     let mut failures = Failures::default();
-    failures.failed(format!("{GROW}x"), attempt("Forbidden", "no"), Instant::now());
+    failures.failed("a".into(), growth("Forbidden", "no"), Instant::now());
     let cases: [(u32, bool, &str, Change); 5] = [
         (3, true, "all voters have caught up", |_| {}),
         (1, false, "it is the only copy", |_| {}),

@@ -1,0 +1,90 @@
+//! Which generation of defaults the pods of a cluster have.
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+/// Annotation of a StatefulSet. It is not part of the pod template, where it would change the revision and restart all pods.
+pub const ANNOTATION: &str = "raftlog.io/pod-defaults";
+
+/// A generation of defaults. It is a number, so that the value of a later operator survives a downgrade.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PodDefaults(u32);
+
+impl PodDefaults {
+    /// No requests for resources, and IPv4 only.
+    pub const FIRST: Self = Self(1);
+    /// Requests for resources, and both IP versions.
+    pub const SECOND: Self = Self(2);
+    /// For new clusters.
+    pub const LATEST: Self = Self::SECOND;
+
+    /// The generation of a StatefulSet's pods.
+    pub fn of_stateful_set(body: &Value) -> Self {
+        let annotated = || {
+            body.pointer("/metadata/annotations")?
+                .get(ANNOTATION)?
+                .as_str()?
+                .parse()
+                .ok()
+        };
+        let template = body.pointer("/spec/template").unwrap_or(&Value::Null);
+        annotated().map_or_else(|| Self::of_released_template(template), Self)
+    }
+
+    /// The fallback for objects of the two released operators, which stored no generation. Only the second listens on `[::]`.
+    pub fn of_released_template(template: &Value) -> Self {
+        let containers = template.pointer("/spec/containers").and_then(Value::as_array);
+        let variables = containers
+            .into_iter()
+            .flatten()
+            .filter_map(|container| container.get("env")?.as_array());
+        let listens_on_ipv6 = variables.flatten().any(|variable| {
+            let text = |key| variable.get(key).and_then(Value::as_str);
+            text("name") == Some("RAFT_LISTEN") && text("value").is_some_and(|value| value.starts_with('['))
+        });
+        if listens_on_ipv6 {
+            Self::SECOND
+        } else {
+            Self::FIRST
+        }
+    }
+
+    /// The value of [`ANNOTATION`].
+    pub fn annotation(self) -> String {
+        self.0.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::super::pod::{first_template, template};
+    use super::super::tests::{cluster, images};
+    use super::*;
+
+    #[test]
+    fn the_annotation_decides_and_without_it_the_template() {
+        for spec in [
+            "replicas: 3",
+            "resources: {node: {limits: {cpu: 1, memory: 1Gi}}, replicator: {requests: {cpu: 1, memory: 1Gi}}}",
+        ] {
+            let (cluster, images) = (cluster(spec), images());
+            let (first, second) = (first_template(&cluster, &images), template(&cluster, &images));
+            for (template, annotations, expected) in [
+                (&first, json!(null), PodDefaults::FIRST),
+                (&second, json!({}), PodDefaults::SECOND),
+                (&second, json!({ANNOTATION: "x"}), PodDefaults::SECOND),
+                (&second, json!({ANNOTATION: "1"}), PodDefaults::FIRST),
+                (&first, json!({ANNOTATION: "3"}), PodDefaults(3)),
+            ] {
+                let body = json!({"metadata": {"annotations": annotations}, "spec": {"template": template}});
+                assert_eq!(
+                    PodDefaults::of_stateful_set(&body),
+                    expected,
+                    "{spec}: {annotations}"
+                );
+            }
+        }
+    }
+}
