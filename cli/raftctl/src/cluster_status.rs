@@ -12,7 +12,7 @@ use raftlog_client::{
 use raftlog_proto::v1::{Member, NodeStatus, NotReadyKind, NotReadyReason, Role};
 use serde::Serialize;
 
-use crate::args::Origin;
+use crate::common::Origin;
 use crate::executor_status::ExecutorView;
 use crate::{released, text};
 

@@ -3,51 +3,51 @@
 //! The binary also contains `raft-node` and `raft-replicator`, and runs as either
 //! when it is called by that name. So `raftctl demo` starts a whole cluster of real processes from a single file.
 
-mod archive;
-mod args;
-mod bench;
-mod cert;
+mod certificates;
 mod cluster_status;
-mod completions;
-mod context;
+mod commands;
+mod common;
+mod console;
 mod credentials;
-mod demo;
+mod diagnosis;
 mod executor_status;
-mod explain;
 mod failure;
-mod health;
+mod flags;
 mod kubectl;
-mod leader;
 mod listening;
-mod member;
+mod logged_operation;
 mod output;
 mod program;
-mod query;
 mod released;
 mod replicators;
 mod run;
-mod snapshot;
-mod status;
-mod submit;
-mod test_client;
+mod saved_clusters;
 mod text;
 mod traced;
-mod ui;
 mod usage;
-mod verify;
-mod version;
-mod watch;
 
 use std::process::ExitCode;
+
+use program::Program;
 
 /// Runs the program that the process is called as.
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     let called_as = arguments.next().unwrap_or_default();
-    program::Program::called_as(&called_as).main(called_as, arguments)
+    let program = Program::called_as(&called_as);
+    if let Err(message) = program::end_with_parent() {
+        return raftlog_process::exit::failed(program.name(), &message);
+    }
+    let first = std::iter::once(called_as);
+    match program {
+        Program::Raftctl => run::main(first.chain(arguments), None),
+        Program::KubectlRaft => kubectl::main(arguments),
+        Program::RaftNode => raftlog_server::main(first.chain(arguments)),
+        Program::RaftReplicator => raftlog_replicator::main(first.chain(arguments)),
+    }
 }
 
 /// The command line of `raftctl`, for generated documentation.
 pub fn command() -> clap::Command {
-    <args::Arguments as clap::CommandFactory>::command()
+    <commands::Arguments as clap::CommandFactory>::command()
 }

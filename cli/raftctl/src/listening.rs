@@ -2,16 +2,11 @@
 
 use std::{future::Future, time::Duration};
 
-use raftlog_client::{Endpoint, Options};
+use raftlog_client::Endpoint;
 use tokio::{
     net::TcpStream,
     task::JoinSet,
     time::{sleep, timeout},
-};
-
-use crate::{
-    args::{Command, Common, LeaderCommand, MemberCommand, SnapshotCommand},
-    health, program,
 };
 
 /// Time limit for a connection.
@@ -61,45 +56,8 @@ pub(crate) struct Wait {
 }
 
 impl Wait {
-    /// Returns `None` for commands that use no cluster, or that fail soon without a cluster.
-    pub(crate) fn of(common: &Common, command: &Command) -> Option<Self> {
-        let mut endpoints = &common.endpoints;
-        let limit = match command {
-            // The nodes of a demo start at the same time as its client.
-            Command::Client(_) if program::is_part_of_demo() => return None,
-            Command::Client(_) => None,
-            Command::Submit(submit) => Some(submit.timeout),
-            Command::Query(query) => Some(query.timeout),
-            Command::Health(health) if health.wait => Some(health.timeout.unwrap_or(health::WAIT_TIMEOUT)),
-            Command::Watch(watch) => {
-                endpoints = common.replicators.as_ref().unwrap_or(endpoints);
-                Some(watch.timeout)
-            }
-            Command::Get(get) => {
-                endpoints = common.replicators.as_ref().unwrap_or(endpoints);
-                Some(get.timeout)
-            }
-            Command::Leader(LeaderCommand::Transfer { timeout, .. })
-            | Command::Member(MemberCommand::List { timeout })
-            | Command::Snapshot(SnapshotCommand::Save { timeout, .. }) => Some(*timeout),
-            Command::Member(
-                MemberCommand::Add { change, .. }
-                | MemberCommand::Promote { change, .. }
-                | MemberCommand::Remove { change, .. }
-                | MemberCommand::Replace { change, .. },
-            ) => Some(change.timeout),
-            Command::Bench(_) => Some(Options::default().timeout),
-            Command::Demo(_)
-            | Command::Status(_)
-            | Command::Health(_)
-            | Command::Verify(_)
-            | Command::Snapshot(_)
-            | Command::Archive(_)
-            | Command::Context(_)
-            | Command::Cert(_)
-            | Command::Completions { .. }
-            | Command::Version => return None,
-        };
+    /// Returns `None` if the command fails soon without a cluster.
+    pub(crate) fn new(endpoints: &[Endpoint], limit: Option<Duration>) -> Option<Self> {
         let is_short = limit.is_some_and(|limit| limit < LIMIT_MIN);
         (!is_short).then(|| Self {
             endpoints: endpoints.to_vec(),
@@ -107,7 +65,7 @@ impl Wait {
         })
     }
 
-    fn describe(&self) -> String {
+    pub(crate) fn describe(&self) -> String {
         let endpoints: Vec<&str> = self.endpoints.iter().map(Endpoint::as_str).collect();
         let limit = self
             .limit
@@ -137,46 +95,4 @@ pub(crate) async fn report<T>(wait: Option<Wait>, command: impl Future<Output = 
         }
     }
     command.await
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::Parser as _;
-
-    use super::*;
-    use crate::{args::Arguments, context};
-
-    #[test]
-    fn commands_that_try_for_long_report_their_endpoints() {
-        let wait = |line: &str| {
-            let Arguments { common, command } = Arguments::try_parse_from(line.split(' ')).unwrap();
-            let common = Common {
-                replicators: common.replicators,
-                ..context::this_machine(common.output).unwrap()
-            };
-            Wait::of(&common, &command)
-        };
-        for (line, expected) in [
-            ("raftctl submit x", Some("127.0.0.1:5005 yet: trying for 15 s;")),
-            ("raftctl watch", Some("127.0.0.1:5005 yet: trying for 15 s;")),
-            (
-                "raftctl watch --replicators a",
-                Some("a:6001 yet: trying for 15 s;"),
-            ),
-            ("raftctl health --wait", Some("trying for 60 s;")),
-            ("raftctl member promote 6", Some("trying for 60 s;")),
-            ("raftctl client", Some("127.0.0.1:5005 yet: trying;")),
-            ("raftctl submit --timeout 1s x", None),
-            ("raftctl health", None),
-            ("raftctl status", None),
-        ] {
-            let description = wait(line).map(|wait| wait.describe());
-            assert_eq!(description.is_some(), expected.is_some(), "{line}");
-            let description = description.unwrap_or_default();
-            assert!(
-                description.contains(expected.unwrap_or_default()),
-                "{line}: {description}"
-            );
-        }
-    }
 }

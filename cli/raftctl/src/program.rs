@@ -1,10 +1,6 @@
 //! Selects the program to run by the name that the binary is called by.
 
-use std::{
-    ffi::{OsStr, OsString},
-    path::Path,
-    process::ExitCode,
-};
+use std::{ffi::OsStr, path::Path};
 
 /// The process ID of the demo, set for its child processes. The kernel kills them when the demo ends, even if it is killed.
 pub(crate) const PARENT_VARIABLE: &str = "RAFTCTL_DEMO_PARENT";
@@ -45,26 +41,10 @@ impl Program {
             Self::RaftReplicator => "raft-replicator",
         }
     }
-
-    /// Runs the program.
-    pub(crate) fn main(self, called_as: OsString, arguments: impl Iterator<Item = OsString>) -> ExitCode {
-        if let Err(message) = end_with_parent() {
-            return raftlog_process::exit::failed(self.name(), &message);
-        }
-        if self == Self::KubectlRaft {
-            return crate::kubectl::main(arguments);
-        }
-        let all = std::iter::once(called_as).chain(arguments);
-        match self {
-            Self::Raftctl | Self::KubectlRaft => crate::run::main(all, None),
-            Self::RaftNode => raftlog_server::main(all),
-            Self::RaftReplicator => raftlog_replicator::main(all),
-        }
-    }
 }
 
 /// Asks the kernel to kill this process when its parent ends, if the parent is a demo.
-fn end_with_parent() -> Result<(), String> {
+pub(crate) fn end_with_parent() -> Result<(), String> {
     let Some(parent) = std::env::var_os(PARENT_VARIABLE) else {
         return Ok(());
     };

@@ -7,8 +7,8 @@ use raftlog_proto::v1::GetLogStatusResponse;
 use tokio::task::JoinSet;
 
 use crate::{
-    args::{Common, Endpoints, Origin},
     cluster_status::{self, NodeView},
+    common::{Common, Endpoints, Origin},
     failure::Failure,
     text,
 };

@@ -3,14 +3,20 @@
 use std::{ffi::OsString, process::ExitCode};
 
 use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, parser::ValueSource};
+use raftlog_client::Options;
 
 use crate::{
-    archive,
-    args::{Arguments, Command, Common, LeaderCommand, Origin, StatusCommand},
-    bench, cert, completions, context, demo, explain,
+    commands::{
+        Arguments, Command, archive, bench, cert, client, completions, context, demo, explain, get, health,
+        leader::{self, LeaderCommand},
+        member, query,
+        snapshot::{self, SnapshotCommand},
+        status, submit, ui, verify, version, watch,
+    },
+    common::{Common, Origin},
     failure::Failure,
-    health, leader, listening, member, query, snapshot, status, submit, test_client, ui, usage, verify,
-    version, watch,
+    listening::{self, Wait},
+    program, saved_clusters, usage,
 };
 
 /// Runs raftctl. `origin` is that of `--endpoints`, if the user has not chosen them.
@@ -20,7 +26,7 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>, origin: Option<Ori
         .and_then(|matches| {
             let arguments = Arguments::from_arg_matches(&matches)?;
             let is_chosen = |flag: &str| is_on_command_line(&matches, flag);
-            let chosen = context::Chosen {
+            let chosen = saved_clusters::Chosen {
                 context: is_chosen("context"),
                 endpoints: is_chosen("endpoints"),
                 replicators: is_chosen("replicators"),
@@ -41,12 +47,12 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>, origin: Option<Ori
     let result = match command {
         Command::Context(command) => context::run(&common, command),
         Command::Cert(command) => cert::run(common.output, &command),
-        Command::Completions { shell } => completions::print(shell),
+        Command::Completions { shell } => completions::print(shell, Arguments::command()),
         Command::Version => version::print(common.output),
         Command::Demo(_) => {
-            context::this_machine(common.output).and_then(|common| run_with_threads(&common, command))
+            Common::on_localhost(common.output).and_then(|common| run_with_threads(&common, command))
         }
-        command => context::resolve(common, chosen).and_then(|common| {
+        command => saved_clusters::resolve(common, chosen).and_then(|common| {
             let origin = origin.unwrap_or(common.origin);
             run_with_threads(&Common { origin, ..common }, command)
         }),
@@ -75,7 +81,7 @@ fn run_with_threads(common: &Common, command: Command) -> Result<(), Failure> {
             )));
         }
     };
-    let wait = listening::Wait::of(common, &command);
+    let wait = wait(common, &command);
     // On this thread, because the kernel kills the processes of a demo when the thread that started them ends.
     let result = runtime.block_on(listening::report(wait, run(common, command)));
     // Does not wait for a thread that is blocked on standard input.
@@ -86,15 +92,15 @@ fn run_with_threads(common: &Common, command: Command) -> Result<(), Failure> {
 async fn run(common: &Common, command: Command) -> Result<(), Failure> {
     match command {
         Command::Demo(demo) => demo::run(&demo).await,
-        Command::Client(client) => test_client::run(common, &client).await,
+        Command::Client(client) => client::run(common, &client).await,
         Command::Submit(submit) => submit::run(common, &submit).await,
         Command::Query(query) => query::run(common, &query).await,
-        Command::Status(StatusCommand::Status(status)) => status::run(common, &status).await,
-        Command::Status(StatusCommand::Explain(explain)) => explain::run(common, &explain).await,
-        Command::Status(StatusCommand::Ui(ui)) => ui::run(common, &ui).await,
+        Command::Status(status) => status::run(common, &status).await,
+        Command::Explain(explain) => explain::run(common, &explain).await,
+        Command::Ui(ui) => ui::run(common, &ui).await,
         Command::Health(health) => health::run(common, &health).await,
         Command::Watch(watch) => watch::run(common, &watch).await,
-        Command::Get(get) => watch::get(common, &get).await,
+        Command::Get(get) => get::run(common, &get).await,
         Command::Verify(verify) => verify::run(common, &verify).await,
         Command::Leader(LeaderCommand::Transfer { node, timeout }) => {
             leader::transfer(common, node, timeout).await
@@ -104,5 +110,78 @@ async fn run(common: &Common, command: Command) -> Result<(), Failure> {
         Command::Archive(archive) => archive::run(common, archive).await,
         Command::Bench(bench) => bench::run(common, &bench).await,
         Command::Context(_) | Command::Cert(_) | Command::Completions { .. } | Command::Version => Ok(()),
+    }
+}
+
+/// What a command waits for; `None` if it uses no cluster, or fails soon without one.
+fn wait(common: &Common, command: &Command) -> Option<Wait> {
+    let nodes = &common.endpoints;
+    let replicators = common.replicators.as_ref().unwrap_or(nodes);
+    let (endpoints, limit) = match command {
+        // The nodes of a demo start at the same time as its client.
+        Command::Client(_) if program::is_part_of_demo() => return None,
+        Command::Client(_) => return Wait::new(nodes, None),
+        Command::Submit(submit) => (nodes, submit.timeout),
+        Command::Query(query) => (nodes, query.timeout),
+        Command::Health(health) => (nodes, health.wait_limit()?),
+        Command::Watch(watch) => (replicators, watch.timeout),
+        Command::Get(get) => (replicators, get.timeout),
+        Command::Leader(LeaderCommand::Transfer { timeout, .. })
+        | Command::Snapshot(SnapshotCommand::Save { timeout, .. }) => (nodes, *timeout),
+        Command::Member(command) => (nodes, command.timeout()),
+        Command::Bench(_) => (nodes, Options::default().timeout),
+        Command::Demo(_)
+        | Command::Status(_)
+        | Command::Explain(_)
+        | Command::Ui(_)
+        | Command::Verify(_)
+        | Command::Snapshot(_)
+        | Command::Archive(_)
+        | Command::Context(_)
+        | Command::Cert(_)
+        | Command::Completions { .. }
+        | Command::Version => return None,
+    };
+    Wait::new(endpoints, Some(limit))
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use super::*;
+
+    #[test]
+    fn commands_that_try_for_long_report_their_endpoints() {
+        let wait_of = |line: &str| {
+            let Arguments { common, command } = Arguments::try_parse_from(line.split(' ')).unwrap();
+            let common = Common {
+                replicators: common.replicators,
+                ..Common::on_localhost(common.output).unwrap()
+            };
+            wait(&common, &command)
+        };
+        for (line, expected) in [
+            ("raftctl submit x", Some("127.0.0.1:5005 yet: trying for 15 s;")),
+            ("raftctl watch", Some("127.0.0.1:5005 yet: trying for 15 s;")),
+            (
+                "raftctl watch --replicators a",
+                Some("a:6001 yet: trying for 15 s;"),
+            ),
+            ("raftctl health --wait", Some("trying for 60 s;")),
+            ("raftctl member promote 6", Some("trying for 60 s;")),
+            ("raftctl client", Some("127.0.0.1:5005 yet: trying;")),
+            ("raftctl submit --timeout 1s x", None),
+            ("raftctl health", None),
+            ("raftctl status", None),
+        ] {
+            let description = wait_of(line).map(|wait| wait.describe());
+            assert_eq!(description.is_some(), expected.is_some(), "{line}");
+            let description = description.unwrap_or_default();
+            assert!(
+                description.contains(expected.unwrap_or_default()),
+                "{line}: {description}"
+            );
+        }
     }
 }

@@ -3,13 +3,17 @@
 use std::{io::Write as _, process::ExitCode};
 
 use clap::{
+    CommandFactory as _,
     builder::StyledStr,
     error::{ContextKind, ContextValue, ErrorKind},
 };
 use raftlog_process::exit;
 use raftlog_tls::secrets::shown_value;
 
-use crate::failure::{Failure, USAGE};
+use crate::{
+    commands::Arguments,
+    failure::{Failure, USAGE},
+};
 
 /// Words that users mistake for commands, and the command to suggest. Names of subcommands are found without being listed.
 const SYNONYMS: [(&str, &[&str]); 10] = [
@@ -44,7 +48,7 @@ fn missing_help(error: &clap::Error) -> Option<StyledStr> {
         ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => Some(error.render()),
         // With a flag, or its environment variable.
         ErrorKind::MissingSubcommand => {
-            let mut all = crate::command();
+            let mut all = Arguments::command();
             all.build();
             let called = text(error, ContextKind::InvalidSubcommand).unwrap_or_default();
             let group = called.split(' ').nth(1);
@@ -56,7 +60,7 @@ fn missing_help(error: &clap::Error) -> Option<StyledStr> {
 }
 
 /// The error message of clap as one line, without usage.
-pub(crate) fn describe(error: &clap::Error) -> String {
+fn describe(error: &clap::Error) -> String {
     let message = match text(error, ContextKind::InvalidSubcommand) {
         Some(word) => unknown_command(error, &shown_value(&word)),
         None => message(error),
@@ -65,7 +69,7 @@ pub(crate) fn describe(error: &clap::Error) -> String {
 }
 
 fn message(error: &clap::Error) -> String {
-    let text = exit::without_secrets(&crate::command(), error);
+    let text = exit::without_secrets(&Arguments::command(), error);
     let lines: Vec<String> = text
         .lines()
         .map(str::trim)
@@ -114,7 +118,7 @@ fn synonym(group: Option<&str>, word: &str) -> Option<String> {
     if group.is_some() {
         return None;
     }
-    let all = crate::command();
+    let all = Arguments::command();
     let mut groups = all.get_subcommands();
     let found = groups.find(|group| group.find_subcommand(word).is_some())?;
     Some(format!("{} {word}", found.get_name()))
@@ -133,7 +137,6 @@ mod tests {
     use clap::Parser as _;
 
     use super::*;
-    use crate::args::Arguments;
 
     #[test]
     fn help_is_printed_where_a_command_is_missing() {
@@ -177,6 +180,40 @@ mod tests {
             let arguments = std::iter::once("raftctl").chain(line.split(' '));
             let message = describe(&Arguments::try_parse_from(arguments).unwrap_err());
             assert!(message.contains(suggestion), "{line}: {message}");
+        }
+    }
+
+    #[test]
+    fn invalid_usage_is_reported_in_one_line() {
+        for (arguments, part) in [
+            (&["--unknown"][..], "--unknown"),
+            (&["submit"], "<OPERATION>"),
+            (&["submit", "--stdin", "x"], "cannot be used with"),
+            (&["submit", "--file", "f", "x"], "cannot be used with"),
+            (&["watch", "--last", "2", "--from", "1"], "cannot be used with"),
+            (&["get", "0"], "0"),
+            (&["status", "--endpoints", "no port:"], "no port"),
+            (&["demo", "--nodes", "10"], "10"),
+            (&["demo", "--operations", "0"], "0"),
+            (&["demo", "--interval", "fast"], "fast"),
+            (&["demo", "--base-port", "62000"], "62000"),
+            (&["bench", "--size", "1048577"], "1048576"),
+            (&["bench", "--duration", "2h"], "at most 1h"),
+            (&["client", "--client-id", "~1"], "~"),
+            (&["client", "--interval", "0s"], "more than 0"),
+            (&["completions", "tcsh"], "tcsh"),
+            (&["member", "remove", "x"], "16 hex digits"),
+            (&["member", "add", "6"], "6"),
+            (&["member", "promote"], "<MEMBER>"),
+            (&["context", "save", "a b"], "letters"),
+            (&["no-such-command"], "no-such-command"),
+        ] {
+            let all = std::iter::once(&"raftctl").chain(arguments);
+            let message = describe(&Arguments::try_parse_from(all).unwrap_err());
+            assert!(
+                message.contains(part) && !message.contains('\n') && message.ends_with("--help"),
+                "{arguments:?}: {message}"
+            );
         }
     }
 }

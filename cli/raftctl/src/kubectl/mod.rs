@@ -11,7 +11,7 @@ use std::{
     process::{Command, ExitCode, Stdio},
 };
 
-use crate::{args::Origin, failure::Failure, run};
+use crate::{common::Origin, failure::Failure, run};
 use arguments::{Arguments, USAGE};
 use certificates::Certificates;
 use forward::{Forward, Port};

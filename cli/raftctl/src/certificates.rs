@@ -1,0 +1,156 @@
+//! Certificates and keys in a directory: `NAME.crt` and `NAME.key`.
+
+use std::{
+    fs::{self, Permissions},
+    io::{self, Write as _},
+    os::unix::fs::PermissionsExt as _,
+    path::{Path, PathBuf},
+    time::SystemTime,
+};
+
+use raftlog_tls::ca::{Authority, Pair, Purpose};
+
+/// The CA of members, and of servers for clients.
+pub(crate) const PEERS: &str = "peer-ca";
+/// The CA of clients.
+pub(crate) const CLIENTS: &str = "client-ca";
+/// Names of this machine, which certificates of members and servers contain, for tools that run beside them.
+const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+/// Everybody may read a certificate.
+const PUBLIC: u32 = 0o644;
+/// Only the owner may read a private key.
+const PRIVATE: u32 = 0o600;
+
+/// A directory with certificates. Errors are one line for the user.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Directory<'a> {
+    pub(crate) path: &'a Path,
+    /// Whether existing files may be replaced.
+    pub(crate) replaces: bool,
+}
+
+impl Directory<'_> {
+    pub(crate) fn certificate(&self, name: &str) -> PathBuf {
+        self.file(name, "crt")
+    }
+
+    pub(crate) fn key(&self, name: &str) -> PathBuf {
+        self.file(name, "key")
+    }
+
+    fn file(&self, name: &str, extension: &str) -> PathBuf {
+        let file = self.path.join(format!("{name}.{extension}"));
+        file.strip_prefix(".").map(Path::to_owned).unwrap_or(file)
+    }
+
+    /// Creates a CA. The name in its certificate is unique, so that a certificate of another CA is recognised as such.
+    pub(crate) fn create_authority(&self, name: &str) -> Result<Authority, String> {
+        self.check(name)?;
+        let unique = format!("{name} {:08x}", rand::random::<u32>());
+        let authority = Authority::create(&unique, SystemTime::now())?;
+        self.write(name, authority.pair())?;
+        Ok(authority)
+    }
+
+    /// The CA that was created under this name.
+    pub(crate) fn authority(&self, name: &str) -> Result<Authority, String> {
+        let read = |file: PathBuf| {
+            fs::read_to_string(&file).map_err(|error| {
+                format!(
+                    "cannot read {}: {error}; create the CA with `raftctl cert ca`, or name another with --ca",
+                    file.display()
+                )
+            })
+        };
+        Authority::open(Pair {
+            certificate: read(self.certificate(name))?,
+            key: read(self.key(name))?,
+        })
+    }
+
+    /// Creates a certificate for these hosts or URIs.
+    pub(crate) fn issue(
+        &self,
+        authority: &Authority,
+        name: &str,
+        hosts: &[String],
+        purpose: Purpose,
+    ) -> Result<(), String> {
+        self.check(name)?;
+        self.write(name, &authority.issue(name, hosts, purpose, SystemTime::now())?)
+    }
+
+    /// Fails before anything is created if a file exists.
+    fn check(&self, name: &str) -> Result<(), String> {
+        let mut files = [self.certificate(name), self.key(name)].into_iter();
+        match files.find(|file| !self.replaces && file.symlink_metadata().is_ok()) {
+            Some(file) => Err(format!(
+                "{} exists: choose another name or --folder, or replace it with --force",
+                file.display()
+            )),
+            None => Ok(()),
+        }
+    }
+
+    fn write(&self, name: &str, pair: &Pair) -> Result<(), String> {
+        let (certificate, key) = (self.certificate(name), self.key(name));
+        for (file, text, mode) in [
+            (key, &pair.key, PRIVATE),
+            (certificate, &pair.certificate, PUBLIC),
+        ] {
+            self.write_file(&file, text, mode)
+                .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+        }
+        Ok(())
+    }
+
+    /// Creates the file as a whole, with its mode from the start.
+    fn write_file(&self, file: &Path, text: &str, mode: u32) -> io::Result<()> {
+        fs::create_dir_all(self.path)?;
+        let mut new = tempfile::Builder::new()
+            .permissions(Permissions::from_mode(mode))
+            .tempfile_in(self.path)?;
+        new.write_all(text.as_bytes())?;
+        if self.replaces {
+            new.persist(file)?;
+        } else {
+            new.persist_noclobber(file)?;
+        }
+        Ok(())
+    }
+}
+
+/// The names in the certificate of a member or a server.
+pub(crate) fn names(name: &str, hosts: &[String]) -> Vec<String> {
+    let all = std::iter::once(name).chain(LOCAL);
+    let all = all.chain(hosts.iter().map(String::as_str));
+    all.map(str::to_owned).collect()
+}
+
+/// The path as a word of a shell command.
+pub(crate) fn shell(path: &Path) -> String {
+    let text = path.display().to_string();
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_./+=:@%".contains(&byte);
+    if text.bytes().all(is_plain) {
+        text
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_keep_paths_in_one_word() {
+        for (path, expected) in [
+            ("a/b-1.crt", "a/b-1.crt"),
+            ("my certs/a", "'my certs/a'"),
+            ("it's", r"'it'\''s'"),
+            ("$(x)", "'$(x)'"),
+        ] {
+            assert_eq!(shell(Path::new(path)), expected);
+        }
+    }
+}

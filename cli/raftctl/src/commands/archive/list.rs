@@ -1,0 +1,94 @@
+//! `archive list`.
+
+use raftlog_archive::{Store, inventory};
+use serde::Serialize;
+
+use super::{utc, warn};
+use crate::{
+    common::Common,
+    failure::Failure,
+    output::{Format, Output, Records, table},
+};
+
+/// Archived operations without gaps.
+#[derive(Serialize)]
+struct ChainView {
+    cluster: String,
+    first: u64,
+    last: u64,
+    restorable_from: Option<u64>,
+    restorable_to: Option<u64>,
+    snapshots: Vec<u64>,
+    received_from: String,
+    received_to: String,
+    parent_cluster: Option<String>,
+    /// The last operation that the cluster has in common with its parent.
+    parent_index: Option<u64>,
+}
+
+pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
+    let mut views = Vec::new();
+    for cluster in store.clusters().await? {
+        let found = inventory::view(store, cluster).await?;
+        warn(&found.problems);
+        let parent = found.parent;
+        views.extend(found.chains.into_iter().map(|chain| ChainView {
+            cluster: found.cluster.clone(),
+            first: chain.first,
+            last: chain.last,
+            restorable_from: chain.restorable_from,
+            restorable_to: chain.restorable_from.map(|_| chain.last),
+            snapshots: chain.snapshots,
+            received_from: utc(chain.received_from),
+            received_to: utc(chain.received_to),
+            parent_cluster: parent.as_ref().map(|parent| parent.cluster.clone()),
+            parent_index: parent.as_ref().map(|parent| parent.index),
+        }));
+    }
+    let mut output = Output::stdout();
+    if common.output == Format::Table {
+        output.line(&rows(store, &views))?;
+    } else {
+        let mut records = Records::new(common.output);
+        for view in &views {
+            records.record(&mut output, view, &[], view.last.to_string().as_bytes())?;
+        }
+    }
+    output.flush()
+}
+
+fn rows(store: &Store, views: &[ChainView]) -> String {
+    if views.is_empty() {
+        return format!("{} contains no archive.", store.url());
+    }
+    let rows = views.iter().map(|view| {
+        let parent = view.parent_cluster.as_ref().zip(view.parent_index);
+        vec![
+            view.cluster.clone(),
+            if view.first <= view.last {
+                format!("{} to {}", view.first, view.last)
+            } else {
+                "-".to_owned()
+            },
+            view.restorable_from
+                .map_or_else(|| "-".to_owned(), |from| format!("{from} to {}", view.last)),
+            view.snapshots.len().to_string(),
+            view.received_from.clone(),
+            view.received_to.clone(),
+            parent.map_or_else(
+                || "-".to_owned(),
+                |(cluster, index)| format!("{cluster} after {index}"),
+            ),
+        ]
+    });
+    let titles = [
+        "CLUSTER",
+        "OPERATIONS",
+        "RESTORABLE",
+        "SNAPSHOTS",
+        "RECEIVED FROM",
+        "TO",
+        "RECOVERED FROM",
+    ];
+    table(&titles, rows.collect())
+}

@@ -1,0 +1,139 @@
+//! `archive`: copies committed operations to an object store, and restores clusters from it.
+
+mod args;
+mod first_start;
+mod list;
+mod monitor;
+mod read;
+mod restore;
+mod run;
+mod service;
+mod source;
+mod verify;
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use indicatif::{ProgressBar, ProgressStyle};
+use raftlog_archive::{Error, Location, Store, open_bucket, open_directory};
+
+pub(crate) use args::ArchiveArgs;
+use args::ArchiveCommand;
+
+use crate::{common::Common, failure::Failure, text};
+
+/// Maximum number of corrupt objects of a cluster that `list` and `restore` name.
+const WARNINGS_MAX: usize = 10;
+
+/// Runs an `archive` command.
+pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), Failure> {
+    let (url, endpoint) = (arguments.url.clone(), arguments.endpoint.clone());
+    let open = |location, create| open(location, create, endpoint.as_deref());
+    match arguments.command.clone() {
+        None if arguments.http_listen.is_some() => {
+            service::run(common, || open(url.clone(), true), &arguments).await
+        }
+        None => run::run(common, &open(url, true)?, &arguments).await,
+        Some(ArchiveCommand::List { location }) => list::run(common, &open(location.or(url), false)?).await,
+        Some(ArchiveCommand::Verify { location }) => {
+            verify::run(common, &open(location.or(url), false)?).await
+        }
+        Some(ArchiveCommand::Read(mut read)) => {
+            read::run(common, &open(read.location.take().or(url), false)?, &read).await
+        }
+        Some(ArchiveCommand::Restore(restore)) if restore.first_start && !first_start::is_due(&restore)? => {
+            Ok(())
+        }
+        Some(ArchiveCommand::Restore(mut restore)) => {
+            let store = open(restore.location.take().or(url), false)?;
+            restore::run(common, &store, &restore).await
+        }
+    }
+}
+
+fn open(location: Option<Location>, create: bool, endpoint: Option<&str>) -> Result<Store, Failure> {
+    let location = location.ok_or_else(|| {
+        Failure::usage(
+            "no archive is given: name its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/PREFIX",
+        )
+    })?;
+    match location {
+        Location::Directory(path) => Ok(open_directory(&path, create)?),
+        Location::Bucket(location) => Ok(open_bucket(&location, endpoint)?),
+    }
+}
+
+/// The given cluster, or else the only cluster in the archive.
+async fn cluster(store: &Store, given: Option<u64>) -> Result<u64, Failure> {
+    let clusters = store.clusters().await?;
+    match (given, clusters.as_slice()) {
+        (Some(given), clusters) if clusters.contains(&given) => Ok(given),
+        (None, [only]) => Ok(*only),
+        (_, []) => Err(Failure::failed(format!(
+            "{} contains no archive: check the URL",
+            store.url()
+        ))),
+        (_, clusters) => {
+            let ids: Vec<_> = clusters.iter().map(|cluster| text::id(*cluster)).collect();
+            Err(Failure::usage(format!(
+                "{} contains the clusters {}: give --cluster ID",
+                store.url(),
+                ids.join(", ")
+            )))
+        }
+    }
+}
+
+/// Names missing and corrupt objects on stderr.
+fn warn(problems: &[String]) {
+    for problem in problems.iter().take(WARNINGS_MAX) {
+        eprintln!("raftctl: {problem}");
+    }
+    if problems.len() > WARNINGS_MAX {
+        eprintln!("raftctl: more objects are missing or corrupt: run 'raftctl archive verify'");
+    }
+}
+
+impl From<Error> for Failure {
+    fn from(error: Error) -> Self {
+        Self::failed(error.to_string())
+    }
+}
+
+/// Milliseconds since 1970.
+fn milliseconds(time: SystemTime) -> i64 {
+    match time.duration_since(UNIX_EPOCH) {
+        Ok(since) => i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
+        Err(before) => i64::try_from(before.duration().as_millis()).map_or(i64::MIN, |before| -before),
+    }
+}
+
+/// A time in UTC, in the format that `--at` accepts.
+fn utc(milliseconds: i64) -> String {
+    let since = Duration::from_millis(u64::try_from(milliseconds).unwrap_or(0));
+    // The year 9999 is the last that the format has.
+    let last = Duration::from_secs(253_402_300_799);
+    humantime::format_rfc3339_millis(UNIX_EPOCH + since.min(last)).to_string()
+}
+
+/// Shown on stderr if that is a terminal.
+fn progress_bar(template: &str, length: u64) -> ProgressBar {
+    let bar = ProgressBar::new(length);
+    match ProgressStyle::with_template(template) {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_printed_as_they_are_read() {
+        let time = UNIX_EPOCH + Duration::from_millis(1_700_000_000_123);
+        assert_eq!(milliseconds(time), 1_700_000_000_123);
+        assert_eq!(utc(milliseconds(time)), "2023-11-14T22:13:20.123Z");
+        assert_eq!(milliseconds(UNIX_EPOCH - Duration::from_millis(5)), -5);
+        assert_eq!(utc(i64::MAX), "9999-12-31T23:59:59.000Z");
+    }
+}

@@ -1,0 +1,231 @@
+//! `archive restore`: creates a data directory from an archive, after it has described the result and asked for confirmation.
+
+use std::{fs, io::ErrorKind, path::Path};
+
+use raftlog_archive::{
+    Store,
+    restore::{Restore, Restored, Target},
+};
+use raftlog_client::Endpoint;
+use raftlog_raft::{ids::MemberId, membership::Member};
+use raftlog_server::confirm::{Answer, confirm};
+use raftlog_storage::{FileDisk, LOCK_FILE};
+use serde::Serialize;
+
+use super::{args::RestoreArgs, cluster, progress_bar, utc, warn};
+use crate::{
+    common::Common,
+    failure::Failure,
+    output::{Format, Output},
+    text,
+};
+
+/// The directory that a file system creates on a new volume.
+const LOST_AND_FOUND: &str = "lost+found";
+
+#[derive(Serialize)]
+struct RestoredView {
+    data_dir: String,
+    node: u32,
+    member_id: String,
+    cluster_id: String,
+    /// The last restored operation.
+    index: u64,
+    running_hash: String,
+}
+
+/// The result of `--dry-run`.
+#[derive(Serialize)]
+struct PlanView {
+    archived_cluster_id: String,
+    /// The last operation that would be restored.
+    index: u64,
+    running_hash: String,
+    received: Option<String>,
+    /// The time in `--at` is after that of the last operation in the archive.
+    after_end: bool,
+    /// Length of the objects that would be read.
+    bytes: u64,
+}
+
+pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs) -> Result<(), Failure> {
+    let directory = &arguments.data_dir;
+    let cluster = cluster(store, arguments.cluster).await?;
+    let target = arguments.at.unwrap_or(Target::Last);
+    let mut restore = Restore::prepare(store, cluster, target).await?;
+    if arguments.without_history {
+        restore.omit_history();
+    }
+    let node = node_of(arguments, &restore)?;
+    check_empty(directory)?;
+    warn(&restore.problems);
+    let plan = plan(arguments, store, &restore, &node);
+    let mut output = Output::stdout();
+    if arguments.dry_run {
+        let view = PlanView {
+            archived_cluster_id: text::id(cluster),
+            index: restore.target.index,
+            running_hash: format!("{:016x}", restore.target.running_hash),
+            received: restore.received.map(utc),
+            after_end: restore.is_after_end,
+            bytes: restore.bytes(),
+        };
+        let table = || {
+            format!("{plan}\nNothing was changed. Give --yes instead of --dry-run to create the directory.")
+        };
+        return output.result(common.output, &view, table, || view.index.to_string());
+    }
+    if common.output == Format::Table {
+        output.line(&plan)?;
+        output.flush()?;
+    }
+    if !arguments.yes {
+        ask(common, directory)?;
+    }
+    let restored = write(directory, &restore, node).await.map_err(|failure| {
+        failure.with_note(&format!(
+            "{} is incomplete: empty it before the next attempt",
+            directory.display()
+        ))
+    })?;
+    print(common, arguments, &restore, restored)
+}
+
+async fn write(directory: &Path, restore: &Restore<'_>, node: Member) -> Result<Restored, Failure> {
+    let mut disk = FileDisk::open(directory)
+        .map_err(|error| Failure::failed(error.to_string()))?
+        .allocating();
+    let bar = progress_bar(
+        "restoring {bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}",
+        restore.bytes(),
+    );
+    let mut seen = |bytes| bar.inc(bytes);
+    let restored = restore.write(&mut disk, node, &mut rand::rng(), &mut seen).await;
+    bar.finish_and_clear();
+    Ok(restored?)
+}
+
+/// The node that will start with the directory, with the addresses from the flags or else from the archived cluster.
+fn node_of(arguments: &RestoreArgs, restore: &Restore<'_>) -> Result<Member, Failure> {
+    let known = restore.members().node(arguments.id);
+    let address = |given: &Option<Endpoint>, known: Option<&String>, flag: &str| {
+        let given = given.as_ref().map(ToString::to_string);
+        given.or_else(|| known.cloned()).ok_or_else(|| {
+            Failure::usage(format!(
+                "the archive has no address of node {}: give {flag} HOST:PORT",
+                arguments.id
+            ))
+        })
+    };
+    let peer = known.map(|node| &node.peer_address);
+    let client = known.map(|node| &node.client_address);
+    Ok(Member {
+        id: MemberId::random(&mut rand::rng()),
+        node: arguments.id,
+        peer_address: address(&arguments.peer_address, peer, "--peer-address")?,
+        client_address: address(&arguments.client_address, client, "--client-address")?,
+        voter: true,
+    })
+}
+
+/// Rejects a directory with content, so that no data is ever overwritten.
+fn check_empty(directory: &Path) -> Result<(), Failure> {
+    let entries = match fs::read_dir(directory) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        entries => entries.and_then(Iterator::collect::<Result<Vec<_>, _>>),
+    };
+    let entries =
+        entries.map_err(|error| Failure::failed(format!("cannot read {}: {error}", directory.display())))?;
+    let mut names = entries.iter().map(fs::DirEntry::file_name);
+    match names.find(|name| name != LOCK_FILE && name != LOST_AND_FOUND) {
+        None => Ok(()),
+        Some(name) => Err(Failure::failed(format!(
+            "{} is not empty (it contains {}): give an empty directory, or a path that does not exist",
+            directory.display(),
+            name.display()
+        ))),
+    }
+}
+
+fn ask(common: &Common, directory: &Path) -> Result<(), Failure> {
+    let why = if common.output == Format::Table {
+        match confirm() {
+            Ok(Answer::Yes) => return Ok(()),
+            Ok(Answer::No) => "the answer was not 'yes'".to_owned(),
+            Ok(Answer::NoTerminal) => "give --yes to confirm the steps above".to_owned(),
+            Err(error) => format!("cannot ask on the terminal: {error}; give --yes to confirm"),
+        }
+    } else {
+        "give --yes to confirm, or -o table to see what will be done".to_owned()
+    };
+    Err(Failure::usage(format!(
+        "{} was not created: {why}",
+        directory.display()
+    )))
+}
+
+/// Describes the target, the loss, and the steps to confirm.
+fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Member) -> String {
+    let (index, cluster) = (restore.target.index, text::id(restore.cluster));
+    let received = restore
+        .received
+        .map_or_else(String::new, |time| format!(", received at {}", utc(time)));
+    let left = if restore.last > index {
+        format!(
+            "operations {} to {} of the archive, and all later operations",
+            index + 1,
+            restore.last
+        )
+    } else if restore.is_after_end {
+        "all operations that were not archived. The archive ends before the time in --at, and the cluster may have committed more by then"
+            .to_owned()
+    } else {
+        "all operations that were not archived".to_owned()
+    };
+    let execution = if restore.is_replayed() {
+        "The state machine gets the newest snapshot and applies the operations after it."
+    } else if arguments.without_history {
+        "All restored operations count as executed, and the new cluster's log begins after them."
+    } else {
+        "All restored operations count as executed, and clients can read the latest of them (see --without-history)."
+    };
+    format!(
+        "{}: operations 1 to {index} of cluster {cluster}{received}.\n\
+         Left out: {left}.\n\
+         Forgotten: all sessions; an operation that a client submits again may be appended twice.\n\
+         {execution}\n\
+         Never start nodes of the old cluster with their old data again: they would continue as the old cluster, beside the new cluster.\n\
+         To be done: {} becomes the data directory of node {}, at {} and for clients at {}, the only voter of a new cluster, which \
+         continues with operation {}.",
+        store.url(),
+        arguments.data_dir.display(),
+        node.node,
+        node.peer_address,
+        node.client_address,
+        index + 1,
+    )
+}
+
+fn print(
+    common: &Common,
+    arguments: &RestoreArgs,
+    restore: &Restore<'_>,
+    restored: Restored,
+) -> Result<(), Failure> {
+    let view = RestoredView {
+        data_dir: arguments.data_dir.display().to_string(),
+        node: arguments.id,
+        member_id: restored.member.to_string(),
+        cluster_id: restored.cluster.to_string(),
+        index: restore.target.index,
+        running_hash: format!("{:016x}", restore.target.running_hash),
+    };
+    let table = || {
+        format!(
+            "Done. Node {} is the only voter of cluster {}, as member {}. Start it with --id {} --data-dir {}. Start the other nodes with \
+             empty data directories, and add them with 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'.",
+            view.node, view.cluster_id, view.member_id, view.node, view.data_dir
+        )
+    };
+    Output::stdout().result(common.output, &view, table, || view.cluster_id.clone())
+}

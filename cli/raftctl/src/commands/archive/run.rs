@@ -1,0 +1,154 @@
+//! `archive --to`: copies operations until it is stopped.
+
+use std::time::SystemTime;
+
+use indicatif::ProgressBar;
+use raftlog_archive::{Archiver, Event, Settings, Store};
+use raftlog_process::signals::Signals;
+use serde::Serialize;
+
+use super::{ArchiveArgs, milliseconds, progress_bar, source};
+use crate::{
+    common::Common,
+    failure::Failure,
+    output::{Format, Output, Records},
+    text::{self, count},
+};
+
+/// An event for programs.
+#[derive(Serialize)]
+struct EventView {
+    event: &'static str,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    index: Option<u64>,
+    message: String,
+}
+
+pub(super) async fn run(common: &Common, store: &Store, arguments: &ArchiveArgs) -> Result<(), Failure> {
+    archive(common, store, arguments, &mut signals()?, &mut |_| {}).await
+}
+
+pub(super) fn signals() -> Result<Signals, Failure> {
+    Signals::listen()
+        .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}; see ulimit -n")))
+}
+
+/// Archives until a signal arrives, or an error that lasts. `note` gets every event.
+pub(super) async fn archive(
+    common: &Common,
+    store: &Store,
+    arguments: &ArchiveArgs,
+    signals: &mut Signals,
+    note: &mut dyn FnMut(&Event),
+) -> Result<(), Failure> {
+    raftlog_process::heap::reuse_blocks(2 * raftlog_archive::chain::SEGMENT_BYTES);
+    let source = source::open(common, arguments.snapshot_timeout).await?;
+    let bar = if arguments.once
+        && let Ok(committed) = source.committed().await
+    {
+        progress_bar("archiving {bar:40} {pos} of {len} operations", committed)
+    } else {
+        ProgressBar::hidden()
+    };
+    let archiver = Archiver {
+        source: &source,
+        store,
+        settings: Settings {
+            flush_interval: arguments.flush_interval,
+            snapshot_every: arguments.snapshot_every,
+            keep: arguments.keep,
+            once: arguments.once,
+        },
+        wall: || milliseconds(SystemTime::now()),
+    };
+    let stop = async {
+        signals.next().await;
+    };
+    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
+    let mut printed = Ok(());
+    let mut report = |event| {
+        note(&event);
+        if printed.is_ok()
+            && let Some(view) = describe(store, event)
+        {
+            bar.set_position(view.index.unwrap_or(0).max(bar.position()));
+            printed = bar.suspend(|| print(common.output, &mut output, &mut records, &view));
+        }
+    };
+    let ended = Box::pin(archiver.run(stop, &mut report)).await;
+    bar.finish_and_clear();
+    ended?;
+    printed
+}
+
+fn print(
+    format: Format,
+    output: &mut Output,
+    records: &mut Records,
+    view: &EventView,
+) -> Result<(), Failure> {
+    match format {
+        Format::Table => output.line(&view.message)?,
+        Format::Raw => output.line(&view.index.unwrap_or(0).to_string())?,
+        Format::Json | Format::Yaml => records.record(output, view, &[], b"")?,
+    }
+    output.flush()
+}
+
+/// `None` for events that only the status shows.
+fn describe(store: &Store, event: Event) -> Option<EventView> {
+    let url = store.url();
+    let (event, index, message) = match event {
+        Event::Size(_) | Event::Deleted(0) => return None,
+        Event::Begun(cluster, end) => {
+            let from = end.index + 1;
+            let message = format!(
+                "archiving cluster {} to {url}, from operation {from} on",
+                text::id(cluster)
+            );
+            ("begun", Some(end.index), message)
+        }
+        Event::Archived(end) => (
+            "archived",
+            Some(end.index),
+            format!("archived the operations up to {}", end.index),
+        ),
+        Event::Missed(1, last) => (
+            "missed",
+            Some(last),
+            format!(
+                "the archive begins after operation {last}: the replicators do not have all earlier operations"
+            ),
+        ),
+        Event::Missed(first, last) => {
+            let message = format!(
+                "operations {first} to {last} are missing: the replicators dropped them before they were archived; raise their --retain flags"
+            );
+            ("missed", Some(last), message)
+        }
+        Event::Snapshot(place) => (
+            "snapshot",
+            Some(place.index),
+            format!("archived a snapshot after operation {}", place.index),
+        ),
+        Event::NoSnapshot(error) => (
+            "no-snapshot",
+            None,
+            format!("there is no new snapshot, and operations are archived nevertheless: {error}"),
+        ),
+        Event::Deleted(objects) => {
+            let message = format!(
+                "deleted {}, which are older than --keep",
+                count(objects, "object")
+            );
+            ("deleted", None, message)
+        }
+        Event::NotDeleted(error) => ("not-deleted", None, format!("old objects remain: {error}")),
+        Event::Failing(error) => ("failing", None, format!("trying again: {error}")),
+    };
+    Some(EventView {
+        event,
+        index,
+        message,
+    })
+}

@@ -1,0 +1,63 @@
+//! `archive --to --http-listen`: an archiver as a service. It reports its state over HTTP, and continues after every failure.
+
+use std::{sync::Arc, time::Duration};
+
+use raftlog_archive::{Event, Store};
+use raftlog_net::listener::Connections;
+use raftlog_telemetry::http;
+use tokio::time::sleep;
+
+use super::{
+    ArchiveArgs,
+    monitor::Monitor,
+    run::{archive, signals},
+};
+use crate::{common::Common, failure::Failure};
+
+/// Maximum number of open connections for health, status and metrics.
+const CONNECTIONS_MAX: usize = 64;
+/// The pause after a failure that ends an archiver, such as a wrong key.
+const PAUSE: Duration = Duration::from_secs(10);
+
+/// Archives until the process is stopped.
+pub(super) async fn run(
+    common: &Common,
+    open: impl Fn() -> Result<Store, Failure>,
+    arguments: &ArchiveArgs,
+) -> Result<(), Failure> {
+    // raftctl continues as another program here, if that contains the client of the store.
+    let mut opened = open();
+    let Some(address) = arguments.http_listen else {
+        return Err(Failure::usage("--http-listen is missing"));
+    };
+    let listener = http::bind("--http-listen", address)
+        .await
+        .map_err(Failure::failed)?;
+    let monitor = Arc::new(Monitor::new());
+    let probe = Arc::clone(&monitor);
+    tokio::spawn(http::serve(
+        Connections::new(CONNECTIONS_MAX).bound("http", listener),
+        probe,
+    ));
+    let mut signals = signals()?;
+    loop {
+        let ended = match opened {
+            Ok(store) => {
+                let mut note = |event: &Event| monitor.note(event);
+                archive(common, &store, arguments, &mut signals, &mut note).await
+            }
+            Err(failure) => Err(failure),
+        };
+        match ended {
+            Err(Failure::Exit { code, message }) => {
+                monitor.failed(message.clone());
+                Failure::Exit { code, message }.report();
+            }
+            ended => return ended,
+        }
+        tokio::select! {
+            _ = signals.next() => return Ok(()),
+            () = sleep(PAUSE) => opened = open(),
+        }
+    }
+}

@@ -1,0 +1,53 @@
+//! The cluster that an archiver reads.
+
+use std::{sync::Arc, time::Duration};
+
+use raftlog_archive::{ClusterSource, Error, Finder, Replicators, objects::Answer};
+use raftlog_client::Options;
+
+use crate::{common::Common, failure::Failure, replicators};
+
+/// Time limit for finding the replicators at the start.
+const FIND_TIMEOUT: Duration = Duration::from_secs(15);
+/// Time limit for finding them again.
+const FIND_AGAIN_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Finds the cluster. `snapshot_timeout` is the time limit for a node to take a snapshot.
+pub(super) async fn open(common: &Common, snapshot_timeout: Duration) -> Result<ClusterSource, Failure> {
+    let replicators = find(common, FIND_TIMEOUT).await?;
+    let client = common.client(Options {
+        timeout: snapshot_timeout,
+        ..Options::default()
+    })?;
+    Ok(ClusterSource::new(
+        client,
+        replicators,
+        Arc::new(Flags(common.clone())),
+    ))
+}
+
+async fn find(common: &Common, limit: Duration) -> Result<Replicators, Failure> {
+    let found = replicators::find(common, limit).await?;
+    Ok(Replicators {
+        log: common.log_of(found.endpoints.clone(), Options::default())?,
+        endpoints: found.endpoints,
+        unknown: found.missing,
+    })
+}
+
+/// Finds the replicators in the flags, or those that the nodes in the flags name.
+#[derive(Debug)]
+struct Flags(Common);
+
+impl Finder for Flags {
+    fn find(&self) -> Answer<'_, Replicators> {
+        Box::pin(async {
+            find(&self.0, FIND_AGAIN_TIMEOUT)
+                .await
+                .map_err(|failure| match failure {
+                    Failure::Exit { message, .. } => Error::temporary(message),
+                    Failure::OutputClosed => unreachable!("the search for replicators prints nothing"),
+                })
+        })
+    }
+}

@@ -1,0 +1,69 @@
+//! `archive verify`.
+
+use raftlog_archive::{Store, names, verify};
+
+use super::progress_bar;
+use crate::{
+    common::Common,
+    failure::Failure,
+    output::{Format, Output, Records},
+    text::count,
+};
+
+pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
+    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
+    let (mut problems, mut unrestorable) = (Vec::new(), None);
+    let clusters = store.clusters().await?;
+    if clusters.is_empty() && store.read(names::CHECK).await?.is_none() {
+        return Err(Failure::failed(format!(
+            "{} contains no archive: check the URL",
+            store.url()
+        )));
+    }
+    if clusters.is_empty() && common.output == Format::Table {
+        output.line(&format!("{} contains no operations yet", store.url()))?;
+    }
+    for cluster in clusters {
+        let bytes = store.contents(cluster).await?.bytes;
+        let bar = progress_bar(
+            "checking {bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}",
+            bytes,
+        );
+        let verified = verify::verify(store, cluster, &mut |bytes| bar.inc(bytes)).await;
+        bar.finish_and_clear();
+        let verified = verified?;
+        if common.output == Format::Table {
+            let (operations, snapshots) = (verified.operations, verified.snapshots);
+            output.line(&format!(
+                "cluster {}: {} and {} are intact",
+                verified.cluster,
+                count(operations, "operation"),
+                count(snapshots, "snapshot")
+            ))?;
+            for problem in &verified.problems {
+                output.line(problem)?;
+            }
+        } else {
+            let raw = verified.operations.to_string();
+            records.record(&mut output, &verified, &[], raw.as_bytes())?;
+        }
+        if !verified.restorable {
+            unrestorable.get_or_insert(verified.cluster);
+        }
+        problems.extend(verified.problems);
+    }
+    output.flush()?;
+    match (problems.first(), unrestorable) {
+        (None, None) => Ok(()),
+        (None, Some(cluster)) => Err(Failure::failed(format!(
+            "cluster {cluster} in {} cannot be restored: no object is corrupt, but there is no snapshot; if the archive is new, wait for \
+             its first snapshot, and otherwise run 'raftctl archive --to URL --once'",
+            store.url()
+        ))),
+        (Some(first), _) => Err(Failure::failed(format!(
+            "{} has {}: {first}; restore the object from a copy of the archive",
+            store.url(),
+            count(problems.len() as u64, "problem")
+        ))),
+    }
+}

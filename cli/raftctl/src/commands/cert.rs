@@ -1,0 +1,240 @@
+//! `cert`: creates certificates for clusters that are run by hand.
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+use raftlog_tls::ca::Purpose;
+use serde::Serialize;
+
+use crate::{
+    certificates::{CLIENTS, Directory, PEERS, names, shell},
+    failure::Failure,
+    flags::file_name,
+    output::{Format, Output},
+};
+
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum CertCommand {
+    /// Create the CAs
+    Ca {
+        /// Names of the CAs, and of their files NAME.crt and NAME.key
+        #[arg(value_name = "NAME", default_values = [PEERS, CLIENTS], value_parser = file_name)]
+        names: Vec<String>,
+        #[command(flatten)]
+        files: CertFiles,
+    },
+    /// Create a certificate
+    Issue {
+        /// Name in the certificate, which access rules call `commonName`, and of the files NAME.crt and NAME.key
+        #[arg(value_name = "NAME", value_parser = file_name)]
+        name: String,
+        /// Further names in the certificate: host names, IP addresses or URIs. Those of members and servers also contain NAME and
+        /// localhost
+        #[arg(value_name = "HOST")]
+        hosts: Vec<String>,
+        #[command(flatten)]
+        purpose: CertPurpose,
+        /// Name of the CA [default: client-ca for a client, otherwise peer-ca]
+        #[arg(long, value_name = "NAME", value_parser = file_name)]
+        ca: Option<String>,
+        #[command(flatten)]
+        files: CertFiles,
+    },
+}
+
+/// The use of a certificate.
+#[derive(Clone, Copy, Debug, Args)]
+#[group(multiple = false)]
+pub(crate) struct CertPurpose {
+    /// For a node and its replicator, which may do everything in the cluster
+    #[arg(long)]
+    member: bool,
+    /// For a server, if clients should not see the certificate of the member
+    #[arg(long)]
+    server: bool,
+    /// For a client; the default
+    #[arg(long)]
+    client: bool,
+}
+
+impl CertPurpose {
+    fn get(self) -> Purpose {
+        match self {
+            Self { member: true, .. } => Purpose::Member,
+            Self { server: true, .. } => Purpose::Server,
+            Self { .. } => Purpose::Client,
+        }
+    }
+}
+
+/// The place of certificates.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct CertFiles {
+    /// Directory of all files
+    #[arg(long = "folder", value_name = "DIRECTORY", default_value = ".")]
+    directory: PathBuf,
+    /// Replace existing files
+    #[arg(long)]
+    force: bool,
+}
+
+impl CertFiles {
+    fn directory(&self) -> Directory<'_> {
+        Directory {
+            path: &self.directory,
+            replaces: self.force,
+        }
+    }
+}
+
+/// A certificate in the output.
+#[derive(Serialize)]
+struct Created {
+    name: String,
+    certificate: String,
+    key: String,
+}
+
+impl Created {
+    fn new(directory: Directory<'_>, name: &str) -> Self {
+        Self {
+            name: name.to_owned(),
+            certificate: directory.certificate(name).display().to_string(),
+            key: directory.key(name).display().to_string(),
+        }
+    }
+}
+
+/// Runs a `cert` command.
+pub(crate) fn run(format: Format, command: &CertCommand) -> Result<(), Failure> {
+    let (created, next) = match command {
+        CertCommand::Ca { names, files } => {
+            let directory = files.directory();
+            for name in names {
+                directory.create_authority(name).map_err(Failure::failed)?;
+            }
+            let created = names.iter().map(|name| Created::new(directory, name));
+            let next = "keep the keys secret; next, for every node: raftctl cert issue --member NAME HOST...";
+            (created.collect(), next.to_owned())
+        }
+        CertCommand::Issue {
+            purpose,
+            name,
+            hosts,
+            ca,
+            files,
+        } => {
+            let (directory, purpose) = (files.directory(), purpose.get());
+            let ca = ca.as_deref().unwrap_or(match purpose {
+                Purpose::Member | Purpose::Server => PEERS,
+                Purpose::Client => CLIENTS,
+            });
+            issue(directory, purpose, name, hosts, ca).map_err(Failure::failed)?;
+            (
+                vec![Created::new(directory, name)],
+                next_step(directory, purpose, ca, name),
+            )
+        }
+    };
+    print(format, &created, &next)
+}
+
+fn issue(
+    directory: Directory<'_>,
+    purpose: Purpose,
+    name: &str,
+    hosts: &[String],
+    ca: &str,
+) -> Result<(), String> {
+    if purpose == Purpose::Client && ca == PEERS {
+        return Err(format!(
+            "a client with a certificate of {PEERS} would be a member of the cluster, which may do everything: use --ca {CLIENTS}, or \
+             --member for a node"
+        ));
+    }
+    let authority = directory.authority(ca)?;
+    let hosts = match purpose {
+        Purpose::Member | Purpose::Server => names(name, hosts),
+        Purpose::Client => hosts.to_vec(),
+    };
+    directory.issue(&authority, name, &hosts, purpose)
+}
+
+fn next_step(directory: Directory<'_>, purpose: Purpose, ca: &str, name: &str) -> String {
+    let (certificate, key) = (shell(&directory.certificate(name)), shell(&directory.key(name)));
+    let peers = if purpose == Purpose::Client { PEERS } else { ca };
+    let [peers, clients] = [peers, CLIENTS].map(|ca| shell(&directory.certificate(ca)));
+    match purpose {
+        Purpose::Member => format!(
+            "start raft-node and raft-replicator with: --tls-cert {certificate} --tls-key {key} --tls-ca {peers} --client-ca {clients} \
+             --tls-peers require --tls-clients require"
+        ),
+        Purpose::Server => {
+            format!(
+                "start raft-node and raft-replicator with: --serving-cert {certificate} --serving-key {key}"
+            )
+        }
+        Purpose::Client => {
+            format!("use it with: raftctl --cacert {peers} --cert {certificate} --key {key} status")
+        }
+    }
+}
+
+fn print(format: Format, created: &Vec<Created>, next: &str) -> Result<(), Failure> {
+    let lines = |line: fn(&Created) -> String| created.iter().map(line).collect::<Vec<_>>().join("\n");
+    let table = || {
+        let files = lines(|created| format!("created {} and {}", created.certificate, created.key));
+        format!("{files}\n{next}")
+    };
+    Output::stdout().result(format, created, table, || {
+        lines(|created| created.certificate.clone())
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, os::unix::fs::PermissionsExt as _};
+
+    use raftlog_tls::{authorities, key_pair};
+
+    use super::*;
+
+    #[test]
+    fn certificates_are_created_once_and_keys_are_private() {
+        let path = tempfile::tempdir().unwrap();
+        let directory = Directory {
+            path: path.path(),
+            replaces: false,
+        };
+        let error = issue(directory, Purpose::Member, "node1", &[], PEERS).unwrap_err();
+        assert!(error.contains("raftctl cert ca"), "{error}");
+        for name in [PEERS, CLIENTS] {
+            directory.create_authority(name).unwrap();
+        }
+        for (purpose, name, ca) in [
+            (Purpose::Member, "node1", PEERS),
+            (Purpose::Server, "demo", PEERS),
+            (Purpose::Client, "ops", CLIENTS),
+        ] {
+            issue(directory, purpose, name, &["a.example".to_owned()], ca).unwrap();
+            key_pair(&directory.certificate(name), &directory.key(name)).unwrap();
+            let mode = fs::metadata(directory.key(name)).unwrap().permissions().mode();
+            assert_eq!(mode & 0o777, 0o600, "{name}");
+            let before = fs::read(directory.key(name)).unwrap();
+            let error = issue(directory, purpose, name, &[], ca).unwrap_err();
+            assert!(error.contains("--force"), "{error}");
+            assert_eq!(fs::read(directory.key(name)).unwrap(), before);
+            let forced = Directory {
+                replaces: true,
+                ..directory
+            };
+            issue(forced, purpose, name, &[], ca).unwrap();
+            assert_ne!(fs::read(directory.key(name)).unwrap(), before);
+        }
+        let error = issue(directory, Purpose::Client, "shop", &[], PEERS).unwrap_err();
+        assert!(error.contains("would be a member"), "{error}");
+        let member = authorities(&directory.certificate("node1")).unwrap();
+        let names = raftlog_tls::Names::of(&member[0]).unwrap();
+        assert_eq!(names.dns, ["node1", "localhost"]);
+    }
+}

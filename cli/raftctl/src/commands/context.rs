@@ -1,0 +1,129 @@
+//! `context`: saves clusters under names, and chooses the one in use.
+
+use clap::Subcommand;
+use raftlog_client::Endpoint;
+use serde::Serialize;
+
+use crate::{
+    common::Endpoints,
+    failure::Failure,
+    flags::{CommonFlags, file_name},
+    output::{Output, table},
+    saved_clusters::{ContextFile, FILE_VARIABLE, Saved, unknown},
+};
+
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum ContextCommand {
+    /// Save --endpoints, --replicators and the flags for TLS under a name; the first cluster to be saved is in use
+    Save {
+        /// Name of letters, digits, dots, hyphens and underscores
+        #[arg(value_name = "NAME", value_parser = file_name)]
+        name: String,
+    },
+    /// Use a saved cluster by default
+    Use {
+        /// Name of the cluster; `-` stands for none
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
+    /// List the saved clusters
+    List,
+    /// Remove a saved cluster
+    Remove {
+        /// Name of the cluster
+        #[arg(value_name = "NAME")]
+        name: String,
+    },
+}
+
+/// A saved cluster in the output.
+#[derive(Serialize)]
+struct View<'a> {
+    name: &'a str,
+    in_use: bool,
+    endpoints: &'a [String],
+    replicators: &'a [String],
+}
+
+/// Runs a `context` command.
+pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Failure> {
+    let place = ContextFile::find().ok_or_else(|| {
+        Failure::failed(format!(
+            "there is no home directory to save clusters in: set {FILE_VARIABLE} to a file"
+        ))
+    })?;
+    let mut saved = place.read()?;
+    let message = match command {
+        ContextCommand::List => return list(flags, &saved),
+        ContextCommand::Save { name } => {
+            let Some(endpoints) = &flags.endpoints else {
+                return Err(Failure::usage(
+                    "give the addresses of the cluster: raftctl context save NAME --endpoints HOST:PORT,...",
+                ));
+            };
+            let text = |endpoint: &Endpoint| {
+                let scheme = if endpoint.is_tls() { "https://" } else { "" };
+                format!("{scheme}{endpoint}")
+            };
+            let texts = |list: &Endpoints| list.iter().map(text).collect();
+            flags.credentials.clone().credentials()?;
+            let tls = flags.credentials.clone().absolute().map_err(|error| {
+                Failure::failed(format!(
+                    "cannot find the present directory: {error}; give absolute paths"
+                ))
+            })?;
+            let context = saved.contexts.entry(name.clone()).or_default();
+            context.endpoints = texts(endpoints);
+            context.replicators = flags.replicators.as_ref().map(texts).unwrap_or_default();
+            context.tls = tls;
+            let current = saved.current.get_or_insert_with(|| name.clone());
+            if *current == name {
+                format!("saved {name}, which is in use")
+            } else {
+                format!("saved {name}; {current} stays in use, see `raftctl context use`")
+            }
+        }
+        ContextCommand::Use { name } if name == "-" => {
+            saved.current = None;
+            "no saved cluster is in use".to_owned()
+        }
+        ContextCommand::Use { name } => {
+            if !saved.contexts.contains_key(&name) {
+                return Err(unknown(&name, &saved.contexts));
+            }
+            saved.current = Some(name.clone());
+            format!("{name} is in use")
+        }
+        ContextCommand::Remove { name } => {
+            if saved.contexts.remove(&name).is_none() {
+                return Err(unknown(&name, &saved.contexts));
+            }
+            saved.current = saved.current.filter(|current| *current != name);
+            format!("removed {name}")
+        }
+    };
+    place.write(&saved)?;
+    Output::stdout().result(flags.output, &message, || message.clone(), || message.clone())
+}
+
+fn list(flags: &CommonFlags, saved: &Saved) -> Result<(), Failure> {
+    let views: Vec<View> = saved
+        .contexts
+        .iter()
+        .map(|(name, context)| View {
+            name,
+            in_use: saved.current.as_ref() == Some(name),
+            endpoints: &context.endpoints,
+            replicators: &context.replicators,
+        })
+        .collect();
+    let render = || {
+        let rows = views.iter().map(|view| {
+            let mark = if view.in_use { "*" } else { "" };
+            vec![mark.to_owned(), view.name.to_owned(), view.endpoints.join(",")]
+        });
+        table(&["", "NAME", "ENDPOINTS"], rows.collect())
+    };
+    let names = || views.iter().map(|view| view.name).collect::<Vec<_>>().join("\n");
+    Output::stdout().result(flags.output, &views, render, names)
+}

@@ -1,0 +1,474 @@
+//! `demo`: runs a cluster on this machine, with a process for each node, replicator and client, and prints their log lines.
+
+mod certificates;
+mod child;
+mod children;
+mod page;
+mod paint;
+mod plan;
+mod ports;
+mod progress;
+mod restart;
+
+use std::{
+    io::IsTerminal as _,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use anstream::{AutoStream, ColorChoice};
+use clap::Args;
+use raftlog_net::address;
+use raftlog_telemetry::lines::{Lines, Problem};
+use raftlog_version::DEBUG_NOTICE;
+use tempfile::TempDir;
+use tokio::{
+    signal::unix::{Signal, SignalKind, signal},
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
+
+use self::{
+    certificates::Certificates,
+    child::Event,
+    children::Children,
+    paint::Kind,
+    plan::{Process, Role},
+    progress::Progress,
+    restart::Cause,
+};
+use crate::{failure::Failure, flags::duration, text};
+
+/// Maximum number of lines that wait to be printed.
+const EVENTS_QUEUE: usize = 1024;
+/// Maximum number of consecutive failed writes to stdout, which take about half a second.
+const ATTEMPTS_MAX: u64 = 5;
+
+/// Time limit for a graceful stop before the processes are killed. Nodes continue to forward requests for two seconds.
+const STOP_TIMEOUT: Duration = Duration::from_secs(8);
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct DemoArgs {
+    /// Number of nodes, each with a replicator
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=9))]
+    nodes: u16,
+    /// Exit once all replicators have executed this many operations [default: run until Ctrl-C]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    operations: Option<u64>,
+    /// Interval between operations of the test client
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    interval: Duration,
+    /// Directory for the data of all processes [default: a temporary directory, removed at the end]
+    #[arg(long, value_name = "DIRECTORY")]
+    data_dir: Option<PathBuf>,
+    /// Client port of the first node; other nodes use the next ports. Replicators listen 1000 above, HTTP servers of nodes
+    /// 3000 above and of replicators 4000 above. The page that shows the cluster has port 2999 above, or any free port
+    #[arg(long, value_name = "PORT", default_value_t = 5001, value_parser = clap::value_parser!(u16).range(1..=61_000))]
+    base_port: u16,
+    /// Hide heartbeats
+    #[arg(long)]
+    no_heartbeats: bool,
+    /// Require TLS and certificates on all connections
+    #[arg(long)]
+    tls: bool,
+}
+
+/// Runs the demo.
+pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
+    let mut signals =
+        Signals::listen().map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")))?;
+    let data = Data::prepare(arguments.data_dir.as_deref())?;
+    let host = address::loopback();
+    let certificates = if arguments.tls {
+        let certificates = Certificates::prepare(data.path().join("tls"), arguments.nodes);
+        Some(certificates.map_err(Failure::failed)?)
+    } else {
+        None
+    };
+    let options = plan::Options {
+        nodes: arguments.nodes,
+        host,
+        base_port: arguments.base_port,
+        data: data.path(),
+        interval: arguments.interval,
+        operations: arguments.operations,
+        certificates: certificates.as_ref(),
+    };
+    let processes = plan::processes(&options);
+    ports::check(host, &processes).map_err(Failure::failed)?;
+    let mut demo = Demo::start(processes, arguments)?;
+    demo.introduce(data.path()).await;
+    if let Some(certificates) = &certificates {
+        demo.say(&format!(
+            "all connections use TLS; call it with: raftctl --endpoints {} {} status",
+            plan::all_nodes(&options),
+            certificates.words_of_client()
+        ))
+        .await;
+    }
+    demo.say(&page::serve(&options).await).await;
+    let end = demo.watch(&mut signals).await;
+    let result = demo.stop(end, &mut signals).await;
+    data.remove()?;
+    result
+}
+
+/// The signals that stop a demo gracefully.
+struct Signals([Signal; 3]);
+
+impl Signals {
+    fn listen() -> std::io::Result<Self> {
+        let kinds = [
+            SignalKind::interrupt(),
+            SignalKind::terminate(),
+            SignalKind::hangup(),
+        ];
+        let [interrupt, terminate, hangup] = kinds.map(signal);
+        Ok(Self([interrupt?, terminate?, hangup?]))
+    }
+
+    async fn next(&mut self) {
+        let [interrupt, terminate, hangup] = &mut self.0;
+        tokio::select! {
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
+            _ = hangup.recv() => {}
+        }
+    }
+}
+
+/// The directory for the data of all processes.
+enum Data {
+    Kept(PathBuf),
+    Temporary(TempDir),
+}
+
+impl Data {
+    fn prepare(directory: Option<&Path>) -> Result<Self, Failure> {
+        let Some(directory) = directory else {
+            let created = tempfile::Builder::new().prefix("raftctl-demo-").tempdir();
+            return created.map(Self::Temporary).map_err(|error| {
+                Failure::failed(format!(
+                    "cannot create a temporary directory: {error}; choose a directory with --data-dir"
+                ))
+            });
+        };
+        match std::fs::create_dir_all(directory) {
+            Ok(()) => Ok(Self::Kept(directory.to_owned())),
+            Err(error) => Err(Failure::failed(format!(
+                "cannot create the directory {}: {error}; choose another --data-dir",
+                directory.display()
+            ))),
+        }
+    }
+
+    fn path(&self) -> &Path {
+        match self {
+            Self::Kept(directory) => directory,
+            Self::Temporary(directory) => directory.path(),
+        }
+    }
+
+    fn remove(self) -> Result<(), Failure> {
+        let Self::Temporary(directory) = self else {
+            return Ok(());
+        };
+        let path = directory.path().to_owned();
+        directory.close().map_err(|error| {
+            Failure::failed(format!(
+                "cannot remove the temporary directory {}: {error}; remove it by hand",
+                path.display()
+            ))
+        })
+    }
+}
+
+/// The reason why a demo ends.
+enum End {
+    /// All replicators have executed all operations.
+    Done,
+    /// A signal arrived.
+    Interrupted,
+    /// The reader of stdout closed it.
+    OutputClosed,
+    /// A process keeps failing: its position in the plan, and its last exit status.
+    ProcessFailed(usize, String),
+}
+
+/// A running demo.
+struct Demo {
+    children: Children,
+    events: mpsc::Receiver<Event>,
+    progress: Progress,
+    printer: Printer,
+    operations: Option<u64>,
+    /// The last line on stderr of each process.
+    last_errors: Vec<String>,
+}
+
+impl Demo {
+    fn start(processes: Vec<Process>, arguments: &DemoArgs) -> Result<Self, Failure> {
+        let binary = std::env::current_exe().map_err(|error| {
+            Failure::failed(format!(
+                "cannot find the binary of this program: {error}; start it by its path"
+            ))
+        })?;
+        let printer = Printer::new(!arguments.no_heartbeats)?;
+        let (sender, events) = mpsc::channel(EVENTS_QUEUE);
+        let last_errors = vec![String::new(); processes.len()];
+        let mut children = Children::new(binary, processes, sender);
+        for place in 0..children.processes().len() {
+            // On an error, dropping the handles kills the processes that are already running.
+            children.start(place).map_err(|error| {
+                let process = &children.processes()[place];
+                Failure::failed(format!(
+                    "cannot start {} ({}): {error}",
+                    process.name,
+                    child::program_of(process)
+                ))
+            })?;
+        }
+        Ok(Self {
+            children,
+            events,
+            progress: Progress::new(arguments.nodes, arguments.operations),
+            printer,
+            operations: arguments.operations,
+            last_errors,
+        })
+    }
+
+    async fn introduce(&self, data: &Path) {
+        let nodes = self
+            .children
+            .processes()
+            .iter()
+            .filter(|process| process.role == Role::Node)
+            .count();
+        let nodes = text::count(u64::try_from(nodes).unwrap_or(u64::MAX), "node");
+        let line = format!(
+            "{nodes} with replicators and a client, data in {}; Ctrl-C ends it",
+            data.display()
+        );
+        self.say(&line).await;
+        if let Some(notice) = DEBUG_NOTICE {
+            self.say(notice).await;
+        }
+    }
+
+    async fn say(&self, line: &str) {
+        self.printer.print("demo", 0, line).await;
+    }
+
+    /// Prints log lines until the demo has to end.
+    async fn watch(&mut self, signals: &mut Signals) -> End {
+        loop {
+            let event = tokio::select! {
+                event = self.events.recv() => event,
+                place = self.children.next_restart() => {
+                    let Err(error) = self.children.start(place) else {
+                        continue;
+                    };
+                    let status = format!("cannot start: {error}");
+                    if let Some(end) = self.restart_later(place, status, Cause::Failed, signals).await {
+                        return end;
+                    }
+                    continue;
+                }
+                () = signals.next() => return End::Interrupted,
+            };
+            match event {
+                Some(Event::Line {
+                    child,
+                    line,
+                    is_error,
+                }) => {
+                    tokio::select! {
+                        () = self.line(child, line, is_error) => {}
+                        () = signals.next() => return End::Interrupted,
+                    }
+                }
+                Some(Event::Ended { child, status }) => {
+                    self.children.ended(child);
+                    if !self.may_end(child, &status) {
+                        let (cause, status) = (child::cause_of_exit(&status), child::describe_exit(&status));
+                        if let Some(end) = self.restart_later(child, status, cause, signals).await {
+                            return end;
+                        }
+                    }
+                }
+                None => return End::Interrupted,
+            }
+            if self.progress.is_done() {
+                return End::Done;
+            }
+            if self.printer.is_closed() {
+                return End::OutputClosed;
+            }
+        }
+    }
+
+    /// Schedules the next start of a process that ended, and reports it in one line. Returns a reason if the demo has to end.
+    async fn restart_later(
+        &mut self,
+        place: usize,
+        status: String,
+        cause: Cause,
+        signals: &mut Signals,
+    ) -> Option<End> {
+        let Some(delay) = self.children.schedule_restart(place, cause) else {
+            return Some(End::ProcessFailed(place, status));
+        };
+        let name = &self.children.processes()[place].name;
+        let line = format!(
+            "{name} ended: {status}; starting it again in {} s",
+            delay.as_secs()
+        );
+        tokio::select! {
+            () = self.say(&line) => None,
+            () = signals.next() => Some(End::Interrupted),
+        }
+    }
+
+    async fn line(&mut self, child: usize, line: String, is_error: bool) {
+        // The demo has said it once for all.
+        if DEBUG_NOTICE == Some(&line) {
+            return;
+        }
+        let process = &self.children.processes()[child];
+        if !is_error {
+            self.progress.observe(process.role, &line);
+        }
+        self.printer.print(&process.name, process.number, &line).await;
+        if is_error {
+            self.last_errors[child] = line;
+        }
+    }
+
+    /// Only the client ends by itself, after it has submitted all operations.
+    fn may_end(&self, child: usize, status: &std::io::Result<std::process::ExitStatus>) -> bool {
+        self.children.processes()[child].role == Role::Client
+            && self.progress.are_accepted()
+            && child::is_success(status)
+    }
+
+    /// Stops all processes, prints their remaining lines, and returns the result of the demo.
+    async fn stop(mut self, end: End, signals: &mut Signals) -> Result<(), Failure> {
+        match &end {
+            End::Done => {
+                let operations = text::count(self.operations.unwrap_or_default(), "operation");
+                self.say(&format!("{operations} executed on all replicators; stopping"))
+                    .await;
+            }
+            End::Interrupted => self.say("stopping; Ctrl-C again kills").await,
+            End::ProcessFailed(child, status) => {
+                self.say(&format!(
+                    "{} ended: {status}; stopping",
+                    self.children.processes()[*child].name
+                ))
+                .await;
+            }
+            End::OutputClosed => {}
+        }
+        self.children.stop_next();
+        let kill_at = Instant::now() + STOP_TIMEOUT;
+        // Ends when all processes have ended, or with the third signal.
+        while self.children.are_running() {
+            let is_killing = self.children.are_killed();
+            tokio::select! {
+                () = self.next_event() => {}
+                () = tokio::time::sleep_until(kill_at), if !is_killing => self.children.kill(),
+                () = signals.next() => if is_killing { break } else { self.children.kill() },
+            }
+        }
+        self.printer.finish(signals).await;
+        match end {
+            End::Done | End::Interrupted => Ok(()),
+            End::OutputClosed => Err(Failure::OutputClosed),
+            End::ProcessFailed(child, status) => Err(self.process_failure(child, &status)),
+        }
+    }
+
+    /// Processes the next event during the shutdown.
+    async fn next_event(&mut self) {
+        match self.events.recv().await {
+            Some(Event::Line {
+                child,
+                line,
+                is_error,
+            }) => self.line(child, line, is_error).await,
+            Some(Event::Ended { child, .. }) => {
+                self.children.ended(child);
+                self.children.stop_next();
+            }
+            None => {}
+        }
+    }
+
+    fn process_failure(&self, child: usize, status: &str) -> Failure {
+        let process = &self.children.processes()[child];
+        let program = child::program_of(process);
+        let last = &self.last_errors[child];
+        let details = if last.is_empty() {
+            "see its log lines above".to_owned()
+        } else {
+            format!("its last error: {last}")
+        };
+        Failure::failed(format!(
+            "{} ({program}) ended unexpectedly: {status}; {details}",
+            process.name
+        ))
+    }
+}
+
+/// Prints lines, in colour on a terminal, without blocking the async runtime.
+struct Printer {
+    lines: Lines,
+    colour: bool,
+    heartbeats: bool,
+}
+
+impl Printer {
+    fn new(heartbeats: bool) -> Result<Self, Failure> {
+        let stdout = std::io::stdout();
+        let colour = match AutoStream::choice(&stdout) {
+            ColorChoice::Never => false,
+            ColorChoice::Auto => stdout.is_terminal(),
+            ColorChoice::Always | ColorChoice::AlwaysAnsi => true,
+        };
+        let lines = Lines::stdout()
+            .map_err(|error| Failure::failed(format!("cannot start a thread: {error}; see ulimit -u")))?;
+        Ok(Self {
+            lines,
+            colour,
+            heartbeats,
+        })
+    }
+
+    async fn print(&self, name: &str, number: u16, line: &str) {
+        if self.heartbeats || paint::kind(line) != Kind::Heartbeat {
+            self.lines
+                .line(paint::render(name, number, line, self.colour))
+                .await;
+        }
+    }
+
+    /// Whether stdout is closed, or writes to it fail persistently.
+    fn is_closed(&self) -> bool {
+        let is_persistent = |problem: &Problem| problem.attempts > ATTEMPTS_MAX;
+        self.lines.reader_is_gone() || self.lines.problem().borrow().as_ref().is_some_and(is_persistent)
+    }
+
+    /// Waits until all lines are written, or a signal arrives.
+    async fn finish(&self, signals: &mut Signals) {
+        let (written, all_written) = oneshot::channel::<()>();
+        let finished = async {
+            self.lines.once_written(move || drop(written)).await;
+            let _ = all_written.await;
+        };
+        tokio::select! {
+            () = finished => {}
+            () = signals.next() => {}
+        }
+    }
+}

@@ -1,0 +1,42 @@
+//! Serves the page that shows the demo's cluster.
+
+use raftlog_client::{Credentials, Endpoint};
+
+use super::{certificates::Certificates, plan};
+use crate::{
+    common::{Common, Endpoints, Origin},
+    console::{self, Page},
+    failure::Failure,
+    output::Format,
+};
+
+/// Serves the page until the process ends. Returns a line with its address, or with the reason why there is none: the demo runs without
+/// it.
+pub(super) async fn serve(options: &plan::Options<'_>) -> String {
+    match open(options).await {
+        Ok(page) => {
+            let line = format!("{} shows the cluster", page.url());
+            tokio::spawn(page.serve());
+            line
+        }
+        Err(Failure::Exit { message, .. }) => format!("no page shows the cluster: {message}"),
+        Err(Failure::OutputClosed) => "no page shows the cluster".to_owned(),
+    }
+}
+
+/// Listens on the port of the page, or on a free port if that is in use.
+async fn open(options: &plan::Options<'_>) -> Result<Page, Failure> {
+    let nodes = Endpoint::parse_list(&plan::all_nodes(options)).map_err(Failure::failed)?;
+    let certificates = options.certificates;
+    let common = Common {
+        endpoints: Endpoints(nodes),
+        credentials: certificates.map_or_else(Credentials::default, Certificates::of_client),
+        origin: Origin::Chosen,
+        ..Common::on_localhost(Format::Table)?
+    };
+    let open = async |port| Page::open(&common, "--port", console::on_this_machine(port), Vec::new()).await;
+    match open(plan::page_port(options)).await {
+        Ok(page) => Ok(page),
+        Err(_) => open(0).await,
+    }
+}

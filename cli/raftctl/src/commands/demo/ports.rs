@@ -1,0 +1,56 @@
+//! Checks that the ports of a demo are free.
+
+use std::net::{IpAddr, SocketAddr, TcpListener};
+
+use super::plan::Process;
+
+/// Fails if a port is in use; the error names the port and the process that needs it.
+pub(super) fn check(host: IpAddr, processes: &[Process]) -> Result<(), String> {
+    // Holds all ports at the same time, which also detects a port that two processes of the demo need.
+    let mut listeners = Vec::new();
+    for process in processes {
+        for &port in &process.ports {
+            let address = SocketAddr::new(host, port);
+            match TcpListener::bind(address) {
+                Ok(listener) => listeners.push(listener),
+                Err(error) => {
+                    return Err(format!(
+                        "{} cannot listen on {address}: {error}; stop the program that uses this port, or choose another --base-port",
+                        process.name
+                    ));
+                }
+            }
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::Ipv4Addr;
+
+    use super::*;
+    use crate::{commands::demo::plan::Role, program::Program};
+
+    #[test]
+    fn error_names_the_busy_port_and_its_process() {
+        let host = Ipv4Addr::LOCALHOST.into();
+        let busy = TcpListener::bind((host, 0)).unwrap();
+        let port = busy.local_addr().unwrap().port();
+        let process = Process {
+            name: "node3".to_owned(),
+            role: Role::Node,
+            number: 3,
+            program: Program::RaftNode,
+            arguments: Vec::new(),
+            ports: vec![port],
+        };
+        let error = check(host, std::slice::from_ref(&process)).unwrap_err();
+        assert!(
+            error.starts_with(&format!("node3 cannot listen on 127.0.0.1:{port}")),
+            "{error}"
+        );
+        drop(busy);
+        check(host, &[process]).unwrap();
+    }
+}

@@ -1,0 +1,134 @@
+//! `explain`: prints the diagnosis of a cluster, and where an operation is.
+
+use std::{path::PathBuf, time::Duration};
+
+use clap::Args;
+use raftlog_client::{Endpoint, Options};
+use raftlog_proto::v1::GetLogStatusResponse;
+use serde::Serialize;
+use tokio::task::JoinSet;
+
+use crate::{
+    cluster_status::{self, NodeView},
+    common::Common,
+    diagnosis::{Finding, Location, Situation, dead_letters, findings, locate},
+    failure::Failure,
+    flags::duration,
+    output::Output,
+};
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ExplainArgs {
+    /// Index of an operation to find
+    #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    index: Option<u64>,
+    /// Data directory of a replicator on this machine, to look for the operation among those that it gave up
+    #[arg(long, value_name = "DIRECTORY", requires = "index")]
+    dead_letters: Option<PathBuf>,
+    /// Time limit for the answer of each node and replicator
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration)]
+    timeout: Duration,
+}
+
+#[derive(Debug, Serialize)]
+struct Explanation {
+    /// The good state, if nothing is wrong.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    summary: Option<String>,
+    /// The operation that was asked for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    operation: Option<Location>,
+    findings: Vec<Finding>,
+}
+
+/// Prints what is wrong, and where the operation is if an index is given. Fails if anything is wrong.
+pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), Failure> {
+    let client = common.client(Options::default())?;
+    let nodes = cluster_status::fetch_distinct(&client, arguments.timeout, common.origin).await;
+    let situation = Situation::new(&nodes);
+    let operation = match arguments.index {
+        None => None,
+        Some(index) => {
+            let logs = logs(common, &nodes, arguments.timeout).await?;
+            // After the statuses: an operation that they show as skipped has its letter by now.
+            let letters = match &arguments.dead_letters {
+                Some(directory) => dead_letters::find(directory, index)?,
+                None => None,
+            };
+            Some(locate(index, &situation, &logs, letters))
+        }
+    };
+    let findings = findings(&situation);
+    let summary = findings.is_empty().then(|| situation.summary());
+    let explanation = Explanation {
+        summary,
+        operation,
+        findings,
+    };
+    Output::stdout().result(
+        common.output,
+        &explanation,
+        || render(&explanation),
+        || raw(&explanation),
+    )?;
+    match problem(&explanation) {
+        None => Ok(()),
+        Some(problem) => Err(Failure::failed(problem)),
+    }
+}
+
+/// The logs of the replicators that answer.
+async fn logs(
+    common: &Common,
+    nodes: &[NodeView],
+    timeout: Duration,
+) -> Result<Vec<GetLogStatusResponse>, Failure> {
+    let named = nodes.iter().filter_map(|node| {
+        let address = &node.status.as_ref()?.replicator_address;
+        Endpoint::parse(address).ok()
+    });
+    let replicators = match &common.replicators {
+        Some(given) => given.to_vec(),
+        None => named.collect(),
+    };
+    if replicators.is_empty() {
+        return Ok(Vec::new());
+    }
+    let log = common.log_of(replicators.clone(), Options::default())?;
+    let mut requests = JoinSet::new();
+    for replicator in replicators {
+        let log = log.clone();
+        requests.spawn(async move { log.status_of(&replicator, timeout).await });
+    }
+    Ok(requests.join_all().await.into_iter().flatten().collect())
+}
+
+fn render(explanation: &Explanation) -> String {
+    let operation = explanation.operation.iter().map(|location| location.text.clone());
+    let findings = explanation.findings.iter().map(Finding::render);
+    let paragraphs: Vec<String> = operation
+        .chain(findings)
+        .chain(explanation.summary.clone())
+        .collect();
+    paragraphs.join("\n\n")
+}
+
+/// The names of the problems, or the state of the operation.
+fn raw(explanation: &Explanation) -> String {
+    let operation = explanation.operation.iter().map(|location| location.state.name());
+    let problems = explanation.findings.iter().map(|finding| finding.problem);
+    operation.chain(problems).collect::<Vec<_>>().join("\n")
+}
+
+/// The error of the command, if anything is wrong.
+fn problem(explanation: &Explanation) -> Option<String> {
+    let Some(first) = explanation.findings.first() else {
+        let location = explanation.operation.as_ref()?;
+        return location.state.is_wrong().then(|| location.text.clone());
+    };
+    let others = match explanation.findings.len() {
+        0 | 1 => String::new(),
+        findings => format!(" (and {} more)", findings - 1),
+    };
+    Some(format!("{}{others}; {}", first.cause, first.next))
+}

@@ -1,0 +1,51 @@
+//! `get`: prints the committed operation with an index.
+
+use std::time::Duration;
+
+use clap::Args;
+use raftlog_client::Options;
+
+use crate::{
+    common::Common,
+    failure::Failure,
+    flags::duration,
+    logged_operation,
+    output::{Output, Records},
+    replicators,
+};
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct GetArgs {
+    /// Index of the operation
+    #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    index: u64,
+    /// Accept an answer from a replicator that may lag behind the leader
+    #[arg(long)]
+    stale: bool,
+    /// Time limit, including retries
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
+    pub(crate) timeout: Duration,
+}
+
+pub(crate) async fn run(common: &Common, arguments: &GetArgs) -> Result<(), Failure> {
+    let GetArgs {
+        index,
+        stale,
+        timeout,
+    } = *arguments;
+    let options = Options {
+        timeout,
+        ..Options::default()
+    };
+    let log = common.log_of(replicators::find(common, timeout).await?.endpoints, options)?;
+    let found = log.read(index, index, stale).next().await?;
+    let operations = found.map(|batch| batch.operations).unwrap_or_default();
+    let operation = operations.first().ok_or_else(|| {
+        Failure::failed(format!(
+            "there is no operation {index} yet; see the last with `raftctl watch --last 1`"
+        ))
+    })?;
+    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
+    logged_operation::print(operation, None, &mut output, &mut records)?;
+    output.flush()
+}

@@ -1,0 +1,379 @@
+//! `member`: lists and changes the members of the cluster.
+
+mod cluster;
+mod configuration;
+mod list;
+mod selector;
+
+use std::time::{Duration, Instant};
+
+use clap::{Args, Subcommand};
+use raftlog_client::{Client, Endpoint, Options};
+use raftlog_proto::v1::{self, MembershipChange, NodeStatus, membership_change::Change};
+
+use crate::{
+    common::{Common, node_address},
+    failure::{Failure, REFUSED},
+    flags::duration,
+    listening,
+    output::Output,
+    text,
+};
+use cluster::{leader_status, status_of};
+use configuration::{ChangeView, configuration_of};
+use selector::MemberSelector;
+
+/// Interval between requests to the leader while a new member catches up.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// After this time, a command reports that it waits for the new member.
+const REPORT_AFTER: Duration = Duration::from_secs(2);
+/// Time for a new node to listen, if it was started just before the command.
+const START_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum MemberCommand {
+    /// List all members and their progress, as the leader sees them
+    List {
+        /// Time limit for finding the leader
+        #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
+        timeout: Duration,
+    },
+    /// Add a node as a learner
+    ///
+    /// A learner receives the log but does not vote. Use `promote` to make it a voter.
+    Add {
+        /// Client address of the new node, which must run with an empty data directory
+        #[arg(value_name = "HOST:PORT", value_parser = node_address)]
+        node: Endpoint,
+        #[command(flatten)]
+        change: MemberChange,
+    },
+    /// Promote a learner to a voter
+    ///
+    /// Waits until the learner has caught up, unless --force is given.
+    Promote {
+        /// Node number, or member ID of 16 hex digits
+        #[arg(value_name = "MEMBER")]
+        member: MemberSelector,
+        #[command(flatten)]
+        change: MemberChange,
+    },
+    /// Remove a member
+    Remove {
+        /// Node number, or member ID of 16 hex digits
+        #[arg(value_name = "MEMBER")]
+        member: MemberSelector,
+        #[command(flatten)]
+        change: MemberChange,
+    },
+    /// Replace a voter with a new node
+    ///
+    /// Adds the new node as a learner, waits until it has caught up, and then exchanges the two in one step.
+    Replace {
+        /// Node number or member ID of the voter to replace
+        #[arg(value_name = "MEMBER")]
+        member: MemberSelector,
+        /// Client address of the new node [default: that of the replaced voter, for a node that lost its disk]
+        #[arg(value_name = "HOST:PORT", value_parser = node_address)]
+        with: Option<Endpoint>,
+        #[command(flatten)]
+        change: MemberChange,
+    },
+}
+
+impl MemberCommand {
+    pub(crate) fn timeout(&self) -> Duration {
+        match self {
+            Self::List { timeout } => *timeout,
+            Self::Add { change, .. }
+            | Self::Promote { change, .. }
+            | Self::Remove { change, .. }
+            | Self::Replace { change, .. } => change.timeout,
+        }
+    }
+}
+
+/// Flags of all commands that change the membership.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct MemberChange {
+    /// Change nothing, and print the members and the quorum before and after the change
+    #[arg(long)]
+    dry_run: bool,
+    /// Change the membership even if a promoted learner has not caught up, or no majority of the new voters answers
+    #[arg(long)]
+    force: bool,
+    /// Time limit
+    #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
+    timeout: Duration,
+}
+
+/// Runs a `member` command.
+pub(crate) async fn run(common: &Common, command: MemberCommand) -> Result<(), Failure> {
+    match command {
+        MemberCommand::List { timeout } => {
+            let status = leader_status(&client(common, timeout)?, timeout).await?;
+            list::print(common, &status)
+        }
+        MemberCommand::Add { node, change } => {
+            let update = MembershipUpdate::begin(common, change).await?;
+            let new = update.new_member(&node).await?;
+            update.apply(vec![Change::AddLearner(new)]).await
+        }
+        MemberCommand::Promote { member, change } => {
+            let mut update = MembershipUpdate::begin(common, change).await?;
+            let learner = member.find(update.members(), |member| !member.voter)?.clone();
+            if !learner.voter && !change.force && !change.dry_run {
+                // If it does not catch up in time, the leader refuses the promotion.
+                if let Some(status) = update.wait_until_caught_up(learner.member_id).await? {
+                    update.status = status;
+                }
+            }
+            update.apply(vec![Change::Promote(learner.member_id)]).await
+        }
+        MemberCommand::Remove { member, change } => {
+            let update = MembershipUpdate::begin(common, change).await?;
+            let id = member.find(update.members(), |_| true)?.member_id;
+            update.apply(vec![Change::Remove(id)]).await
+        }
+        MemberCommand::Replace { member, with, change } => {
+            let update = MembershipUpdate::begin(common, change).await?;
+            update.replace(&member, with).await
+        }
+    }
+}
+
+fn client(common: &Common, timeout: Duration) -> Result<Client, Failure> {
+    let options = Options {
+        timeout,
+        ..Options::default()
+    };
+    common.client(options)
+}
+
+/// Rejects a node that does not support the feature level of the cluster, as it could never follow the leader.
+fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(), Failure> {
+    // Versions without feature levels report 0, which stands for level 1.
+    let level = cluster.max(1);
+    let (min, max) = (node.feature_level_min.max(1), node.feature_level_max.max(1));
+    if (min..=max).contains(&level) {
+        return Ok(());
+    }
+    Err(Failure::Exit {
+        code: REFUSED,
+        message: format!(
+            "node {} at {address} supports feature level {}, and the cluster is at {level}: upgrade the node to a version that \
+             supports level {level}",
+            node.node,
+            text::levels(min, max)
+        ),
+    })
+}
+
+/// A command that changes the membership.
+struct MembershipUpdate<'a> {
+    common: &'a Common,
+    arguments: MemberChange,
+    client: Client,
+    /// Of the leader when the command started.
+    status: NodeStatus,
+    deadline: Instant,
+}
+
+impl<'a> MembershipUpdate<'a> {
+    async fn begin(common: &'a Common, arguments: MemberChange) -> Result<Self, Failure> {
+        let client = client(common, arguments.timeout)?;
+        let deadline = Instant::now() + arguments.timeout;
+        let status = leader_status(&client, arguments.timeout).await?;
+        Ok(Self {
+            common,
+            arguments,
+            client,
+            status,
+            deadline,
+        })
+    }
+
+    fn members(&self) -> &[v1::Member] {
+        self.status
+            .configuration
+            .as_ref()
+            .map_or(&[], |configuration| &configuration.members)
+    }
+
+    /// The member that a node would become; fails if it cannot join.
+    async fn new_member(&self, address: &Endpoint) -> Result<v1::Member, Failure> {
+        let nothing_changed = "nothing was changed; give the client address of a running node";
+        listening::wait_for(address, START_TIMEOUT).await;
+        let status = status_of(&self.client, address).await;
+        let status = status.map_err(|failure| failure.with_note(nothing_changed))?;
+        if status.cluster_id != 0 && status.cluster_id != self.status.cluster_id {
+            return Err(Failure::failed(format!(
+                "node {} at {address} belongs to another cluster, {:016x}: start it with an empty data directory",
+                status.node, status.cluster_id
+            )));
+        }
+        check_levels(self.status.feature_level, address, &status)?;
+        let is_predecessor = |member: &&v1::Member| {
+            !member.voter && member.node == status.node && member.member_id != status.member_id
+        };
+        if let Some(learner) = self.members().iter().find(is_predecessor) {
+            return Err(Failure::failed(format!(
+                "node {} at {address} has lost the data of learner {:016x}: run `raftctl member remove {:016x}` first",
+                status.node, learner.member_id, learner.member_id
+            )));
+        }
+        Ok(v1::Member {
+            member_id: status.member_id,
+            node: status.node,
+            peer_address: status.peer_address,
+            client_address: status.client_address,
+            voter: false,
+        })
+    }
+
+    /// Makes the changes in one step, and prints the configuration before and after.
+    async fn apply(self, changes: Vec<Change>) -> Result<(), Failure> {
+        let before = configuration_of(&self.status);
+        let MemberChange { force, dry_run, .. } = self.arguments;
+        let after = self.request(before.version, changes, force, dry_run).await?;
+        self.print(&before, &after)
+    }
+
+    async fn request(
+        &self,
+        expected_version: u64,
+        changes: Vec<Change>,
+        force: bool,
+        dry_run: bool,
+    ) -> Result<v1::Configuration, Failure> {
+        let wrapped = changes
+            .into_iter()
+            .map(|change| MembershipChange { change: Some(change) });
+        let request = v1::ChangeMembershipRequest {
+            expected_version,
+            changes: wrapped.collect(),
+            force,
+            dry_run,
+        };
+        Ok(self.client.change_membership(request).await?)
+    }
+
+    fn print(&self, before: &v1::Configuration, after: &v1::Configuration) -> Result<(), Failure> {
+        let change = ChangeView::new(before, after, self.arguments.dry_run);
+        Output::stdout().result(
+            self.common.output,
+            &change,
+            || change.text(),
+            || change.after.version.to_string(),
+        )
+    }
+
+    /// Adds the new member as a learner, waits until it has caught up, and exchanges it for the old member in one
+    /// step.
+    async fn replace(self, member: &MemberSelector, with: Option<Endpoint>) -> Result<(), Failure> {
+        let before = configuration_of(&self.status);
+        let old = member.find(self.members(), |member| member.voter)?.clone();
+        let address = match with {
+            Some(endpoint) => endpoint,
+            None => Endpoint::parse(&old.client_address).map_err(Failure::failed)?,
+        };
+        let new = self.new_member(&address).await?;
+        if new.member_id == old.member_id {
+            return Err(Failure::failed(format!(
+                "node {} at {address} is still member {:016x}: start it with an empty data directory, or give the address of the \
+                 node that replaces it",
+                old.node, old.member_id
+            )));
+        }
+        let is_voter = |member: &&v1::Member| member.voter && member.member_id == new.member_id;
+        if let Some(voter) = self.members().iter().find(is_voter) {
+            return Err(Failure::failed(format!(
+                "node {} at {address} is already a voter: give the address of a new node, or only remove node {}",
+                voter.node, old.node
+            )));
+        }
+        let (new_id, old_id) = (new.member_id, old.member_id);
+        let add = Change::AddLearner(new);
+        let exchange = vec![Change::Promote(new_id), Change::Remove(old_id)];
+        // The leader checks all steps before it makes the first. Forced, as the new member cannot have caught up yet.
+        let all = std::iter::once(add.clone()).chain(exchange.clone()).collect();
+        let after = self.request(before.version, all, true, true).await?;
+        if self.arguments.dry_run {
+            return self.print(&before, &after);
+        }
+        let force = self.arguments.force;
+        let added = self.request(before.version, vec![add], force, false).await?;
+        if !force && self.wait_until_caught_up(new_id).await?.is_none() {
+            return Err(Failure::failed(format!(
+                "member {new_id:016x} was added as a learner but did not catch up in time: see `raftctl member list`, then run this \
+                 command again, or undo it with `raftctl member remove {new_id:016x}`"
+            )));
+        }
+        let after = self.request(added.version, exchange, force, false).await?;
+        self.print(&before, &after)
+    }
+
+    /// Returns the status of the leader once the member has caught up, or `None` at the time limit.
+    async fn wait_until_caught_up(&self, id: u64) -> Result<Option<NodeStatus>, Failure> {
+        let report_at = Instant::now() + REPORT_AFTER;
+        let mut is_reported = false;
+        loop {
+            let remaining = self.deadline.saturating_duration_since(Instant::now());
+            if remaining.is_zero() {
+                return Ok(None);
+            }
+            let status = leader_status(&self.client, remaining).await?;
+            let progress = status.progress.iter().find(|progress| progress.member_id == id);
+            if progress.is_some_and(|progress| progress.caught_up) {
+                return Ok(Some(status));
+            }
+            if !is_reported && Instant::now() >= report_at {
+                let seconds = remaining.as_secs();
+                eprintln!("raftctl: waiting up to {seconds} s until member {id:016x} has caught up");
+                is_reported = true;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn node_without_the_feature_level_of_the_cluster_is_rejected() {
+        let address = Endpoint::parse("127.0.0.1:5006").unwrap();
+        let node = |min, max| NodeStatus {
+            node: 6,
+            feature_level_min: min,
+            feature_level_max: max,
+            ..NodeStatus::default()
+        };
+        for (cluster, min, max, accepted) in [
+            (0, 0, 0, true),
+            (1, 0, 0, true),
+            (1, 1, 2, true),
+            (2, 1, 2, true),
+            (2, 0, 0, false),
+            (2, 1, 1, false),
+            (1, 2, 3, false),
+        ] {
+            let checked = check_levels(cluster, &address, &node(min, max));
+            assert_eq!(
+                checked.is_ok(),
+                accepted,
+                "{min} to {max} in a cluster at {cluster}"
+            );
+        }
+        let Err(Failure::Exit { code, message }) = check_levels(2, &address, &node(1, 1)) else {
+            panic!("the node was accepted")
+        };
+        assert_eq!(code, REFUSED);
+        assert_eq!(
+            message,
+            "node 6 at 127.0.0.1:5006 supports feature level 1, and the cluster is at 2: upgrade the node to a version that \
+             supports level 2"
+        );
+    }
+}

@@ -1,0 +1,169 @@
+//! The list of commands. Each has a module with its options and its function, and imports no other command: what several of them need
+//! is in a module outside this directory.
+
+pub(crate) mod archive;
+pub(crate) mod bench;
+pub(crate) mod cert;
+pub(crate) mod client;
+pub(crate) mod completions;
+pub(crate) mod context;
+pub(crate) mod demo;
+pub(crate) mod explain;
+pub(crate) mod get;
+pub(crate) mod health;
+pub(crate) mod leader;
+pub(crate) mod member;
+pub(crate) mod query;
+pub(crate) mod snapshot;
+pub(crate) mod status;
+pub(crate) mod submit;
+pub(crate) mod ui;
+pub(crate) mod verify;
+pub(crate) mod version;
+pub(crate) mod watch;
+
+use clap::{Parser, Subcommand};
+use clap_complete::Shell;
+
+use crate::flags::CommonFlags;
+
+/// Command line client for clusters of the Raft Log Replicator.
+///
+/// Exit codes: 0 success; 1 failed, unhealthy, or replicas differ; 2 invalid usage; 3 refused with nothing appended, or no
+/// leader within the timeout; 4 outcome unknown.
+#[derive(Debug, Parser)]
+#[command(name = "raftctl", version = raftlog_version::WITH_COMMIT, max_term_width = 110)]
+pub(crate) struct Arguments {
+    #[command(flatten)]
+    pub(crate) common: CommonFlags,
+    #[command(subcommand)]
+    pub(crate) command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum Command {
+    /// Run a cluster on this machine
+    ///
+    /// Starts the nodes, a replicator for each, and a test client as separate processes, and prints their log lines.
+    Demo(demo::DemoArgs),
+    /// Run the test client, which submits operation-1, operation-2, ...
+    ///
+    /// Sends each operation to the next endpoint in turn. After a restart it continues with the next number of its session.
+    Client(client::ClientArgs),
+    /// Submit operations and wait until they are committed
+    ///
+    /// Each operation is appended exactly once, even if it is retried. An operation has 1 byte to 1 MiB.
+    Submit(submit::SubmitArgs),
+    /// Send a query to the executor of a replicator
+    ///
+    /// The answer reflects every operation that was acknowledged before the query, unless --stale is given.
+    Query(query::QueryArgs),
+    /// Show the status of each node
+    Status(status::StatusArgs),
+    /// Explain what is wrong with the cluster, and what to do
+    ///
+    /// Says why there is no leader, why a write waits or why a node is not ready, from the status of all members that answer. With
+    /// INDEX, also says where that operation is. Exits with 0 if nothing is wrong, otherwise with 1.
+    Explain(explain::ExplainArgs),
+    /// Serve a web page that shows the cluster
+    ///
+    /// The page is read-only, and without --listen only this machine can open it. It shows the leader, the log of each member, the latest
+    /// operations, and what is wrong and why.
+    Ui(ui::UiArgs),
+    /// Check the health of the cluster
+    ///
+    /// The cluster is healthy if all members are ready and follow the same leader. The endpoints name the members. Exits with 0 if
+    /// it is healthy, otherwise with 1.
+    Health(health::HealthArgs),
+    /// Print committed operations
+    ///
+    /// Reads them from a replicator, up to the last operation that is committed, and with --follow also later
+    /// operations. Replicators drop old operations: by default, each keeps up to a quarter of its volume, at most 4 GiB;
+    /// its --retain flags change that.
+    Watch(watch::WatchArgs),
+    /// Print the committed operation with an index
+    Get(get::GetArgs),
+    /// Check that all replicas hold the same operations and state machines agree
+    ///
+    /// Exits with 0 if all nodes and replicators agree. Exits with 1 if a replica differs, and prints the first operation
+    /// that does, or if a replica cannot be compared. The results of state machines are compared as far as they are known.
+    Verify(verify::VerifyArgs),
+    /// Manage leadership
+    #[command(subcommand)]
+    Leader(leader::LeaderCommand),
+    /// List and change the members of the cluster
+    #[command(subcommand)]
+    Member(member::MemberCommand),
+    /// Save, inspect and restore backups of the cluster
+    #[command(subcommand)]
+    Snapshot(snapshot::SnapshotCommand),
+    /// Copy committed operations to an archive, and restore clusters from it
+    ///
+    /// Runs until it is stopped. Everyone who can read the archive can read all operations.
+    Archive(archive::ArchiveArgs),
+    /// Measure throughput and latency
+    ///
+    /// Also prints the floor: the lowest latency that this machine allows, which is the sum of two gRPC round trips and of
+    /// the disk syncs of a majority of five nodes.
+    Bench(bench::BenchArgs),
+    /// Save the addresses of clusters under names
+    ///
+    /// The cluster in use is the default of all commands. `RAFTCTL_ENDPOINTS` and --endpoints take precedence over it.
+    #[command(subcommand)]
+    Context(context::ContextCommand),
+    /// Create certificates for a cluster that is run by hand
+    ///
+    /// The CA `peer-ca` signs the certificates of members and servers, and `client-ca` those of clients. On Kubernetes, the operator
+    /// creates the certificates of members and servers.
+    #[command(subcommand)]
+    Cert(cert::CertCommand),
+    /// Print a shell completion script
+    Completions {
+        /// Shell to complete for
+        shell: Shell,
+    },
+    /// Print the version of raftctl; `status` shows those of the nodes
+    Version,
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory as _;
+    use raftlog_client::Endpoint;
+
+    use super::*;
+    use crate::output::Format;
+
+    fn parse(arguments: &[&str]) -> Result<Arguments, clap::Error> {
+        Arguments::try_parse_from(std::iter::once(&"raftctl").chain(arguments))
+    }
+
+    #[test]
+    fn definition_of_the_command_line_is_valid() {
+        Arguments::command().debug_assert();
+    }
+
+    #[test]
+    fn common_flags_are_accepted_before_and_after_the_command() {
+        for arguments in [
+            ["--endpoints", "a:1..2", "-o", "json", "status"],
+            ["status", "-o", "json", "--endpoints", "a:1..2"],
+        ] {
+            let parsed = parse(&arguments).unwrap();
+            assert_eq!(parsed.common.output, Format::Json);
+            let endpoints = parsed.common.endpoints.unwrap();
+            let endpoints: Vec<&str> = endpoints.iter().map(Endpoint::as_str).collect();
+            assert_eq!(endpoints, ["a:1", "a:2"]);
+        }
+    }
+
+    #[test]
+    fn replicators_have_their_own_default_port() {
+        let replicators = parse(&["--replicators", "a", "status"])
+            .unwrap()
+            .common
+            .replicators
+            .unwrap();
+        assert_eq!(replicators.first().map(Endpoint::as_str), Some("a:6001"));
+    }
+}

@@ -1,0 +1,91 @@
+//! `query`: queries the executor.
+
+use std::{ffi::OsString, os::unix::ffi::OsStrExt as _, time::Duration};
+
+use bytes::Bytes;
+use clap::Args;
+use raftlog_client::{Options, QueryAnswer};
+use serde::Serialize;
+
+use crate::{
+    common::Common,
+    failure::Failure,
+    flags::duration,
+    output::{Output, Records},
+    text,
+};
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct QueryArgs {
+    /// Query for the executor; the executor `log` answers "last" and operation indexes with an operation
+    #[arg(value_name = "QUERY")]
+    query: OsString,
+    /// Answer from the state of any replicator, which may lag behind the leader
+    #[arg(long)]
+    stale: bool,
+    /// Time limit, including retries
+    #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
+    pub(crate) timeout: Duration,
+}
+
+/// An answer. A result that is not UTF-8 is printed in hex, so that no byte is lost.
+#[derive(Serialize)]
+struct AnswerView {
+    index: u64,
+    term: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    result_hex: Option<String>,
+}
+
+/// Prints the answer, and the last operation that was executed before it.
+pub(crate) async fn run(common: &Common, arguments: &QueryArgs) -> Result<(), Failure> {
+    let options = Options {
+        timeout: arguments.timeout,
+        ..Options::default()
+    };
+    let client = common.client(options)?;
+    let query = Bytes::copy_from_slice(arguments.query.as_bytes());
+    let answer = client.query(query, arguments.stale).await?;
+    let cells = [
+        ("INDEX", 8, answer.index.to_string()),
+        ("TERM", 6, answer.term.to_string()),
+        ("RESULT", 0, text::printable(&answer.result)),
+    ];
+    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
+    records.record(&mut output, &view(&answer), &cells, &answer.result)?;
+    output.flush()
+}
+
+fn view(answer: &QueryAnswer) -> AnswerView {
+    let utf8 = std::str::from_utf8(&answer.result).ok();
+    let hex = || hex::encode(&answer.result);
+    AnswerView {
+        index: answer.index,
+        term: answer.term,
+        result: utf8.map(str::to_owned),
+        result_hex: utf8.is_none().then(hex),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn json_contains_every_byte_of_the_result() {
+        for (result, expected) in [
+            (&b"a\nb"[..], r#"{"index":7,"term":2,"result":"a\nb"}"#),
+            (b"", r#"{"index":7,"term":2,"result":""}"#),
+            (b"\xff\x00", r#"{"index":7,"term":2,"result_hex":"ff00"}"#),
+        ] {
+            let answer = QueryAnswer {
+                result: Bytes::copy_from_slice(result),
+                index: 7,
+                term: 2,
+            };
+            assert_eq!(serde_json::to_string(&view(&answer)).unwrap(), expected);
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! `snapshot`: saves, inspects and restores backups of the cluster.
+
+mod inspect;
+mod restore;
+mod save;
+mod standard_output;
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::Subcommand;
+use indicatif::{ProgressBar, ProgressStyle};
+use raftlog_core::SavedSnapshot;
+
+use crate::{common::Common, failure::Failure, flags::duration};
+
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum SnapshotCommand {
+    /// Save a snapshot of the cluster to a file
+    ///
+    /// A node takes a snapshot after all operations that it has executed, which is then downloaded and checked. The file contains
+    /// the state of the executor, not the operations. The executors log, http and exec have no state: then only the last index,
+    /// members and sessions are saved. To copy operations, use `raftctl archive`.
+    Save {
+        /// Target file, replaced only after a complete download; `-` writes to standard output, and is complete if the exit code is 0
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+        /// Time limit for taking the snapshot, and for each pause of the download
+        #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = duration)]
+        timeout: Duration,
+    },
+    /// Check a snapshot file and describe its content
+    Inspect {
+        /// Saved snapshot, or a snapshot file in the data directory of a node
+        #[arg(value_name = "FILE")]
+        file: PathBuf,
+    },
+    /// Create the data directory of a new cluster from a snapshot
+    ///
+    /// The last resort after the loss of all nodes: the directory belongs to the only voter of a new cluster, and all operations
+    /// after the snapshot are lost. The command describes the loss and asks for confirmation.
+    Restore(restore::RestoreArgs),
+}
+
+/// Runs a `snapshot` command.
+pub(crate) async fn run(common: &Common, command: SnapshotCommand) -> Result<(), Failure> {
+    match command {
+        SnapshotCommand::Save { file, timeout } => {
+            save::save(common, &file, timeout).await?;
+            if save::is_standard_output(&file) {
+                return Ok(());
+            }
+            inspect::print(common, &file, &open(&file)?)
+        }
+        SnapshotCommand::Inspect { file } => inspect::print(common, &file, &open(&file)?),
+        SnapshotCommand::Restore(arguments) => restore::restore(common, &arguments),
+    }
+}
+
+/// Reads and checks a whole snapshot file.
+fn open(file: &Path) -> Result<SavedSnapshot, Failure> {
+    let length = file.metadata().map_or(0, |metadata| metadata.len());
+    let bar = progress_bar("checking", length);
+    let opened = SavedSnapshot::open(file, &mut |bytes| bar.set_position(bytes));
+    bar.finish_and_clear();
+    opened.map_err(Failure::failed)
+}
+
+/// Shown on stderr if that is a terminal.
+fn progress_bar(message: &'static str, bytes: u64) -> ProgressBar {
+    let bar = ProgressBar::new(bytes).with_message(message);
+    match ProgressStyle::with_template("{msg} {bar:40} {bytes} of {total_bytes}, {bytes_per_sec}, {eta}") {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}

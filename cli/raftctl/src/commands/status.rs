@@ -1,0 +1,293 @@
+//! `status`: prints the status of each node.
+
+use std::time::Duration;
+
+use clap::Args;
+use indicatif::BinaryBytes;
+use raftlog_client::{Endpoint, Options};
+use serde::Serialize;
+
+use crate::{
+    cluster_status::{self, NodeView, View},
+    common::Common,
+    executor_status::ExecutorView,
+    failure::Failure,
+    flags::duration,
+    output::{Output, fitting_table, table, terminal_width},
+    text,
+};
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct StatusArgs {
+    /// Time limit for the answer of each node
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration)]
+    timeout: Duration,
+}
+
+#[derive(Serialize)]
+struct Status {
+    nodes: Vec<NodeView>,
+}
+
+/// Prints the status of each node. Fails only if no node answers.
+pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), Failure> {
+    let client = common.client(Options::default())?;
+    let nodes = cluster_status::fetch(&client, arguments.timeout, common.origin).await;
+    let has_answer = nodes.iter().any(|node| node.status.is_some());
+    let status = Status { nodes };
+    Output::stdout().result(
+        common.output,
+        &status,
+        || match terminal_width() {
+            Some(width) => render_for_terminal(&status.nodes, width),
+            None => render(&status.nodes),
+        },
+        || raw(&status.nodes),
+    )?;
+    if has_answer {
+        Ok(())
+    } else {
+        let endpoints: Vec<&str> = common.endpoints.iter().map(Endpoint::as_str).collect();
+        Err(Failure::failed(format!(
+            "no node answered at {}: check --endpoints and that the nodes are running, or start a cluster on this machine with \
+             `raftctl demo`",
+            endpoints.join(", ")
+        )))
+    }
+}
+
+/// The columns for a terminal. Those that may be left out follow in [`EXPENDABLE`].
+const TERMINAL_TITLES: [&str; 17] = [
+    "NODE",
+    "ENDPOINT",
+    "ROLE",
+    "TERM",
+    "LEADER",
+    "FIRST",
+    "COMMIT",
+    "LAST",
+    "PERSISTED",
+    "EXECUTED",
+    "SNAPSHOTS",
+    "DISK",
+    "TLS",
+    "LEVEL",
+    "SUPPORTS",
+    "VERSION",
+    "READY",
+];
+
+const EXPENDABLE: [&str; 9] = [
+    "SUPPORTS",
+    "TLS",
+    "LEVEL",
+    "PERSISTED",
+    "LAST",
+    "LEADER",
+    "SNAPSHOTS",
+    "TERM",
+    "ENDPOINT",
+];
+
+/// Renders a table that fits the terminal. Reasons follow below it, for nodes that are not ready or have a remark.
+fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
+    let (mut rows, mut notes) = (Vec::new(), Vec::new());
+    for node in nodes {
+        let Some(view) = &node.status else {
+            let error = node.error();
+            notes.push(format!("{}: {error}", node.endpoint));
+            let mut row = vec!["-".to_owned(); TERMINAL_TITLES.len()];
+            row.splice(
+                0..3,
+                [
+                    number(node.unreachable_node.map(u64::from)),
+                    node.endpoint.clone(),
+                    "unreachable".to_owned(),
+                ],
+            );
+            rows.push(row);
+            continue;
+        };
+        let remark = remark(view);
+        // The reason names these problems.
+        let is_reported = !view.ready || view.log_full || view.snapshot_failure.is_some();
+        if is_reported || !remark.is_empty() {
+            notes.push(format!("node {}: {}{remark}", view.node, view.reason));
+        }
+        if !view.security_problem.is_empty() {
+            notes.push(format!("node {}: {}", view.node, view.security_problem));
+        }
+        rows.push(vec![
+            view.node.to_string(),
+            node.endpoint.clone(),
+            view.role.to_owned(),
+            view.term.to_string(),
+            number(view.leader.map(u64::from)),
+            view.first_index.to_string(),
+            view.commit_index.to_string(),
+            view.last_index.to_string(),
+            view.persisted_index.to_string(),
+            number(view.executed_index),
+            BinaryBytes(view.snapshot_bytes).to_string(),
+            disk_use(view),
+            tls(view),
+            number(Some(view.feature_level.into()).filter(|&level| level > 0)),
+            text::levels(view.feature_level_min, view.feature_level_max),
+            text::version(&view.version, &view.git_commit),
+            yes_or_no(view.ready),
+        ]);
+    }
+    let table = fitting_table(width, &TERMINAL_TITLES, &rows, &EXPENDABLE);
+    std::iter::once(table).chain(notes).collect::<Vec<_>>().join("\n")
+}
+
+/// Renders the table for programs, whose columns never change.
+fn render(nodes: &[NodeView]) -> String {
+    let rows = nodes.iter().map(|node| {
+        node.status
+            .as_ref()
+            .map_or_else(|| unreachable_row(node), |view| row(node, view))
+    });
+    let titles = [
+        "NODE",
+        "ENDPOINT",
+        "ROLE",
+        "TERM",
+        "LEADER",
+        "COMMIT",
+        "LAST",
+        "PERSISTED",
+        "EXECUTED",
+        "LEVEL",
+        "SUPPORTS",
+        "READY",
+        "REASON",
+    ];
+    table(&titles, rows.collect())
+}
+
+fn row(node: &NodeView, view: &View) -> Vec<String> {
+    vec![
+        view.node.to_string(),
+        node.endpoint.clone(),
+        view.role.to_owned(),
+        view.term.to_string(),
+        number(view.leader.map(u64::from)),
+        view.commit_index.to_string(),
+        view.last_index.to_string(),
+        view.persisted_index.to_string(),
+        number(view.executed_index),
+        number(Some(view.feature_level.into()).filter(|&level| level > 0)),
+        text::levels(view.feature_level_min, view.feature_level_max),
+        yes_or_no(view.ready),
+        format!("{}{}", view.reason, remark(view)),
+    ]
+}
+
+fn remark(view: &View) -> String {
+    view.executor
+        .as_ref()
+        .map(ExecutorView::remark)
+        .unwrap_or_default()
+}
+
+/// The use of TLS between members and for clients.
+fn tls(view: &View) -> String {
+    if view.tls_peers == view.tls_clients {
+        view.tls_peers.clone()
+    } else {
+        format!("{}/{}", view.tls_peers, view.tls_clients)
+    }
+}
+
+/// The used part of the volume with the node's data.
+fn disk_use(view: &View) -> String {
+    let used = view.disk_bytes.saturating_sub(view.disk_free_bytes);
+    let percent = u128::from(used) * 100;
+    match percent.checked_div(view.disk_bytes.into()) {
+        Some(percent) => format!("{percent}%"),
+        None => "-".to_owned(),
+    }
+}
+
+fn number(number: Option<u64>) -> String {
+    number.map_or_else(|| "-".to_owned(), |number| number.to_string())
+}
+
+fn yes_or_no(is_ready: bool) -> String {
+    if is_ready { "yes" } else { "no" }.to_owned()
+}
+
+fn unreachable_row(node: &NodeView) -> Vec<String> {
+    let error = node.error();
+    let member = number(node.unreachable_node.map(u64::from));
+    [
+        &member,
+        &node.endpoint,
+        "unreachable",
+        "-",
+        "-",
+        "-",
+        "-",
+        "-",
+        "-",
+        "-",
+        "-",
+        "no",
+        error,
+    ]
+    .map(str::to_owned)
+    .to_vec()
+}
+
+/// The number and role of each node that answered.
+fn raw(nodes: &[NodeView]) -> String {
+    let lines: Vec<String> = nodes
+        .iter()
+        .filter_map(|node| node.status.as_ref())
+        .map(|view| format!("{} {}", view.node, view.role))
+        .collect();
+    lines.join("\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster_status::tests::{healthy, unreachable};
+
+    #[test]
+    fn table_lists_all_endpoints() {
+        let nodes = [healthy(1), healthy(2), unreachable(3)];
+        let expected = "\
+NODE  ENDPOINT        ROLE         TERM  LEADER  COMMIT  LAST  PERSISTED  EXECUTED  LEVEL  SUPPORTS  READY  REASON
+1     127.0.0.1:5001  leader       3     1       10      10    10         9         1      1-2       yes    follows node 1
+2     127.0.0.1:5002  follower     3     1       10      10    10         9         1      1-2       yes    follows node 1
+-     127.0.0.1:5003  unreachable  -     -       -       -     -          -         -      -         no     cannot connect: Connection refused (os error 111)";
+        assert_eq!(render(&nodes), expected);
+        assert_eq!(raw(&nodes), "1 leader\n2 follower");
+    }
+
+    #[test]
+    fn table_fits_a_terminal() {
+        let nodes = [healthy(1), healthy(2), unreachable(3)];
+        let expected = "\
+NODE  ROLE         FIRST  COMMIT  EXECUTED  DISK  VERSION  READY
+1     leader       1      10      9         25%   0.1.0    yes
+2     follower     1      10      9         25%   0.1.0    yes
+-     unreachable  -      -       -         -     -        -
+(a wider terminal shows more, and -o yaml shows everything)
+127.0.0.1:5003: cannot connect: Connection refused (os error 111)";
+        assert_eq!(render_for_terminal(&nodes, 64), expected);
+        let (healthy, _) = nodes.split_at(2);
+        for line in render_for_terminal(healthy, 80).lines() {
+            assert!(line.chars().count() <= 80, "{line}");
+        }
+        assert!(render_for_terminal(healthy, 200).contains("SNAPSHOTS"));
+        let mut full = healthy.to_vec();
+        if let Some(view) = &mut full[0].status {
+            (view.log_full, view.reason) = (true, "ready: its log is full".to_owned());
+        }
+        let shown = render_for_terminal(&full, 80);
+        assert!(shown.ends_with("\nnode 1: ready: its log is full"), "{shown}");
+    }
+}

@@ -1,0 +1,402 @@
+//! `verify`: checks that all replicators and nodes hold the same operations, and that state machines gave the same results.
+
+mod compare;
+mod report;
+mod results;
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use raftlog_client::{Client, Endpoint, OperationLog, Options, ResultComparison};
+use raftlog_proto::v1::{GetLogStatusResponse, GetResultHashesResponse, NodeStatus};
+
+use crate::{
+    cluster_status,
+    common::Common,
+    failure::Failure,
+    flags::duration,
+    output::Output,
+    replicators::{self, Replicators},
+    text,
+};
+use compare::{Difference, Hashes, HeldRange, Outcome, Replica, compare, has_hash};
+use report::{At, DifferenceView, NodeView, ReplicatorView, Report, Side};
+use results::Results;
+
+/// How long the replicators may take to receive the operations that the nodes have committed.
+const LAG_MAX: Duration = Duration::from_secs(2);
+/// Interval between status requests while they do.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between requests for results, which are larger, while the replicators execute operations.
+const RESULTS_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct VerifyArgs {
+    /// Time limit for the answer of each node and replicator
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
+    timeout: Duration,
+}
+
+/// Compares all replicas and prints a report. Fails unless all of them answered and agree.
+pub(crate) async fn run(common: &Common, arguments: &VerifyArgs) -> Result<(), Failure> {
+    let bar = progress_bar();
+    let report = verify(common, arguments.timeout, &bar).await;
+    bar.finish_and_clear();
+    let report = report?;
+    Output::stdout().result(
+        common.output,
+        &report,
+        || report.render(),
+        || report.equal_up_to.to_string(),
+    )?;
+    match report.problem() {
+        None => Ok(()),
+        Some(problem) => Err(Failure::failed(problem)),
+    }
+}
+
+fn progress_bar() -> ProgressBar {
+    let bar = ProgressBar::new_spinner();
+    bar.enable_steady_tick(Duration::from_millis(100));
+    match ProgressStyle::with_template("{spinner} {msg}, {elapsed}") {
+        Ok(style) => bar.with_style(style),
+        Err(_) => bar,
+    }
+}
+
+async fn verify(common: &Common, timeout: Duration, bar: &ProgressBar) -> Result<Report, Failure> {
+    bar.set_message("requesting the status of nodes and replicators");
+    let options = Options {
+        timeout,
+        ..Options::default()
+    };
+    let Replicators {
+        endpoints: replicators,
+        missing,
+    } = replicators::find(common, timeout).await?;
+    // A majority counts all of them.
+    let members = replicators.len() + missing.len();
+    let client = common.client_of(nodes(common, options, timeout).await?, options)?;
+    let nodes = fetch_node_statuses(&client, timeout).await;
+    let committed = nodes.values().flatten().map(|status| status.commit_index).max();
+    let mut lookup = Lookup {
+        replicators: &replicators,
+        log: common.log_of(replicators.clone(), options)?,
+        timeout,
+        bar,
+    };
+    let statuses = lookup.statuses(committed.unwrap_or(0)).await;
+    let node_clusters = client.endpoints().into_iter().zip(nodes.values());
+    let node_clusters = node_clusters.filter_map(|(endpoint, status)| {
+        Some((format!("node at {endpoint}"), status.as_ref().ok()?.cluster_id))
+    });
+    let replicator_clusters = replicators.iter().zip(statuses.values());
+    let replicator_clusters = replicator_clusters.filter_map(|(endpoint, status)| {
+        Some((
+            format!("replicator at {endpoint}"),
+            status.as_ref().ok()?.cluster_id,
+        ))
+    });
+    check_clusters(node_clusters.chain(replicator_clusters))?;
+    let mut held = BTreeMap::new();
+    for (&replica, status) in &statuses {
+        if let Ok(status) = status {
+            held.insert(
+                replica,
+                HeldRange {
+                    first: status.first_index,
+                    commit: status.commit_index,
+                    hash: status.commit_hash,
+                },
+            );
+        }
+    }
+    let outcome = compare(&held, members, &mut lookup).await;
+    let nodes = compare_nodes(&client.endpoints(), &nodes, &held, &outcome, &mut lookup).await;
+    let mut differences = Vec::new();
+    for difference in &outcome.differences {
+        differences.push(view(difference, &held, &statuses, &mut lookup).await);
+    }
+    // After different operations, results differ as well.
+    held.retain(|replica, _| outcome.agree.contains(replica));
+    let results = lookup.results(&held).await;
+    let clusters = results.iter().map(|results| results.cluster_id);
+    let cluster = clusters.max().unwrap_or(0);
+    let results = ResultComparison::new(cluster, members, &results);
+    let views = replicators.iter().zip(0..).map(|(endpoint, replica)| {
+        let status = statuses.get(&replica);
+        let answered = status.and_then(|status| status.as_ref().ok());
+        let unreachable = status.and_then(|status| status.as_ref().err());
+        ReplicatorView {
+            endpoint: endpoint.to_string(),
+            node: answered.map_or(0, |status| status.node),
+            first_index: answered.map_or(0, |status| status.first_index),
+            commit_index: answered.map_or(0, |status| status.commit_index),
+            agrees: outcome.agree.contains(&replica),
+            problem: unreachable.or(outcome.excluded.get(&replica)).cloned(),
+        }
+    });
+    let missing = missing.into_iter().map(|problem| ReplicatorView {
+        problem: Some(problem),
+        ..ReplicatorView::default()
+    });
+    Ok(Report::new(
+        views.chain(missing).collect(),
+        nodes,
+        differences,
+        Results(results),
+    ))
+}
+
+/// The addresses of all nodes to compare. Where the replicators are given too, members that only other members name may be out of reach
+/// from here, and count only if they answer.
+async fn nodes(common: &Common, options: Options, timeout: Duration) -> Result<Vec<Endpoint>, Failure> {
+    let client = common.client(options)?;
+    let nodes = cluster_status::fetch_distinct(&client, timeout, common.origin).await;
+    let is_compared =
+        |node: &&cluster_status::NodeView| node.unreachable_member.is_none() || common.replicators.is_none();
+    let endpoints = nodes
+        .iter()
+        .filter(is_compared)
+        .map(|node| Endpoint::parse(&node.endpoint));
+    endpoints.collect::<Result<_, _>>().map_err(Failure::failed)
+}
+
+/// Fails if the replicas, each with its cluster ID or 0, belong to different clusters. Their logs differ although each is intact.
+fn check_clusters(replicas: impl Iterator<Item = (String, u64)>) -> Result<(), Failure> {
+    let mut members = replicas.filter(|(_, cluster)| *cluster != 0);
+    let Some((first, expected)) = members.next() else {
+        return Ok(());
+    };
+    match members.find(|(_, cluster)| *cluster != expected) {
+        None => Ok(()),
+        Some((other, cluster)) => Err(Failure::failed(format!(
+            "nothing was compared: the {first} belongs to cluster {}, and the {other} to cluster {}; give --endpoints and --replicators \
+             of the same cluster",
+            text::id(expected),
+            text::id(cluster)
+        ))),
+    }
+}
+
+type Statuses<T> = BTreeMap<usize, Result<T, String>>;
+
+async fn fetch_node_statuses(client: &Client, timeout: Duration) -> Statuses<NodeStatus> {
+    let requests = client.endpoints().into_iter().map(|endpoint| {
+        let client = client.clone();
+        tokio::spawn(async move { client.status_of(&endpoint, timeout).await })
+    });
+    join_all(requests.collect()).await
+}
+
+/// Waits for all responses and returns them by the position of their request.
+async fn join_all<T>(
+    requests: Vec<tokio::task::JoinHandle<Result<T, raftlog_client::Error>>>,
+) -> Statuses<T> {
+    let mut answers = BTreeMap::new();
+    for (number, task) in requests.into_iter().enumerate() {
+        let answer = match task.await {
+            Ok(answer) => answer.map_err(|error| error.to_string()),
+            Err(panicked) => std::panic::resume_unwind(panicked.into_panic()),
+        };
+        answers.insert(number, answer);
+    }
+    answers
+}
+
+/// Sends requests to the replicators.
+struct Lookup<'a> {
+    replicators: &'a [Endpoint],
+    log: OperationLog,
+    timeout: Duration,
+    bar: &'a ProgressBar,
+}
+
+impl Lookup<'_> {
+    /// Returns the status of all replicators once any of them holds the operations up to `committed`, or after [`LAG_MAX`].
+    async fn statuses(&self, committed: u64) -> Statuses<GetLogStatusResponse> {
+        let deadline = Instant::now() + LAG_MAX;
+        loop {
+            let requests = self.replicators.iter().cloned().map(|endpoint| {
+                let (log, timeout) = (self.log.clone(), self.timeout);
+                tokio::spawn(async move { log.status_of(&endpoint, timeout).await })
+            });
+            let statuses = join_all(requests.collect()).await;
+            let held = statuses
+                .values()
+                .flatten()
+                .map(|status| status.commit_index)
+                .max();
+            if held.is_none_or(|held| held >= committed) || Instant::now() > deadline {
+                return statuses;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns the hashes of the results of these replicators, once they have executed the operations that they hold, or after
+    /// [`LAG_MAX`]. Those that do not answer, or cannot, are left out: their results are unknown.
+    async fn results(&self, held: &BTreeMap<Replica, HeldRange>) -> Vec<GetResultHashesResponse> {
+        self.bar.set_message("comparing results");
+        let deadline = Instant::now() + LAG_MAX;
+        loop {
+            let replicas = held
+                .iter()
+                .filter_map(|(&replica, held)| Some((self.replicators.get(replica)?.clone(), held.commit)));
+            let (endpoints, commits): (Vec<_>, Vec<_>) = replicas.unzip();
+            let requests = endpoints.into_iter().map(|endpoint| {
+                let (log, timeout) = (self.log.clone(), self.timeout);
+                tokio::spawn(async move { log.result_hashes_of(&endpoint, 0, timeout).await })
+            });
+            let answers = join_all(requests.collect()).await.into_values().zip(commits);
+            let answers = answers.filter_map(|(answer, commit)| Some((answer.ok()??, commit)));
+            let answers: Vec<_> = answers.collect();
+            let is_behind = |(results, commit): &(GetResultHashesResponse, u64)| {
+                !results.results.is_empty() && results.executed_index < *commit
+            };
+            if !answers.iter().any(is_behind) || Instant::now() > deadline {
+                return answers.into_iter().map(|(results, _)| results).collect();
+            }
+            tokio::time::sleep(RESULTS_INTERVAL).await;
+        }
+    }
+
+    async fn operation(&self, replica: Replica, index: u64) -> Result<At, String> {
+        let endpoint = self.replicators.get(replica).ok_or("no such replicator")?;
+        self.bar.set_message(format!("comparing index {index}"));
+        let operation = self.log.operation_of(endpoint, index, self.timeout).await;
+        operation
+            .map(|operation| At::new(&operation))
+            .map_err(|error| error.to_string())
+    }
+}
+
+impl Hashes for Lookup<'_> {
+    async fn hash(&mut self, replica: Replica, index: u64) -> Result<u64, String> {
+        self.operation(replica, index).await.map(|at| at.hash)
+    }
+}
+
+/// Adds the operation that each group of replicators holds at the index of a difference.
+async fn view(
+    difference: &Difference,
+    held: &BTreeMap<Replica, HeldRange>,
+    statuses: &Statuses<GetLogStatusResponse>,
+    lookup: &mut Lookup<'_>,
+) -> DifferenceView {
+    let mut sides = Vec::new();
+    for side in &difference.sides {
+        let mut at = None;
+        for &replica in side {
+            let has_operation = held
+                .get(&replica)
+                .is_some_and(|held| has_hash(*held, difference.index));
+            if at.is_none() && has_operation {
+                at = lookup.operation(replica, difference.index).await.ok();
+            }
+        }
+        let numbers = side
+            .iter()
+            .filter_map(|replica| statuses.get(replica)?.as_ref().ok());
+        let endpoints = side.iter().filter_map(|&replica| lookup.replicators.get(replica));
+        sides.push(Side {
+            nodes: numbers.map(|status| status.node).collect(),
+            replicators: endpoints.map(Endpoint::to_string).collect(),
+            at,
+        });
+    }
+    DifferenceView {
+        index: difference.index,
+        at_the_latest: difference.at_the_latest,
+        majority: difference.has_majority,
+        sides,
+    }
+}
+
+/// Compares the running hash at the commit index of each node with the replicators that agree.
+async fn compare_nodes(
+    endpoints: &[Endpoint],
+    nodes: &Statuses<NodeStatus>,
+    held: &BTreeMap<Replica, HeldRange>,
+    outcome: &Outcome,
+    lookup: &mut Lookup<'_>,
+) -> Vec<NodeView> {
+    let mut views = Vec::new();
+    for (endpoint, status) in endpoints.iter().zip(nodes.values()) {
+        let view = NodeView {
+            endpoint: endpoint.to_string(),
+            ..NodeView::default()
+        };
+        views.push(match status {
+            Err(why) => NodeView {
+                problem: Some(why.clone()),
+                ..view
+            },
+            Ok(status) => {
+                let agrees = compare_node(status, held, outcome, lookup).await;
+                NodeView {
+                    node: status.node,
+                    commit_index: status.commit_index,
+                    agrees: agrees.as_ref().ok().copied(),
+                    problem: agrees.err(),
+                    ..view
+                }
+            }
+        });
+    }
+    views
+}
+
+/// Whether a node agrees with the replicators; an error if it cannot be compared.
+async fn compare_node(
+    status: &NodeStatus,
+    held: &BTreeMap<Replica, HeldRange>,
+    outcome: &Outcome,
+    lookup: &mut Lookup<'_>,
+) -> Result<bool, String> {
+    let index = status.commit_index;
+    if index == 0 {
+        return Ok(true);
+    }
+    let hash = status
+        .commit_hash
+        .ok_or("it does not report the running hash of its committed operations")?;
+    let mut agree = outcome
+        .agree
+        .iter()
+        .filter_map(|replica| Some((*replica, *held.get(replica)?)));
+    let Some((replica, held)) = agree.find(|(_, held)| has_hash(*held, index)) else {
+        return Err(format!(
+            "no replicator that agrees with the others holds index {index}, up to which it committed"
+        ));
+    };
+    let expected = if index == held.commit {
+        held.hash
+    } else {
+        lookup.hash(replica, index).await?
+    };
+    Ok(expected == hash)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replicas_of_different_clusters_are_not_compared() {
+        let check = |clusters: [u64; 3]| {
+            let names = ["node at n:1", "replicator at r:1", "replicator at r:2"];
+            check_clusters(names.map(str::to_owned).into_iter().zip(clusters))
+        };
+        for clusters in [[0, 0, 0], [7, 7, 7], [0, 7, 7], [7, 0, 7]] {
+            assert_eq!(check(clusters), Ok(()), "{clusters:?}");
+        }
+        let Err(Failure::Exit { message, .. }) = check([7, 7, 8]) else {
+            panic!("different clusters were compared")
+        };
+        let expected = "the node at n:1 belongs to cluster 0000000000000007, and the replicator at r:2 to cluster 0000000000000008;";
+        assert!(message.contains(expected), "{message}");
+    }
+}

@@ -1,0 +1,33 @@
+//! Finds the end of the log for `--last`.
+
+use std::time::Duration;
+
+use raftlog_client::{Endpoint, OperationLog};
+use tokio::task::JoinSet;
+
+use super::WatchArgs;
+use crate::failure::Failure;
+
+/// Time limit for the status of each replicator.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The index of the last committed operation; 0 if there is none. Like the watch itself, it includes all acknowledged operations
+/// unless `--stale` is given.
+pub(super) async fn committed_index(
+    log: &OperationLog,
+    replicators: &[Endpoint],
+    arguments: &WatchArgs,
+) -> Result<u64, Failure> {
+    let mut requests = JoinSet::new();
+    for replicator in replicators {
+        let (log, replicator) = (log.clone(), replicator.clone());
+        let timeout = ANSWER_TIMEOUT.min(arguments.timeout);
+        requests.spawn(async move { log.status_of(&replicator, timeout).await });
+    }
+    let statuses = requests.join_all().await;
+    let known = statuses.iter().flatten().map(|status| status.commit_index).max();
+    // The replicators may lag behind the leader.
+    let mut later = log.watch(known.unwrap_or(0) + 1, true, arguments.stale);
+    while later.next().await?.is_some() {}
+    Ok(later.next_index().map_or(0, |next| next.saturating_sub(1)))
+}

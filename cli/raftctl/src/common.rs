@@ -1,0 +1,152 @@
+//! What every command that uses a cluster gets: its addresses, the credentials, and the format of the output.
+
+use std::{net::SocketAddr, ops::Deref};
+
+use raftlog_client::{Client, Credentials, Endpoint, OperationLog, Options};
+use raftlog_net::address;
+
+use crate::{failure::Failure, output::Format};
+
+/// Client port of the first node of a demo.
+const FIRST_PORT: u16 = 5001;
+
+/// The origin of the endpoints of a command.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Origin {
+    /// The user has chosen them.
+    Chosen,
+    /// The default ports of this machine. Some may be unused, and several may belong to the same node.
+    Default,
+    /// Port-forwards to all pods. The addresses that nodes name cannot be reached from here.
+    Forwarded,
+}
+
+/// The cluster of a command, and the format of its output.
+#[derive(Clone, Debug)]
+pub(crate) struct Common {
+    pub(crate) endpoints: Endpoints,
+    pub(crate) origin: Origin,
+    /// `None` if the nodes have to name them.
+    pub(crate) replicators: Option<Endpoints>,
+    pub(crate) credentials: Credentials,
+    pub(crate) output: Format,
+}
+
+impl Common {
+    /// A cluster on this machine, as `raftctl demo` starts it.
+    pub(crate) fn on_localhost(output: Format) -> Result<Self, Failure> {
+        Ok(Self {
+            endpoints: Endpoints::on_this_machine(FIRST_PORT).map_err(Failure::usage)?,
+            origin: Origin::Default,
+            replicators: None,
+            credentials: Credentials::default(),
+            output,
+        })
+    }
+
+    /// A client of the cluster.
+    pub(crate) fn client(&self, options: Options) -> Result<Client, Failure> {
+        self.client_of(self.endpoints.to_vec(), options)
+    }
+
+    /// A client of these nodes.
+    pub(crate) fn client_of(&self, nodes: Vec<Endpoint>, options: Options) -> Result<Client, Failure> {
+        let options = Options {
+            follow_leader: options.follow_leader && self.origin != Origin::Forwarded,
+            ..options
+        };
+        Ok(Client::with_credentials(
+            nodes,
+            options,
+            self.for_all_connections(),
+        )?)
+    }
+
+    /// A reader of these replicators.
+    pub(crate) fn log_of(
+        &self,
+        replicators: Vec<Endpoint>,
+        options: Options,
+    ) -> Result<OperationLog, Failure> {
+        let credentials = self.for_all_connections();
+        Ok(OperationLog::with_credentials(replicators, options, credentials)?)
+    }
+
+    /// The credentials for all connections. The addresses that nodes name have no scheme, and are used with TLS if any other is.
+    fn for_all_connections(&self) -> Credentials {
+        let replicators = self.replicators.iter().flat_map(|replicators| replicators.iter());
+        let credentials = self.credentials.clone();
+        if self.endpoints.iter().chain(replicators).any(Endpoint::is_tls) {
+            credentials.with_tls()
+        } else {
+            credentials
+        }
+    }
+}
+
+/// A list of endpoints.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Endpoints(pub(crate) Vec<Endpoint>);
+
+impl Endpoints {
+    /// Parses a comma-separated list; `PORT` is the default port.
+    pub(crate) fn parse<const PORT: u16>(text: &str) -> Result<Self, String> {
+        let items: Vec<String> = text.split(',').map(|item| with_port(item, PORT)).collect();
+        Endpoint::parse_list(&items.join(",")).map(Self)
+    }
+
+    /// The nodes or replicators of a cluster on this machine, as `raftctl demo` starts them: five ports from `first` on.
+    pub(crate) fn on_this_machine(first: u16) -> Result<Self, String> {
+        let address = SocketAddr::new(address::loopback(), first);
+        Endpoint::parse_list(&format!("{address}..{}", first.saturating_add(4))).map(Self)
+    }
+}
+
+impl Deref for Endpoints {
+    type Target = [Endpoint];
+
+    fn deref(&self) -> &[Endpoint] {
+        &self.0
+    }
+}
+
+/// Parses the client address of a node.
+pub(crate) fn node_address(text: &str) -> Result<Endpoint, String> {
+    Endpoint::parse(&with_port(text, 5001))
+}
+
+/// Appends the port to a host that has no port. A lone number is a port without a host, and stays invalid.
+fn with_port(address: &str, port: u16) -> String {
+    let bare = address.trim().trim_end_matches('/');
+    let host = bare.split_once("://").map_or(bare, |(_, host)| host);
+    let has_port = host.contains(':') && !host.ends_with(']');
+    if has_port || host.bytes().all(|byte| byte.is_ascii_digit()) {
+        address.to_owned()
+    } else {
+        format!("{bare}:{port}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn hosts_have_a_default_port() {
+        for (text, expected) in [
+            ("a", &["a:5001"][..]),
+            ("a,b:7, http://c/", &["a:5001", "b:7", "c:5001"]),
+            ("demo-0.demo-peers", &["demo-0.demo-peers:5001"]),
+            ("127.0.0.1,[::1]", &["127.0.0.1:5001", "[::1]:5001"]),
+            ("a:1..2,", &["a:1", "a:2"]),
+            ("https://a,https://b:7/", &["a:5001", "b:7"]),
+        ] {
+            let parsed = Endpoints::parse::<5001>(text).unwrap();
+            let parsed: Vec<&str> = parsed.iter().map(Endpoint::as_str).collect();
+            assert_eq!(parsed, expected, "{text}");
+        }
+        for text in ["", "5001", "::1", "a:", "not an address"] {
+            assert!(Endpoints::parse::<5001>(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Gathers the state of a cluster for the page.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use raftlog_client::{Client, Options};
+use raftlog_console::{Cluster, Details, Finding, Member, Source};
+
+use super::{operations::Operations, reads::Reads};
+use crate::{
+    cluster_status::{self, NodeView, View},
+    common::{Common, Origin},
+    diagnosis::{self, Situation},
+    failure::Failure,
+    text,
+};
+
+/// Time limit for the answer of each node and replicator. A paused node delays the page by this time.
+pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
+
+/// Maximum number of bytes of an operation that the page shows.
+const CONTENT_BYTES_MAX: usize = 64 << 10;
+
+pub(super) struct Gatherer {
+    client: Client,
+    origin: Origin,
+    operations: Operations,
+    reads: Reads,
+}
+
+impl Gatherer {
+    pub(super) fn new(common: &Common) -> Result<Self, Failure> {
+        Ok(Self {
+            client: common.client(Options::default())?,
+            origin: common.origin,
+            operations: Operations::new(common)?,
+            reads: Reads::new(common),
+        })
+    }
+
+    async fn nodes(&self) -> Vec<NodeView> {
+        cluster_status::fetch_distinct(&self.client, ANSWER_TIMEOUT, self.origin).await
+    }
+}
+
+impl Source for Gatherer {
+    async fn cluster(&self) -> Cluster {
+        let nodes = self.nodes().await;
+        let places = self.operations.places(&nodes).await;
+        let unreadable = places.as_ref().err().cloned();
+        let places = places.unwrap_or_default();
+        let (operations, read) = tokio::join!(
+            self.operations.latest(&places),
+            self.reads.measure(&nodes, &places)
+        );
+        let situation = Situation::new(&nodes);
+        let findings = diagnosis::findings(&situation)
+            .into_iter()
+            .map(|finding| Finding {
+                problem: finding.problem.to_owned(),
+                cause: finding.cause,
+                consequence: finding.consequence,
+                next: finding.next,
+            });
+        let contacts = contacts(&situation);
+        Cluster {
+            leader: situation.leader,
+            term: situation.term,
+            voters: situation.voters,
+            read_microseconds: read.and_then(|duration| u64::try_from(duration.as_micros()).ok()),
+            findings: findings.collect(),
+            members: nodes.iter().map(|node| member(node, &contacts)).collect(),
+            operations,
+            unreadable,
+        }
+    }
+
+    async fn operation(&self, index: u64) -> Details {
+        let nodes = self.nodes().await;
+        let places = self.operations.places(&nodes).await.unwrap_or_default();
+        let read = self.operations.content(&places, index).await;
+        let location = diagnosis::locate(index, &Situation::new(&nodes), &[], None);
+        Details {
+            index,
+            state: location.state.name().to_owned(),
+            explanation: location.text,
+            persisted_on: location.persisted_on,
+            executed_on: location.executed_on,
+            term: read.as_ref().map(|read| read.term),
+            bytes: read.as_ref().map(|read| read.data.len()),
+            content: read.map(|read| text::with_lines(&read.data, CONTENT_BYTES_MAX)),
+        }
+    }
+}
+
+/// Milliseconds since each member has answered the leader, by member ID.
+fn contacts(situation: &Situation<'_>) -> BTreeMap<String, u64> {
+    let leads = |view: &&&View| view.role == "leader" && Some(view.node) == situation.leader;
+    let leader = situation.members.iter().find(leads);
+    let contacts = leader.into_iter().flat_map(|view| &view.last_contacts);
+    contacts
+        .map(|(&member, &milliseconds)| (text::id(member), milliseconds))
+        .collect()
+}
+
+fn member(node: &NodeView, contacts: &BTreeMap<String, u64>) -> Member {
+    let address = node.endpoint.clone();
+    match &node.status {
+        Some(view) => Member {
+            contact_milliseconds: contacts.get(&view.member_id).copied(),
+            ..answering(address, view)
+        },
+        None => Member {
+            address,
+            error: Some(node.error().to_owned()),
+            node: node.unreachable_node,
+            ..Member::default()
+        },
+    }
+}
+
+fn answering(address: String, view: &View) -> Member {
+    Member {
+        address,
+        error: None,
+        node: Some(view.node),
+        role: view.role.to_owned(),
+        term: view.term,
+        contact_milliseconds: None,
+        ready: view.ready,
+        reason: view.reason.clone(),
+        last: view.last_index,
+        persisted: view.persisted_index,
+        committed: view.commit_index,
+        executed: view.executed_index,
+        disk_bytes: view.disk_bytes,
+        disk_free_bytes: view.disk_free_bytes,
+        version: crate::text::version(&view.version, &view.git_commit),
+    }
+}

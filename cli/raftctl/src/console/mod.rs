@@ -1,0 +1,59 @@
+//! The page that shows the cluster, which `ui` and `demo` serve.
+
+mod gatherer;
+mod operations;
+mod reads;
+
+use std::net::SocketAddr;
+
+use raftlog_net::address;
+use raftlog_telemetry::http;
+use tokio::net::TcpListener;
+
+use crate::{common::Common, failure::Failure};
+use gatherer::Gatherer;
+
+/// A page that waits to be served.
+pub(crate) struct Page {
+    listener: TcpListener,
+    address: SocketAddr,
+    gatherer: Gatherer,
+    names: Vec<String>,
+}
+
+/// An address that other machines cannot connect to; port 0 chooses a free port.
+pub(crate) fn on_this_machine(port: u16) -> SocketAddr {
+    SocketAddr::new(address::loopback(), port)
+}
+
+impl Page {
+    /// Listens at the address, which is the value of `flag`. `names`: host names by which browsers may open the page, besides localhost.
+    pub(crate) async fn open(
+        common: &Common,
+        flag: &str,
+        address: SocketAddr,
+        names: Vec<String>,
+    ) -> Result<Self, Failure> {
+        let gatherer = Gatherer::new(common)?;
+        let listener = http::bind(flag, address).await.map_err(Failure::failed)?;
+        let address = listener.local_addr().map_err(|error| {
+            Failure::failed(format!(
+                "cannot determine the address of the page: {error}; give {flag}"
+            ))
+        })?;
+        Ok(Self {
+            listener,
+            address,
+            gatherer,
+            names,
+        })
+    }
+
+    pub(crate) fn url(&self) -> String {
+        format!("http://{}/", self.address)
+    }
+
+    pub(crate) async fn serve(self) {
+        raftlog_console::serve(self.listener, self.gatherer, self.names).await;
+    }
+}

@@ -1,0 +1,124 @@
+//! Reads operations for the page from the replicators.
+
+use std::{
+    cmp::Reverse,
+    sync::{Mutex, PoisonError},
+};
+
+use raftlog_client::{Endpoint, OperationLog, Options};
+use raftlog_console::Operation;
+use raftlog_proto::v1::LoggedOperation;
+use tokio::task::JoinSet;
+
+use super::gatherer::ANSWER_TIMEOUT;
+use crate::{cluster_status::NodeView, common::Common, failure::Failure, text};
+
+/// Number of operations that the page lists.
+const LATEST_MAX: u64 = 8;
+
+pub(super) struct Operations {
+    /// Each request names its replicator.
+    log: OperationLog,
+    /// The latest operations of the previous answer.
+    latest: Mutex<Vec<Operation>>,
+    /// The addresses in `--replicators`, for those that are reached by other names than the nodes know.
+    given: Option<Vec<Endpoint>>,
+}
+
+/// Replicators, and the last operation that each of them has: the most advanced first.
+pub(super) type Places = Vec<(u64, Endpoint)>;
+
+impl Operations {
+    pub(super) fn new(common: &Common) -> Result<Self, Failure> {
+        Ok(Self {
+            log: common.log_of(common.endpoints.to_vec(), Options::default())?,
+            latest: Mutex::default(),
+            given: common.replicators.as_ref().map(|given| given.to_vec()),
+        })
+    }
+
+    /// Finds the replicators that answer. If there are none, returns the reason, such as a missing permission.
+    pub(super) async fn places(&self, nodes: &[NodeView]) -> Result<Places, String> {
+        let mut requests = JoinSet::new();
+        for replicator in self.given.clone().unwrap_or_else(|| named(nodes)) {
+            let log = self.log.clone();
+            requests.spawn(async move { (log.status_of(&replicator, ANSWER_TIMEOUT).await, replicator) });
+        }
+        let (mut places, mut errors) = (Vec::new(), Vec::new());
+        for (status, replicator) in requests.join_all().await {
+            match status {
+                Ok(status) => places.push((status.commit_index, replicator)),
+                Err(error) => errors.push(error.to_string()),
+            }
+        }
+        if places.is_empty() {
+            return Err(errors
+                .into_iter()
+                .min()
+                .unwrap_or_else(|| "no node names a connected replicator".to_owned()));
+        }
+        places.sort_by_key(|(last, _)| Reverse(*last));
+        Ok(places)
+    }
+
+    /// Reads the latest operations from the most advanced replicator, except for those that are known already. The newest is
+    /// the first.
+    pub(super) async fn latest(&self, places: &Places) -> Vec<Operation> {
+        let known = self.latest.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some((last, replicator)) = places.first().cloned() else {
+            // The permission to read them may have been withdrawn.
+            return Vec::new();
+        };
+        let first = last.saturating_sub(LATEST_MAX) + 1;
+        let mut operations: Vec<Operation> = known
+            .into_iter()
+            .filter(|operation| (first..=last).contains(&operation.index))
+            .collect();
+        let mut requests = JoinSet::new();
+        for index in first..=last {
+            if !operations.iter().any(|operation| operation.index == index) {
+                let (log, replicator) = (self.log.clone(), replicator.clone());
+                requests.spawn(async move { log.operation_of(&replicator, index, ANSWER_TIMEOUT).await });
+            }
+        }
+        // The replicator may have dropped some, or end meanwhile.
+        operations.extend(
+            requests
+                .join_all()
+                .await
+                .into_iter()
+                .flatten()
+                .map(|read| Operation {
+                    index: read.index,
+                    term: read.term,
+                    bytes: read.data.len(),
+                    text: text::printable(&read.data),
+                }),
+        );
+        operations.sort_by_key(|operation| Reverse(operation.index));
+        self.latest
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone_from(&operations);
+        operations
+    }
+
+    /// Reads an operation from the first replicator that still has it.
+    pub(super) async fn content(&self, places: &Places, index: u64) -> Option<LoggedOperation> {
+        for (_, replicator) in places {
+            if let Ok(read) = self.log.operation_of(replicator, index, ANSWER_TIMEOUT).await {
+                return Some(read);
+            }
+        }
+        None
+    }
+}
+
+/// The connected replicators that the nodes name.
+fn named(nodes: &[NodeView]) -> Vec<Endpoint> {
+    let views = nodes.iter().filter_map(|node| node.status.as_ref());
+    let connected = views.filter(|view| view.executed_index.is_some());
+    connected
+        .filter_map(|view| Endpoint::parse(&view.replicator_address).ok())
+        .collect()
+}

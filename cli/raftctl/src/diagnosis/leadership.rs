@@ -1,0 +1,209 @@
+//! Why there is no cluster, or no leader.
+
+use crate::{
+    cluster_status::{Silence, View},
+    diagnosis::{
+        finding::Finding,
+        situation::{Situation, reasons_except},
+        words,
+    },
+};
+
+pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+    if !situation.has_members() {
+        let finding = if situation.unformed.is_empty() {
+            no_answer(situation)
+        } else {
+            not_formed(situation)
+        };
+        return vec![finding];
+    }
+    let without_leader = situation.leader.is_none().then(|| no_leader(situation));
+    different_clusters(situation)
+        .into_iter()
+        .chain(without_leader)
+        .collect()
+}
+
+fn no_answer(situation: &Situation<'_>) -> Finding {
+    let mut errors: Vec<&str> = Vec::new();
+    for node in situation.nodes {
+        let error = node.error();
+        if !errors.contains(&error) {
+            errors.push(error);
+        }
+    }
+    let endpoints: Vec<&str> = situation
+        .nodes
+        .iter()
+        .map(|node| node.endpoint.as_str())
+        .collect();
+    let mut silences = situation
+        .nodes
+        .iter()
+        .filter_map(|node| node.unreachable.as_ref());
+    if silences.any(|silence| silence.kind == Silence::Untrusted) {
+        return Finding {
+            problem: "tls",
+            nodes: Vec::new(),
+            cause: format!(
+                "No connection to {} is accepted: {}",
+                endpoints.join(", "),
+                errors.join(", ")
+            ),
+            consequence: "A server runs there, but nothing is known about its cluster".to_owned(),
+            next:
+                "compare --cacert, --cert and --server-name with the TLS flags and certificates of the nodes"
+                    .to_owned(),
+        };
+    }
+    Finding {
+        problem: "no-answer",
+        nodes: Vec::new(),
+        cause: format!("No node answers at {}: {}", endpoints.join(", "), errors.join(", ")),
+        consequence: "Either no node runs there, or the addresses are wrong; nothing else is known".to_owned(),
+        next: "check --endpoints and that the nodes are running; `raftctl demo` starts a cluster on this machine"
+            .to_owned(),
+    }
+}
+
+fn not_formed(situation: &Situation<'_>) -> Finding {
+    let reasons = situation
+        .unformed
+        .iter()
+        .map(|view| format!("node {} {}", view.node, reasons_except(view, &[])));
+    Finding {
+        problem: "not-formed",
+        nodes: numbers(&situation.unformed),
+        cause: format!(
+            "There is no cluster yet: {}",
+            reasons.collect::<Vec<_>>().join("; ")
+        ),
+        consequence: "All requests are refused until the nodes have formed a cluster".to_owned(),
+        next: "start all nodes, each with the others as --peer, and wait with `raftctl health --wait`"
+            .to_owned(),
+    }
+}
+
+fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
+    if situation.clusters.len() < 2 {
+        return None;
+    }
+    let answering = situation.nodes.iter().filter_map(|node| node.status.as_ref());
+    let own = situation.clusters.first()?;
+    let others: Vec<&View> = answering
+        .filter(|view| !view.cluster_id.is_empty() && view.cluster_id != *own)
+        .collect();
+    Some(Finding {
+        problem: "different-clusters",
+        nodes: numbers(&others),
+        cause: format!(
+            "The addresses belong to different clusters: {}",
+            situation.clusters.join(", ")
+        ),
+        consequence: format!(
+            "Requests may reach any of these clusters; the rest of this report is about cluster {own}"
+        ),
+        next:
+            "give the addresses of a single cluster with --endpoints, or choose it with `raftctl context use`"
+                .to_owned(),
+    })
+}
+
+/// The members of a cluster answer, and none of them hears from a leader.
+fn no_leader(situation: &Situation<'_>) -> Finding {
+    let (working, majority) = (situation.working_voters(), situation.majority());
+    let stalled: Vec<&View> = voters(situation).filter(|view| view.disk_stalled).collect();
+    let isolated: Vec<&View> = voters(situation)
+        .filter(|view| situation.voters.saturating_sub(view.unreachable_members.len()) < majority)
+        .collect();
+    if working < majority {
+        no_majority(situation)
+    } else if working - stalled.len() < majority {
+        Finding {
+            problem: "no-leader-disks-stalled",
+            nodes: numbers(&stalled),
+            cause: format!(
+                "There is no leader, because the disks of {} complete nothing",
+                words::nodes(&numbers(&stalled))
+            ),
+            consequence: "A node with a stalled disk starts no election, so all writes wait".to_owned(),
+            next: "look for errors of these disks with `dmesg` on their machines; the nodes continue by themselves"
+                .to_owned(),
+        }
+    } else if working - isolated.len() < majority {
+        no_connection(situation, &isolated)
+    } else {
+        Finding {
+            problem: "election",
+            nodes: Vec::new(),
+            cause: format!(
+                "There is no leader in term {}: {working} of {} voters answer, and an election is under way",
+                situation.term, situation.voters
+            ),
+            consequence: "Writes wait until a leader is elected, normally for less than a few seconds"
+                .to_owned(),
+            next: "wait with `raftctl health --wait`; if it does not end, compare the logs of the nodes"
+                .to_owned(),
+        }
+    }
+}
+
+fn no_majority(situation: &Situation<'_>) -> Finding {
+    let (working, majority) = (situation.working_voters(), situation.majority());
+    let missing = majority - working;
+    Finding {
+        problem: "no-majority",
+        nodes: Vec::new(),
+        cause: format!(
+            "There is no leader, because only {working} of {} voters {}, and a majority needs {majority}",
+            situation.voters,
+            words::either(working, "answers", "answer"),
+        ),
+        consequence: "All writes wait or are refused; committed operations are safe on the disks".to_owned(),
+        next: format!(
+            "start {missing} or more of the missing nodes; only if their disks are permanently lost, \
+             `raft-node recover --data-dir DIRECTORY --as-single-voter --dry-run` shows what a remaining node holds"
+        ),
+    }
+}
+
+fn no_connection(situation: &Situation<'_>, isolated: &[&View]) -> Finding {
+    let failures = isolated.iter().flat_map(|view| {
+        let members = view.unreachable_members.iter();
+        members.map(|member| {
+            format!(
+                "node {} cannot reach node {} at {}: {}",
+                view.node, member.node, member.peer_address, member.message
+            )
+        })
+    });
+    let failures: Vec<String> = failures.take(3).collect();
+    Finding {
+        problem: "no-leader-disconnected",
+        nodes: numbers(isolated),
+        cause: format!(
+            "There is no leader, because the nodes cannot reach each other: {}",
+            failures.join(", ")
+        ),
+        consequence: format!(
+            "No node gets the votes of {} of {} voters, so all writes wait",
+            situation.majority(),
+            situation.voters
+        ),
+        next: "check the network between the nodes, and the addresses that `raftctl status -o yaml` shows as peer_address"
+            .to_owned(),
+    }
+}
+
+fn voters<'a>(situation: &'a Situation<'_>) -> impl Iterator<Item = &'a View> {
+    situation
+        .members
+        .iter()
+        .copied()
+        .filter(|view| view.role != "learner")
+}
+
+fn numbers(views: &[&View]) -> Vec<u32> {
+    views.iter().map(|view| view.node).collect()
+}

@@ -1,0 +1,254 @@
+//! Why members do not answer, or are not ready.
+
+use raftlog_proto::v1::NotReadyKind;
+
+use crate::{
+    cluster_status::{NodeView, Silence, UnreachableMember, View},
+    diagnosis::{
+        finding::Finding,
+        situation::{Situation, hears_leader, reasons_except},
+        words,
+    },
+};
+
+pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+    let mut findings = silent(situation);
+    findings.extend(situation.members.iter().filter_map(|view| not_ready(view)));
+    findings.extend(situation.unformed.iter().map(|view| not_added(view, situation)));
+    findings.extend(deposed(situation));
+    findings.extend(out_of_reach(situation));
+    findings
+}
+
+/// The kinds of silence that get a finding each, in the order of the report.
+const SILENCES: [Silence; 5] = [
+    Silence::Refused,
+    Silence::TimedOut,
+    Silence::OtherNode,
+    Silence::Pod,
+    Silence::Failed,
+];
+
+fn silence(node: &NodeView) -> Option<Silence> {
+    match node.unreachable.as_ref()?.kind {
+        // While other nodes accept the same credentials, the message of the error is the best advice.
+        Silence::Untrusted => Some(Silence::Failed),
+        kind => Some(kind),
+    }
+}
+
+fn problem(kind: Silence) -> &'static str {
+    match kind {
+        Silence::Refused => "not-running",
+        Silence::TimedOut => "not-responding",
+        Silence::OtherNode => "wrong-address",
+        Silence::Pod | Silence::Untrusted | Silence::Failed => "unreachable",
+    }
+}
+
+fn silent(situation: &Situation<'_>) -> Vec<Finding> {
+    // The leader hears from members that cannot be reached from here, for example through a port-forward.
+    let silent = situation.nodes.iter().filter(|node| {
+        node.status.is_none()
+            && (silence(node) == Some(Silence::OtherNode) || !situation.answers_leader(node))
+    });
+    let is_explained = |node: &&NodeView| {
+        node.unreachable_node
+            .is_some_and(|node| situation.has_lost_data(node))
+    };
+    let silent: Vec<&NodeView> = silent.filter(|node| !is_explained(node)).collect();
+    let all_voters_answer = situation.working_voters() >= situation.voters;
+    let of_kind = |kind| {
+        let nodes: Vec<&NodeView> = silent
+            .iter()
+            .copied()
+            .filter(|node| silence(node) == Some(kind))
+            .collect();
+        (!nodes.is_empty()).then(|| describe(kind, &nodes, situation, all_voters_answer))
+    };
+    SILENCES.into_iter().filter_map(of_kind).collect()
+}
+
+fn describe(
+    kind: Silence,
+    nodes: &[&NodeView],
+    situation: &Situation<'_>,
+    all_voters_answer: bool,
+) -> Finding {
+    let numbers: Vec<u32> = nodes.iter().filter_map(|node| node.unreachable_node).collect();
+    let names: Vec<String> = nodes.iter().map(|node| name(node)).collect();
+    let names = words::sentence(&words::list(&names));
+    let error = nodes.first().map_or("no answer", |node| node.error());
+    let is_are = words::either(nodes.len(), "is", "are");
+    let (cause, next) = match kind {
+        Silence::Refused => (
+            format!("{names} {is_are} not running: nothing listens there"),
+            "start it again; a node that lost its disk is replaced with `raftctl member replace NODE`",
+        ),
+        Silence::TimedOut => (
+            format!(
+                "{names} {} not respond: the process is paused or overloaded, or the network drops its packets ({error})",
+                words::either(nodes.len(), "does", "do")
+            ),
+            "run `ps -C raft-node -o pid,stat,args` on its machine: a process with state T is paused, and `kill -CONT PID` continues it",
+        ),
+        Silence::OtherNode => (
+            format!("{names} cannot be found at the address that it advertises: another node answers there"),
+            "correct --advertise of the node, and compare the addresses in `raftctl member list`",
+        ),
+        Silence::Pod => (
+            format!("{names} cannot be reached: the pod is missing, does not run, or is cut off"),
+            "`kubectl describe raft` shows the reason that the operator sees, and `kubectl describe pod` the events of the pod",
+        ),
+        Silence::Untrusted | Silence::Failed if !numbers.is_empty() => (
+            format!("{names} cannot be reached: {error}"),
+            "check that its machine or pod runs, and the network to it",
+        ),
+        Silence::Untrusted | Silence::Failed => (
+            format!("{names} cannot be used: {error}"),
+            "check the address in --endpoints, and that a node listens there: `raftctl status`",
+        ),
+    };
+    // An address with a node number belongs to a member, such as a learner.
+    if all_voters_answer && numbers.is_empty() {
+        return Finding {
+            problem: "wrong-endpoint",
+            nodes: numbers,
+            cause,
+            consequence: format!(
+                "All {} voters answer elsewhere, so the cluster lacks nothing",
+                situation.voters
+            ),
+            next:
+                "remove the address from --endpoints, or correct it; `raftctl member list` shows the members"
+                    .to_owned(),
+        };
+    }
+    Finding {
+        problem: problem(kind),
+        nodes: numbers,
+        cause,
+        consequence: situation.reserve(),
+        next: next.to_owned(),
+    }
+}
+
+fn name(node: &NodeView) -> String {
+    match node.unreachable_node {
+        Some(number) => format!("node {number} at {}", node.endpoint),
+        None => format!("the node at {}", node.endpoint),
+    }
+}
+
+/// The reasons that no other rule explains.
+fn not_ready(view: &View) -> Option<Finding> {
+    let others = reasons_except(
+        view,
+        &[NotReadyKind::NoLeader, NotReadyKind::ReplicatorDisconnected],
+    );
+    if others.is_empty() {
+        return None;
+    }
+    let was_removed = view.has_reason(NotReadyKind::Removed);
+    let next = if was_removed {
+        format!(
+            "stop node {} permanently, or start it again and run `raftctl member add {}`",
+            view.node, view.client_address
+        )
+    } else {
+        format!(
+            "wait with `raftctl health --wait`; if it does not end, see the log of node {}",
+            view.node
+        )
+    };
+    Some(Finding {
+        problem: if was_removed { "removed" } else { "not-ready" },
+        nodes: vec![view.node],
+        cause: format!("Node {} is not ready: {others}", view.node),
+        consequence: "Until then, clients and load balancers should use the other nodes".to_owned(),
+        next,
+    })
+}
+
+fn follows(view: &View, situation: &Situation<'_>) -> bool {
+    view.leader == situation.leader && hears_leader(view)
+}
+
+/// A node without a cluster, while others have a cluster.
+fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
+    if situation.has_lost_data(view.node) {
+        return Finding {
+            problem: "data-lost",
+            nodes: vec![view.node],
+            cause: format!(
+                "Node {} has started without its data, so it is no longer the member that the others know",
+                view.node
+            ),
+            consequence: situation.reserve(),
+            next: format!(
+                "start it with its earlier data directory, or else run `raftctl member replace {}`; on Kubernetes the operator does that",
+                view.node
+            ),
+        };
+    }
+    let reason = reasons_except(view, &[]);
+    Finding {
+        problem: "not-added",
+        nodes: vec![view.node],
+        cause: format!("Node {} is not a member of the cluster: it {reason}", view.node),
+        consequence: "It stores and executes nothing".to_owned(),
+        next: format!("run `raftctl member add {}`", view.client_address),
+    }
+}
+
+/// A node that does not follow the latest leader yet. Nodes that hear from no leader at all are explained by that.
+fn deposed(situation: &Situation<'_>) -> Option<Finding> {
+    let leader = situation.leader?;
+    let behind = situation
+        .members
+        .iter()
+        .filter(|view| !follows(view, situation) && !view.has_reason(NotReadyKind::Removed));
+    let behind: Vec<u32> = behind.map(|view| view.node).collect();
+    if behind.is_empty() {
+        return None;
+    }
+    let verb = words::either(behind.len(), "does", "do");
+    Some(Finding {
+        problem: "without-leader",
+        cause: format!(
+            "{} {verb} not hear from node {leader}, which leads term {}",
+            words::sentence(&words::nodes(&behind)),
+            situation.term
+        ),
+        nodes: behind,
+        consequence: "Requests to it wait or are refused until it follows the leader".to_owned(),
+        next: format!(
+            "wait with `raftctl health --wait`; if it does not end, check the network from node {leader} to it"
+        ),
+    })
+}
+
+/// Members that answer here, but not the leader.
+fn out_of_reach(situation: &Situation<'_>) -> Vec<Finding> {
+    let leaders = situation
+        .members
+        .iter()
+        .filter(|view| Some(view.node) == situation.leader);
+    let failures = leaders.flat_map(|leader| leader.unreachable_members.iter());
+    let answering = failures.filter(|failure| {
+        let mut members = situation.members.iter();
+        members.any(|view| view.member_id == failure.member_id && !follows(view, situation))
+    });
+    let finding = |failure: &UnreachableMember| Finding {
+        problem: "disconnected",
+        nodes: vec![failure.node],
+        cause: format!(
+            "The leader cannot reach node {} at {}: {}",
+            failure.node, failure.peer_address, failure.message
+        ),
+        consequence: situation.reserve(),
+        next: "check the network, and the peer_address that `raftctl status -o yaml` shows for the node"
+            .to_owned(),
+    };
+    answering.map(finding).collect()
+}

@@ -1,0 +1,33 @@
+//! Finds what is wrong with a cluster, what follows from it, and what to do.
+//!
+//! [`Situation`] judges the status of all members, [`findings`] and [`locate`] are pure functions of it.
+
+pub(crate) mod dead_letters;
+mod execution;
+mod finding;
+mod leadership;
+mod members;
+mod operation;
+mod security;
+mod situation;
+mod space;
+#[cfg(test)]
+mod tests;
+mod words;
+
+pub(crate) use finding::Finding;
+pub(crate) use operation::{Location, locate};
+pub(crate) use situation::Situation;
+
+/// All that is wrong, the most important first.
+pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+    let mut findings = leadership::findings(situation);
+    // Without a cluster, the states of its members say nothing more.
+    if situation.has_members() {
+        findings.extend(members::findings(situation));
+        findings.extend(space::findings(situation));
+        findings.extend(execution::findings(situation));
+        findings.extend(security::findings(situation));
+    }
+    findings
+}

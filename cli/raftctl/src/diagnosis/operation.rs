@@ -1,0 +1,190 @@
+//! The place and state of an operation.
+
+use raftlog_proto::v1::GetLogStatusResponse;
+use serde::Serialize;
+
+use crate::{
+    cluster_status::View,
+    diagnosis::{dead_letters::Letter, situation::Situation, words},
+    executor_status::ExecutorView,
+    text,
+};
+
+/// How far an operation has come.
+#[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum State {
+    /// No node that knows the log answers.
+    Unknown,
+    NotAppended,
+    /// In the log of a node, and not committed.
+    Appended,
+    /// On the disks of a majority, and executed by no replicator.
+    Committed,
+    /// Executed by some replicators.
+    PartlyExecuted,
+    /// Executed by all replicators that answer.
+    Executed,
+    /// Given up by a replicator.
+    Skipped,
+}
+
+impl State {
+    /// The name in JSON.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Unknown => "unknown",
+            Self::NotAppended => "not-appended",
+            Self::Appended => "appended",
+            Self::Committed => "committed",
+            Self::PartlyExecuted => "partly-executed",
+            Self::Executed => "executed",
+            Self::Skipped => "skipped",
+        }
+    }
+
+    /// Whether the operation is not on its way.
+    pub(crate) fn is_wrong(self) -> bool {
+        matches!(self, Self::Unknown | Self::NotAppended | Self::Skipped)
+    }
+}
+
+/// The place of an operation.
+#[derive(Clone, Debug, Serialize, PartialEq, Eq)]
+pub(crate) struct Location {
+    pub(crate) index: u64,
+    pub(crate) state: State,
+    /// Nodes that hold it on disk, or a snapshot with it.
+    pub(crate) persisted_on: Vec<u32>,
+    /// Nodes whose replicators have executed it.
+    pub(crate) executed_on: Vec<u32>,
+    pub(crate) not_executed: Vec<Waiting>,
+    /// Whether a replicator still has its content; `None` if none of them tells.
+    pub(crate) kept: Option<bool>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) dead_letter: Option<Letter>,
+    /// All of this in a few sentences.
+    pub(crate) text: String,
+}
+
+/// A node whose replicator has not executed the operation.
+#[derive(Clone, Debug, Serialize, PartialEq, Eq)]
+pub(crate) struct Waiting {
+    pub(crate) node: u32,
+    pub(crate) reason: String,
+}
+
+/// Finds an operation in the status of all members and in the logs of the replicators that answer.
+pub(crate) fn locate(
+    index: u64,
+    situation: &Situation<'_>,
+    logs: &[GetLogStatusResponse],
+    dead_letter: Option<Letter>,
+) -> Location {
+    let logs: Vec<&GetLogStatusResponse> = logs.iter().filter(|log| is_of(log, situation)).collect();
+    let members = &situation.members;
+    let numbers = |holds: &dyn Fn(&View) -> bool| -> Vec<u32> {
+        members
+            .iter()
+            .filter(|view| holds(view))
+            .map(|view| view.node)
+            .collect()
+    };
+    let executed_on = numbers(&|view| view.executed_index.is_some_and(|executed| executed >= index));
+    let waiting = members.iter().filter(|view| !executed_on.contains(&view.node));
+    let not_executed: Vec<Waiting> = waiting.filter_map(|view| why_not_executed(index, view)).collect();
+    let commits = members.iter().map(|view| view.commit_index);
+    let commit = commits.chain(logs.iter().map(|log| log.commit_index)).max();
+    let last = members.iter().map(|view| view.last_index).max().max(commit);
+    let state = match (commit, last) {
+        _ if dead_letter.is_some() => State::Skipped,
+        (Some(commit), _) if commit >= index && executed_on.is_empty() => State::Committed,
+        (Some(commit), _) if commit >= index && not_executed.is_empty() => State::Executed,
+        (Some(commit), _) if commit >= index => State::PartlyExecuted,
+        (_, Some(last)) if last >= index => State::Appended,
+        (_, Some(_)) => State::NotAppended,
+        (_, None) => State::Unknown,
+    };
+    let kept = (!logs.is_empty()).then(|| logs.iter().any(|log| (1..=index).contains(&log.first_index)));
+    let mut location = Location {
+        index,
+        state,
+        persisted_on: numbers(&|view| view.persisted_index >= index),
+        executed_on,
+        not_executed,
+        kept: kept.filter(|_| commit.is_some_and(|commit| commit >= index)),
+        dead_letter,
+        text: String::new(),
+    };
+    location.text = describe(&location, situation, last.unwrap_or(0));
+    location
+}
+
+/// Whether a replicator belongs to the cluster of the members, as far as any of them answers.
+fn is_of(log: &GetLogStatusResponse, situation: &Situation<'_>) -> bool {
+    let cluster = text::id(log.cluster_id);
+    situation.clusters.first().is_none_or(|own| *own == cluster)
+}
+
+/// `None` if the replicator does not have to execute it.
+fn why_not_executed(index: u64, view: &View) -> Option<Waiting> {
+    let executor = view.executor.as_ref();
+    if executor.is_some_and(|executor| executor.on_leader && view.role != "leader") {
+        return None;
+    }
+    let remark = executor.map(ExecutorView::remark).unwrap_or_default();
+    let reason = match view.executed_index {
+        None => "its replicator is not connected".to_owned(),
+        Some(_) if !remark.is_empty() => remark.trim_start_matches("; ").to_owned(),
+        Some(_) if view.commit_index < index => "it does not know the operation as committed".to_owned(),
+        Some(executed) if executed + 1 == index => "its executor has not finished it".to_owned(),
+        Some(executed) => format!(
+            "{} to execute before it",
+            text::count(index - 1 - executed.min(index - 1), "operation")
+        ),
+    };
+    Some(Waiting {
+        node: view.node,
+        reason,
+    })
+}
+
+fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String {
+    let index = location.index;
+    let mut sentences = Vec::new();
+    match location.state {
+        State::Unknown => sentences.push(format!("Nothing is known about operation {index}, as no member answers.")),
+        State::NotAppended => sentences.push(format!(
+            "Operation {index} has not been appended: the last operation of the cluster has index {last}."
+        )),
+        State::Appended => sentences.push(format!(
+            "Operation {index} is appended, and not committed: {} of {} voters hold it on disk as far as known, and it needs {}.",
+            location.persisted_on.len(),
+            situation.voters,
+            situation.majority()
+        )),
+        State::Committed => sentences.push(format!("Operation {index} is committed, and no replicator has executed it.")),
+        State::Executed | State::PartlyExecuted => sentences.push(format!(
+            "Operation {index} is committed, and executed on {}.",
+            words::nodes(&location.executed_on)
+        )),
+        State::Skipped => {}
+    }
+    if let Some(letter) = &location.dead_letter {
+        sentences.push(format!(
+            "Operation {index} was given up after {} and is in the dead letters: {}. To execute it after all, submit it again.",
+            text::count(letter.attempts, "attempt"),
+            letter.error.trim_end_matches('.')
+        ));
+    }
+    if matches!(location.state, State::Committed | State::PartlyExecuted) {
+        let waiting = location.not_executed.iter();
+        sentences.extend(waiting.map(|waiting| format!("Node {} waits: {}.", waiting.node, waiting.reason)));
+    }
+    if location.kept == Some(false) {
+        sentences.push(
+            "No replicator that answers still keeps its content, as their --retain flags limit what they keep.".to_owned(),
+        );
+    }
+    sentences.join(" ")
+}

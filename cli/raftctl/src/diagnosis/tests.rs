@@ -1,0 +1,580 @@
+use raftlog_proto::v1::{ExecutorFailureKind, GetLogStatusResponse, Member, NotReadyKind, NotReadyReason};
+
+use super::{dead_letters::Letter, operation::State, *};
+use crate::{
+    cluster_status::{
+        NoStatus, NodeView, Silence, SnapshotFailureView, UnreachableMember, View,
+        tests::{healthy, unreachable},
+    },
+    executor_status::{ExecutorView, FailureView, RestoreView},
+};
+
+fn changed(node: u32, change: impl FnOnce(&mut View)) -> NodeView {
+    let mut view = healthy(node);
+    change(view.status.as_mut().unwrap());
+    view
+}
+
+/// A healthy cluster of five nodes, except for these.
+fn with(changed: impl IntoIterator<Item = NodeView>) -> Vec<NodeView> {
+    let mut nodes: Vec<NodeView> = (1..=5).map(healthy).collect();
+    for view in changed {
+        let place = nodes.iter().position(|node| node.endpoint == view.endpoint);
+        nodes[place.unwrap()] = view;
+    }
+    nodes
+}
+
+fn failed(node: u32, kind: Silence, error: &str) -> NodeView {
+    NodeView {
+        unreachable: Some(NoStatus::new(kind, error)),
+        ..unreachable(node)
+    }
+}
+
+fn set_reason(view: &mut View, kind: NotReadyKind, message: &str) {
+    view.ready = false;
+    view.not_ready_reasons = vec![NotReadyReason {
+        kind: kind.into(),
+        message: message.to_owned(),
+    }];
+}
+
+fn not_ready(node: u32, kind: NotReadyKind, message: &str) -> NodeView {
+    changed(node, |view| set_reason(view, kind, message))
+}
+
+fn leaderless(node: u32) -> NodeView {
+    changed(node, |view| {
+        (view.leader, view.role) = (None, "pre-candidate");
+        set_reason(view, NotReadyKind::NoLeader, "in any words");
+    })
+}
+
+fn leaderless_with(node: u32, change: impl FnOnce(&mut View)) -> NodeView {
+    let mut view = leaderless(node);
+    change(view.status.as_mut().unwrap());
+    view
+}
+
+fn unformed(node: u32, reason: &str) -> NodeView {
+    changed(node, |view| {
+        (view.cluster_id, view.role, view.leader) = (String::new(), "unformed", None);
+        set_reason(view, NotReadyKind::Unformed, reason);
+    })
+}
+
+fn executor(node: u32, change: impl FnOnce(&mut ExecutorView)) -> NodeView {
+    let mut executor = ExecutorView {
+        kind: "http".to_owned(),
+        connected: true,
+        stopped: false,
+        skipped_operations: 0,
+        on_leader: false,
+        failure: None,
+        restore: None,
+    };
+    change(&mut executor);
+    changed(node, |view| view.executor = Some(executor))
+}
+
+fn failure(index: u64) -> FailureView {
+    FailureView {
+        index,
+        message: "status 503".to_owned(),
+        attempts: 4,
+        kind: ExecutorFailureKind::Failed,
+    }
+}
+
+fn out_of_reach(node: u32) -> UnreachableMember {
+    UnreachableMember {
+        node,
+        member_id: format!("{node:016x}"),
+        peer_address: format!("old{node}:5001"),
+        message: "timed out".to_owned(),
+    }
+}
+
+/// A member that another member names, and that does not answer here.
+fn found(node: u32, kind: Silence, error: &str) -> NodeView {
+    let member = Member {
+        member_id: node.into(),
+        node,
+        voter: true,
+        ..Member::default()
+    };
+    NodeView {
+        unreachable_node: Some(node),
+        unreachable_member: Some(member),
+        is_found: true,
+        ..failed(node, kind, error)
+    }
+}
+
+type Case = (
+    &'static str,
+    Vec<NodeView>,
+    &'static [&'static str],
+    &'static [&'static str],
+);
+
+fn check(cases: Vec<Case>) {
+    for (case, nodes, problems, words) in cases {
+        let findings = findings(&Situation::new(&nodes));
+        let found: Vec<&str> = findings.iter().map(|finding| finding.problem).collect();
+        assert_eq!(found, problems, "{case}: {findings:#?}");
+        let text: Vec<String> = findings.iter().map(Finding::render).collect();
+        let text = text.join("\n");
+        for word in words {
+            assert!(text.contains(word), "{case} should say {word}: {text}");
+        }
+        for finding in &findings {
+            for sentence in [&finding.cause, &finding.consequence, &finding.next] {
+                assert!(
+                    !sentence.is_empty() && !sentence.ends_with('.'),
+                    "{case}: {sentence}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn reasons_for_no_leader_are_found() {
+    let three_down = |node| {
+        if node > 2 {
+            unreachable(node)
+        } else {
+            leaderless(node)
+        }
+    };
+    let stalled = |node| leaderless_with(node, |view| view.disk_stalled = node > 2);
+    let isolated = |node| {
+        leaderless_with(node, |view| {
+            view.unreachable_members = (1..=5).filter(|other| *other != node).map(out_of_reach).collect();
+        })
+    };
+    let lost_majority = not_ready(1, NotReadyKind::NoLeader, "has no majority");
+    check(vec![
+        ("nothing is wrong", with([]), &[], &[]),
+        (
+            "all down",
+            (1..=5).map(unreachable).collect(),
+            &["no-answer"],
+            &["127.0.0.1:5005", "refused", "raftctl demo"],
+        ),
+        (
+            "a name that does not exist",
+            vec![failed(1, Silence::Failed, "its name cannot be resolved")],
+            &["no-answer"],
+            &["cannot be resolved", "--endpoints"],
+        ),
+        (
+            "a server that is not trusted",
+            vec![failed(1, Silence::Untrusted, "in any words"), unreachable(2)],
+            &["tls"],
+            &["in any words", "--cacert"],
+        ),
+        (
+            "no cluster yet",
+            vec![unformed(1, "waits; missing: Node 3 at n3:5001"), unreachable(3)],
+            &["not-formed"],
+            &["missing: Node 3", "--peer"],
+        ),
+        (
+            "three of five down",
+            with((1..=5).map(three_down)),
+            &["no-majority", "not-running"],
+            &[
+                "only 2 of 5 voters answer",
+                "needs 3",
+                "start 1 or more",
+                "raft-node recover",
+                "127.0.0.1:5004",
+            ],
+        ),
+        (
+            "a leader that has just lost its majority",
+            with([
+                lost_majority,
+                unreachable(2),
+                unreachable(3),
+                unreachable(4),
+                leaderless(5),
+            ]),
+            &["no-majority", "not-running"],
+            &["only 2 of 5"],
+        ),
+        (
+            "an election",
+            with((1..=5).map(leaderless)),
+            &["election"],
+            &["term 3", "5 of 5", "raftctl health --wait"],
+        ),
+        (
+            "stalled disks",
+            with((1..=5).map(stalled)),
+            &["no-leader-disks-stalled"],
+            &["nodes 3, 4 and 5", "dmesg"],
+        ),
+        (
+            "nodes that cannot reach each other",
+            with((1..=5).map(isolated)),
+            &["no-leader-disconnected"],
+            &["node 1 cannot reach node 2 at old2:5001: timed out"],
+        ),
+    ]);
+}
+
+#[test]
+fn reasons_for_members_that_are_not_ready_are_found() {
+    check(vec![
+        (
+            "a node down",
+            with([unreachable(5)]),
+            &["not-running"],
+            &["4 of 5 voters, and 1 more may fail"],
+        ),
+        (
+            "two nodes down",
+            with([unreachable(4), unreachable(5)]),
+            &["not-running"],
+            &["5004 and the node at", "no other voter may fail"],
+        ),
+        (
+            "a paused node",
+            with([failed(5, Silence::TimedOut, "no answer within 2000 ms")]),
+            &["not-responding"],
+            &["paused", "kill -CONT"],
+        ),
+        (
+            "an address without a node",
+            vec![
+                healthy(1),
+                healthy(2),
+                healthy(3),
+                healthy(4),
+                healthy(5),
+                unreachable(6),
+            ],
+            &["wrong-endpoint"],
+            &["All 5 voters answer", "--endpoints"],
+        ),
+        (
+            "an advertised address of another node",
+            vec![
+                healthy(1),
+                healthy(2),
+                healthy(3),
+                healthy(4),
+                found(5, Silence::OtherNode, "another node answers at this address"),
+            ],
+            &["wrong-address"],
+            &["Node 5 at", "--advertise"],
+        ),
+        (
+            "a member that only the leader reaches",
+            vec![
+                changed(1, |view| view.last_contacts = [(5, 20)].into()),
+                healthy(2),
+                healthy(3),
+                healthy(4),
+                found(5, Silence::TimedOut, "no connection within 2000 ms"),
+            ],
+            &[],
+            &[],
+        ),
+        (
+            "two clusters",
+            with([changed(5, |view| view.cluster_id = "0d".to_owned())]),
+            &["different-clusters"],
+            &["0d"],
+        ),
+        (
+            "a new node",
+            [with([]), vec![unformed(6, "belongs to no cluster and waits")]].concat(),
+            &["not-added"],
+            &["raftctl member add 127.0.0.1:5006"],
+        ),
+        (
+            "a removed node",
+            with([not_ready(
+                5,
+                NotReadyKind::Removed,
+                "was removed from the cluster with configuration 9",
+            )]),
+            &["removed"],
+            &["configuration 9", "stop node 5"],
+        ),
+        (
+            "a corrupt log",
+            with([not_ready(
+                5,
+                NotReadyKind::Recovering,
+                "the end of its log was corrupt",
+            )]),
+            &["not-ready"],
+            &["was corrupt"],
+        ),
+        (
+            "a node behind a broken link",
+            with([
+                changed(1, |view| view.unreachable_members = vec![out_of_reach(5)]),
+                leaderless(5),
+            ]),
+            &["without-leader", "disconnected"],
+            &[
+                "Node 5 does not hear from node 1",
+                "The leader cannot reach node 5 at old5:5001",
+            ],
+        ),
+    ]);
+}
+
+#[test]
+fn reasons_for_waiting_writes_are_found() {
+    let full = |node| changed(node, |view| view.disk_full = true);
+    let log_full = |node, message: &str| {
+        let snapshot_failure = SnapshotFailureView {
+            message: message.to_owned(),
+            attempts: 2,
+        };
+        changed(node, |view| {
+            (view.log_full, view.snapshot_failure) = (true, Some(snapshot_failure));
+        })
+    };
+    check(vec![
+        (
+            "a full disk",
+            with([full(5)]),
+            &["disk-full"],
+            &["The disk of node 5 is full", "writes continue", "df -h"],
+        ),
+        (
+            "full disks",
+            with([full(1), full(2), full(3)]),
+            &["disk-full"],
+            &["The disks of nodes 1, 2 and 3 are full", "refused with DISK_FULL"],
+        ),
+        (
+            "a full disk without reserve",
+            with([full(1), unreachable(4), unreachable(5)]),
+            &["not-running", "disk-full"],
+            &["refused with DISK_FULL"],
+        ),
+        (
+            "a stalled disk",
+            with([changed(5, |view| view.disk_stalled = true)]),
+            &["disk-stalled"],
+            &["dmesg"],
+        ),
+        (
+            "full logs",
+            with([
+                log_full(1, "no room"),
+                log_full(2, "no room"),
+                log_full(3, "no room"),
+            ]),
+            &["log-full", "log-full", "log-full"],
+            &["snapshots fail: no room", "BACKPRESSURE"],
+        ),
+        (
+            "a log that grows",
+            with([changed(5, |view| {
+                let message = "not implemented".to_owned();
+                view.snapshot_failure = Some(SnapshotFailureView { message, attempts: 2 });
+            })]),
+            &["snapshots-fail"],
+            &["not implemented"],
+        ),
+    ]);
+}
+
+#[test]
+fn reasons_for_missing_execution_are_found() {
+    let restore = RestoreView {
+        index: 7,
+        received_bytes: 1,
+        total_bytes: 4,
+    };
+    let mut disconnected = not_ready(5, NotReadyKind::ReplicatorDisconnected, "in any words");
+    disconnected.status.as_mut().unwrap().executed_index = None;
+    check(vec![
+        (
+            "a replicator down",
+            with([disconnected]),
+            &["replicator-disconnected"],
+            &[
+                "The replicator of node 5 at 127.0.0.1:6005 is not connected to its node",
+                "raft-replicator",
+            ],
+        ),
+        (
+            "a stuck operation",
+            with([4, 5].map(|node| executor(node, |view| view.failure = Some(failure(7))))),
+            &["executor-fails"],
+            &[
+                "executors of nodes 4 and 5 fail at operation 7 after 4 attempts: status 503",
+                "raftctl get 7",
+            ],
+        ),
+        (
+            "a stopped executor",
+            with([executor(5, |view| {
+                (view.failure, view.stopped) = (Some(failure(7)), true);
+            })]),
+            &["executor-stopped"],
+            &[
+                "has stopped at operation 7",
+                "restart `raft-replicator` of node 5",
+            ],
+        ),
+        (
+            "an executor that cannot be reached",
+            with([executor(5, |view| view.failure = Some(failure(0)))]),
+            &["executor-fails"],
+            &["No operation is executed there"],
+        ),
+        (
+            "skipped operations",
+            with([executor(5, |view| view.skipped_operations = 2)]),
+            &["skipped"],
+            &["skipped 2 operations", "dead-letters.jsonl"],
+        ),
+        (
+            "a restore",
+            with([executor(5, |view| view.restore = Some(restore))]),
+            &["restoring"],
+            &["up to operation 7: 1 of 4 bytes"],
+        ),
+        (
+            "no state machine",
+            with([executor(5, |view| {
+                (view.kind, view.connected) = ("state-machine".to_owned(), false);
+            })]),
+            &["executor-away"],
+            &["state machine of node 5 is not connected"],
+        ),
+        (
+            "a state machine that cannot be reached",
+            with([executor(5, |view| {
+                (view.kind, view.connected) = ("state-machine".to_owned(), false);
+                view.failure = Some(FailureView {
+                    kind: ExecutorFailureKind::Unreachable,
+                    ..failure(0)
+                });
+            })]),
+            &["executor-away"],
+            &["is not connected to its replicator: status 503"],
+        ),
+        (
+            "a slow executor",
+            with([changed(5, |view| view.commit_index = 200_000)]),
+            &["execution-lags"],
+            &["199991 operations wait"],
+        ),
+    ]);
+}
+
+#[test]
+fn operation_is_found() {
+    let kept_from = |first_index| GetLogStatusResponse {
+        cluster_id: 0xc1,
+        first_index,
+        commit_index: 10,
+        ..GetLogStatusResponse::default()
+    };
+    let appended = |node| changed(node, |view| (view.last_index, view.persisted_index) = (11, 11));
+    let stuck = || {
+        with([executor(5, |view| view.failure = Some(failure(9)))])
+            .into_iter()
+            .map(|mut node| {
+                let view = node.status.as_mut().unwrap();
+                view.executed_index = Some(if view.node == 5 { 8 } else { 10 });
+                node
+            })
+            .collect::<Vec<_>>()
+    };
+    let letter = Letter {
+        index: 3,
+        attempts: 2,
+        error: "no such account".to_owned(),
+    };
+    for (index, nodes, first_index, letter, state, words) in [
+        (
+            3,
+            with([]),
+            1,
+            None,
+            State::Executed,
+            &["executed on nodes 1, 2, 3, 4 and 5"][..],
+        ),
+        (3, with([]), 4, None, State::Executed, &["--retain"]),
+        (
+            3,
+            with([]),
+            1,
+            Some(letter),
+            State::Skipped,
+            &["dead letters: no such account", "2 attempts"],
+        ),
+        (
+            10,
+            with([]),
+            1,
+            None,
+            State::Committed,
+            &["no replicator has executed it", "has not finished it"],
+        ),
+        (
+            9,
+            stuck(),
+            1,
+            None,
+            State::PartlyExecuted,
+            &["Node 5 waits: executor fails at index 9", "status 503"],
+        ),
+        (
+            11,
+            with([appended(1), appended(2)]),
+            1,
+            None,
+            State::Appended,
+            &["2 of 5 voters hold it", "needs 3"],
+        ),
+        (
+            12,
+            with([]),
+            1,
+            None,
+            State::NotAppended,
+            &["last operation of the cluster has index 10"],
+        ),
+        (3, vec![], 0, None, State::Unknown, &["Nothing is known"]),
+    ] {
+        let logs = if nodes.is_empty() {
+            vec![]
+        } else {
+            vec![kept_from(first_index)]
+        };
+        let location = operation::locate(index, &Situation::new(&nodes), &logs, letter);
+        assert_eq!(location.state, state, "{location:?}");
+        assert_eq!(
+            serde_json::to_value(location.state).unwrap(),
+            location.state.name()
+        );
+        for word in words {
+            assert!(location.text.contains(word), "{}", location.text);
+        }
+    }
+}
+
+#[test]
+fn healthy_cluster_is_summarized() {
+    let nodes = with([]);
+    assert_eq!(
+        Situation::new(&nodes).summary(),
+        "Nothing is wrong: node 1 leads term 3, and nodes 1, 2, 3, 4 and 5 are ready."
+    );
+}

@@ -1,0 +1,58 @@
+//! The flags that all commands accept, and parsers of values that several commands use.
+
+use std::time::Duration;
+
+use clap::Args;
+
+use crate::{common::Endpoints, credentials::CredentialFlags, output::Format};
+
+/// The longest duration that a flag accepts.
+const DURATION_MAX: Duration = Duration::from_hours(24);
+
+/// Flags that all commands accept.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct CommonFlags {
+    /// Client addresses of nodes, with ranges of ports; every node forwards requests to the leader. The port is 5001 where none is
+    /// given [default: those of the saved cluster in use, otherwise 127.0.0.1:5001..5005]
+    #[arg(long, global = true, env = "RAFTCTL_ENDPOINTS", value_name = "HOST:PORT,...")]
+    #[arg(value_parser = Endpoints::parse::<5001>)]
+    pub(crate) endpoints: Option<Endpoints>,
+    /// Addresses of the replicators, with ranges of ports, for commands that read the log. The port is 6001 where none is given
+    /// [default: the nodes name them, otherwise 127.0.0.1:6001..6005]
+    #[arg(
+        long,
+        global = true,
+        env = "RAFTCTL_REPLICATORS",
+        value_name = "HOST:PORT,..."
+    )]
+    #[arg(value_parser = Endpoints::parse::<6001>)]
+    pub(crate) replicators: Option<Endpoints>,
+    /// Name of a saved cluster, see `raftctl context`; it replaces `RAFTCTL_ENDPOINTS` and `RAFTCTL_REPLICATORS` [default: the cluster in use]
+    #[arg(long, global = true, env = "RAFTCTL_CONTEXT", value_name = "NAME")]
+    pub(crate) context: Option<String>,
+    /// Output format
+    #[arg(short, long, global = true, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
+    pub(crate) output: Format,
+    #[command(flatten)]
+    pub(crate) credentials: CredentialFlags,
+}
+
+pub(crate) fn duration(text: &str) -> Result<Duration, String> {
+    match humantime::parse_duration(text) {
+        Ok(duration) if duration > DURATION_MAX => Err("must be at most 24h".to_owned()),
+        Ok(duration) if duration.is_zero() => Err("must be more than 0".to_owned()),
+        Ok(duration) => Ok(duration),
+        Err(error) => Err(format!("{error}; for example 1500ms or 10s")),
+    }
+}
+
+pub(crate) fn file_name(text: &str) -> Result<String, String> {
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b".-_".contains(&byte);
+    match text.len() {
+        1..=64 if text.bytes().all(is_allowed) && !text.starts_with('-') => Ok(text.to_owned()),
+        _ => Err(
+            "must be 1 to 64 letters, digits, dots, hyphens or underscores, and not begin with a hyphen"
+                .to_owned(),
+        ),
+    }
+}

@@ -1,0 +1,207 @@
+//! Clusters that are saved under names, and the cluster of a command.
+
+use std::{
+    collections::BTreeMap,
+    env, fs,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+use raftlog_client::Endpoint;
+use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
+
+use crate::{
+    common::{Common, Endpoints, Origin},
+    credentials::CredentialFlags,
+    failure::Failure,
+    flags::CommonFlags,
+};
+
+/// Names the file with the saved clusters.
+pub(crate) const FILE_VARIABLE: &str = "RAFTCTL_CONFIG";
+
+/// The content of the file. Fields of later versions are kept.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Saved {
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) current: Option<String>,
+    #[serde(default)]
+    pub(crate) contexts: BTreeMap<String, Context>,
+    #[serde(flatten)]
+    other: Map<String, Value>,
+}
+
+/// The addresses of a cluster, and how to connect to it.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Context {
+    pub(crate) endpoints: Vec<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replicators: Vec<String>,
+    #[serde(default, skip_serializing_if = "CredentialFlags::is_empty")]
+    pub(crate) tls: CredentialFlags,
+    #[serde(flatten)]
+    other: Map<String, Value>,
+}
+
+impl Context {
+    fn endpoints(&self) -> Result<Endpoints, String> {
+        Endpoint::parse_list(&self.endpoints.join(",")).map(Endpoints)
+    }
+
+    fn replicators(&self) -> Result<Option<Endpoints>, String> {
+        if self.replicators.is_empty() {
+            return Ok(None);
+        }
+        Endpoint::parse_list(&self.replicators.join(",")).map(|replicators| Some(Endpoints(replicators)))
+    }
+}
+
+/// The flags that the command line itself contains. The others may have their values from variables.
+#[derive(Clone, Debug)]
+pub(crate) struct Chosen {
+    pub(crate) context: bool,
+    pub(crate) endpoints: bool,
+    pub(crate) replicators: bool,
+    pub(crate) credentials: CredentialFlags,
+}
+
+/// Finds the cluster of a command: the addresses in its flags or variables, a saved cluster, or this machine. `--context` replaces
+/// variables, and contradicts `--endpoints`.
+pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Failure> {
+    if chosen.context && chosen.endpoints {
+        return Err(Failure::usage(
+            "--context and --endpoints may name different clusters: give only one of them",
+        ));
+    }
+    let CommonFlags {
+        endpoints,
+        replicators,
+        context,
+        output,
+        credentials,
+    } = flags;
+    let context = context.filter(|name| !name.is_empty());
+    if let (Some(endpoints), true) = (&endpoints, !chosen.context) {
+        return Ok(Common {
+            endpoints: endpoints.clone(),
+            origin: Origin::Chosen,
+            replicators,
+            credentials: credentials.credentials()?,
+            output,
+        });
+    }
+    let place = ContextFile::find();
+    let saved = match &place {
+        Some(place) => place.read()?,
+        None => Saved::default(),
+    };
+    let Some(name) = context.or(saved.current) else {
+        return Ok(Common {
+            replicators,
+            credentials: credentials.credentials()?,
+            ..Common::on_localhost(output)?
+        });
+    };
+    let Some(context) = saved.contexts.get(&name) else {
+        return Err(unknown(&name, &saved.contexts));
+    };
+    let invalid = |error: String| {
+        Failure::usage(format!(
+            "the saved cluster {name} is invalid: {error}; save it again"
+        ))
+    };
+    let given = if chosen.context {
+        chosen.credentials
+    } else {
+        credentials
+    };
+    Ok(Common {
+        endpoints: context.endpoints().map_err(invalid)?,
+        origin: Origin::Chosen,
+        replicators: match replicators {
+            Some(replicators) if !chosen.context || chosen.replicators => Some(replicators),
+            _ => context.replicators().map_err(invalid)?,
+        },
+        credentials: given.or(context.tls.clone()).credentials()?,
+        output,
+    })
+}
+
+pub(crate) fn unknown(name: &str, contexts: &BTreeMap<String, Context>) -> Failure {
+    let names: Vec<&str> = contexts.keys().map(String::as_str).collect();
+    let names = if names.is_empty() {
+        "none is saved".to_owned()
+    } else {
+        format!("there are {}", names.join(", "))
+    };
+    Failure::usage(format!(
+        "no cluster is saved as {name:?}: {names}; save it with `raftctl context save NAME --endpoints HOST:PORT,...`"
+    ))
+}
+
+/// The file with the saved clusters.
+pub(crate) struct ContextFile(PathBuf);
+
+impl ContextFile {
+    /// `None` for users without a home.
+    pub(crate) fn find() -> Option<Self> {
+        let variable = |name| {
+            env::var_os(name)
+                .filter(|value| !value.is_empty())
+                .map(PathBuf::from)
+        };
+        let file = variable(FILE_VARIABLE).or_else(|| {
+            let directory =
+                variable("XDG_CONFIG_HOME").or_else(|| variable("HOME").map(|home| home.join(".config")));
+            directory.map(|directory| directory.join("raftctl/config.json"))
+        });
+        file.map(Self)
+    }
+
+    pub(crate) fn read(&self) -> Result<Saved, Failure> {
+        let file = self.0.display();
+        let text = match fs::read(&self.0) {
+            Ok(text) => text,
+            Err(error)
+                if matches!(
+                    error.kind(),
+                    io::ErrorKind::NotFound | io::ErrorKind::NotADirectory
+                ) =>
+            {
+                return Ok(Saved::default());
+            }
+            Err(error) => {
+                return Err(Failure::usage(format!(
+                    "cannot read the saved clusters in {file}: {error}; check its permissions, or give --endpoints"
+                )));
+            }
+        };
+        serde_json::from_slice(&text).map_err(|error| {
+            Failure::usage(format!(
+                "the saved clusters in {file} are invalid at line {}, column {}; correct or delete the file, or give --endpoints",
+                error.line(),
+                error.column()
+            ))
+        })
+    }
+
+    /// Replaces the file at once, so that no reader sees a part of it.
+    pub(crate) fn write(&self, saved: &Saved) -> Result<(), Failure> {
+        let directory = self.0.parent().unwrap_or(Path::new("."));
+        let written = (|| {
+            fs::create_dir_all(directory)?;
+            let mut file = tempfile::NamedTempFile::new_in(directory)?;
+            serde_json::to_writer_pretty(&mut file, saved)?;
+            file.write_all(b"\n")?;
+            file.persist(&self.0)?;
+            io::Result::Ok(())
+        })();
+        written.map_err(|error| {
+            Failure::failed(format!(
+                "cannot write {}: {error}; see {FILE_VARIABLE} for another place",
+                self.0.display()
+            ))
+        })
+    }
+}
