@@ -14,7 +14,7 @@ use raftlog_tls::ca::{Authority, Pair, Purpose};
 pub(crate) const PEERS: &str = "peer-ca";
 /// The CA of clients.
 pub(crate) const CLIENTS: &str = "client-ca";
-/// Names of this machine, which certificates of members and servers contain, for tools that run beside them.
+/// Names of this host, which certificates of members and servers contain, for tools that run on the same host.
 const LOCAL: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// Everybody may read a certificate.
 const PUBLIC: u32 = 0o644;
@@ -57,7 +57,7 @@ impl Directory<'_> {
         let read = |file: PathBuf| {
             fs::read_to_string(&file).map_err(|error| {
                 format!(
-                    "cannot read {}: {error}; create the CA with `raftctl cert ca`, or name another with --ca",
+                    "cannot read {}: {error}; create the CA with `raftctl cert ca`, or choose another with --ca",
                     file.display()
                 )
             })

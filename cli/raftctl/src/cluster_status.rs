@@ -1,4 +1,4 @@
-//! The status of all members of a cluster: of the given endpoints, and of the members that they name.
+//! The status of all members of a cluster: of the given endpoints, and of the members that they list.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -69,13 +69,13 @@ pub(crate) struct NodeView {
     /// The error, if there is no status.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unreachable: Option<NoStatus>,
-    /// The node number of a member that another member names, if it cannot be reached.
+    /// The node number of a member that another member lists, if it cannot be reached.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) unreachable_node: Option<u32>,
     /// That member.
     #[serde(skip)]
     pub(crate) unreachable_member: Option<Member>,
-    /// Another member names it, and no endpoint.
+    /// Another member lists it, and it is not among the endpoints.
     #[serde(skip)]
     pub(crate) is_found: bool,
     #[serde(skip_serializing_if = "Option::is_none", flatten)]
@@ -187,7 +187,7 @@ pub(crate) struct UnreachableMember {
 
 type Answer = (Endpoint, Result<NodeStatus, NoStatus>);
 
-/// Requests the status of all endpoints, and then of the members that they name. Unless the user chose the endpoints, those without a
+/// Requests the status of all endpoints, and then of the members that they list. Unless the user chose the endpoints, those without a
 /// node are left out as soon as a cluster is found.
 pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: Origin) -> Vec<NodeView> {
     let mut answers = request(client, client.endpoints(), timeout).await;
@@ -308,7 +308,7 @@ fn given_view(answer: Answer, silent: &[Member]) -> NodeView {
     }
 }
 
-/// The view of a member that another member names. Seen from here, its address may lead to another process, or nowhere.
+/// The view of a member that another member lists. Seen from here, its address may lead to another process, or nowhere.
 fn found_view((endpoint, status): Answer, member: &Member) -> NodeView {
     let status = status.and_then(|status| {
         if status.member_id == member.member_id {

@@ -15,9 +15,9 @@ const FIRST_PORT: u16 = 5001;
 pub(crate) enum Origin {
     /// The user has chosen them.
     Chosen,
-    /// The default ports of this machine. Some may be unused, and several may belong to the same node.
+    /// The default ports of this host. Some may be unused, and several may belong to the same node.
     Default,
-    /// Port-forwards to all pods. The addresses that nodes name cannot be reached from here.
+    /// Port-forwards to all pods. The addresses that nodes report cannot be reached from here.
     Forwarded,
 }
 
@@ -26,17 +26,17 @@ pub(crate) enum Origin {
 pub(crate) struct Common {
     pub(crate) endpoints: Endpoints,
     pub(crate) origin: Origin,
-    /// `None` if the nodes have to name them.
+    /// `None` if the nodes have to report them.
     pub(crate) replicators: Option<Endpoints>,
     pub(crate) credentials: Credentials,
     pub(crate) output: Format,
 }
 
 impl Common {
-    /// A cluster on this machine, as `raftctl demo` starts it.
+    /// A cluster on this host, as `raftctl demo` starts it.
     pub(crate) fn on_localhost(output: Format) -> Result<Self, Failure> {
         Ok(Self {
-            endpoints: Endpoints::on_this_machine(FIRST_PORT).map_err(Failure::usage)?,
+            endpoints: Endpoints::on_localhost(FIRST_PORT).map_err(Failure::usage)?,
             origin: Origin::Default,
             replicators: None,
             credentials: Credentials::default(),
@@ -44,7 +44,6 @@ impl Common {
         })
     }
 
-    /// A client of the cluster.
     pub(crate) fn client(&self, options: Options) -> Result<Client, Failure> {
         self.client_of(self.endpoints.to_vec(), options)
     }
@@ -72,7 +71,7 @@ impl Common {
         Ok(OperationLog::with_credentials(replicators, options, credentials)?)
     }
 
-    /// The credentials for all connections. The addresses that nodes name have no scheme, and are used with TLS if any other is.
+    /// The credentials for all connections. The addresses that nodes report have no scheme, and are used with TLS if any other is.
     fn for_all_connections(&self) -> Credentials {
         let replicators = self.replicators.iter().flat_map(|replicators| replicators.iter());
         let credentials = self.credentials.clone();
@@ -84,7 +83,6 @@ impl Common {
     }
 }
 
-/// A list of endpoints.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Endpoints(pub(crate) Vec<Endpoint>);
 
@@ -95,8 +93,8 @@ impl Endpoints {
         Endpoint::parse_list(&items.join(",")).map(Self)
     }
 
-    /// The nodes or replicators of a cluster on this machine, as `raftctl demo` starts them: five ports from `first` on.
-    pub(crate) fn on_this_machine(first: u16) -> Result<Self, String> {
+    /// The nodes or replicators of a cluster on this host, as `raftctl demo` starts them: five ports from `first` on.
+    pub(crate) fn on_localhost(first: u16) -> Result<Self, String> {
         let address = SocketAddr::new(address::loopback(), first);
         Endpoint::parse_list(&format!("{address}..{}", first.saturating_add(4))).map(Self)
     }

@@ -103,7 +103,7 @@ impl CredentialFlags {
         }
     }
 
-    /// The same files for commands in any directory.
+    /// The same files, whatever the working directory of a later command is.
     pub(crate) fn absolute(self) -> io::Result<Self> {
         let absolute = |file: Option<PathBuf>| file.map(std::path::absolute).transpose();
         Ok(Self {
@@ -180,7 +180,7 @@ fn of_node(variable: impl Fn(&str) -> Option<OsString>) -> Option<Credentials> {
     })
 }
 
-/// The CAs of certificates for clients, where cert-manager and the operator put them: `ca.crt` beside the certificate.
+/// The CAs of certificates for clients, where cert-manager and the operator put them: `ca.crt` next to the certificate.
 fn serving_authorities(certificates: &OsStr) -> Vec<PathBuf> {
     let certificates = certificates.to_string_lossy();
     let beside = |certificate: &str| Path::new(certificate).with_file_name("ca.crt");

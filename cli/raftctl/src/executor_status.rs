@@ -35,7 +35,6 @@ pub(crate) struct FailureView {
     pub(crate) kind: ExecutorFailureKind,
 }
 
-/// The progress of a restore.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub(crate) struct RestoreView {
     pub(crate) index: u64,

@@ -6,19 +6,15 @@ use raftlog_client::Error;
 
 /// Failed, unhealthy, or replicas differ.
 pub(crate) const FAILED: u8 = 1;
-/// Invalid usage.
 pub(crate) const USAGE: u8 = 2;
 /// Refused with nothing appended, or no leader within the timeout.
 pub(crate) const REFUSED: u8 = 3;
-/// The outcome is unknown.
 pub(crate) const UNKNOWN: u8 = 4;
 
 /// The reason why a command ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// An error.
     Exit {
-        /// Exit code.
         code: u8,
         /// One line: what failed, where, and what to do next.
         message: String,

@@ -18,7 +18,7 @@ pub(crate) struct CommonFlags {
     #[arg(value_parser = Endpoints::parse::<5001>)]
     pub(crate) endpoints: Option<Endpoints>,
     /// Addresses of the replicators, with ranges of ports, for commands that read the log. The port is 6001 where none is given
-    /// [default: the nodes name them, otherwise 127.0.0.1:6001..6005]
+    /// [default: those that the nodes report, otherwise 127.0.0.1:6001..6005]
     #[arg(
         long,
         global = true,

@@ -3,6 +3,7 @@
 //! The binary also contains `raft-node` and `raft-replicator`, and runs as either
 //! when it is called by that name. So `raftctl demo` starts a whole cluster of real processes from a single file.
 
+mod binary;
 mod certificates;
 mod cluster_status;
 mod commands;
@@ -17,7 +18,6 @@ mod kubectl;
 mod listening;
 mod logged_operation;
 mod output;
-mod program;
 mod released;
 mod replicators;
 mod run;
@@ -28,22 +28,22 @@ mod usage;
 
 use std::process::ExitCode;
 
-use program::Program;
+use binary::Binary;
 
-/// Runs the program that the process is called as.
+/// Runs the binary that the process is called as.
 pub fn main() -> ExitCode {
     let mut arguments = std::env::args_os();
     let called_as = arguments.next().unwrap_or_default();
-    let program = Program::called_as(&called_as);
-    if let Err(message) = program::end_with_parent() {
-        return raftlog_process::exit::failed(program.name(), &message);
+    let binary = Binary::called_as(&called_as);
+    if let Err(message) = binary::end_with_parent() {
+        return raftlog_process::exit::failed(binary.name(), &message);
     }
     let first = std::iter::once(called_as);
-    match program {
-        Program::Raftctl => run::main(first.chain(arguments), None),
-        Program::KubectlRaft => kubectl::main(arguments),
-        Program::RaftNode => raftlog_server::main(first.chain(arguments)),
-        Program::RaftReplicator => raftlog_replicator::main(first.chain(arguments)),
+    match binary {
+        Binary::Raftctl => run::main(first.chain(arguments), None),
+        Binary::KubectlRaft => kubectl::main(arguments),
+        Binary::RaftNode => raftlog_server::main(first.chain(arguments)),
+        Binary::RaftReplicator => raftlog_replicator::main(first.chain(arguments)),
     }
 }
 

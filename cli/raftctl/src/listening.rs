@@ -9,9 +9,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// Time limit for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// Interval between connection attempts.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A command that ends sooner reports nothing but its result.
 const REPORT_AFTER: Duration = Duration::from_millis(300);
@@ -71,7 +69,7 @@ impl Wait {
             .limit
             .map_or_else(String::new, |limit| format!(" for {} s", limit.as_secs()));
         format!(
-            "nothing listens at {} yet: trying{limit}; `raftctl demo` starts a cluster on this machine",
+            "nothing listens at {} yet: trying{limit}; `raftctl demo` starts a cluster on this host",
             endpoints.join(", ")
         )
     }

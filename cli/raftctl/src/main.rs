@@ -1,4 +1,4 @@
-//! The program `raftctl`.
+//! The binary `raftctl`.
 
 fn main() -> std::process::ExitCode {
     raftctl::main()

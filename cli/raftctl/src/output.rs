@@ -52,7 +52,7 @@ impl Output {
         self.writer.flush().map_err(|error| Failure::output(&error))
     }
 
-    /// Flushes the output, and syncs it to disk if it is a file.
+    /// Flushes the output, and fsyncs it if it is a file.
     pub(crate) fn sync(&mut self) -> Result<(), Failure> {
         self.flush()?;
         let synced = io::stdout().as_fd().try_clone_to_owned().map(File::from);
@@ -143,12 +143,12 @@ pub(crate) fn table(titles: &[&str], rows: Vec<Vec<String>>) -> String {
     lines.join("\n")
 }
 
-/// The width of the terminal that stdout is, if any. Programs that read a table get all columns, whatever their width.
+/// The width of the terminal that stdout is, if any. Scripts that read a table get all columns, whatever their width.
 pub(crate) fn terminal_width() -> Option<usize> {
     known_width(Table::new().width())
 }
 
-/// Pseudo-terminals report a width of 0 until a program sets it.
+/// Pseudo-terminals report a width of 0 until a process sets it.
 fn known_width(reported: Option<u16>) -> Option<usize> {
     reported.filter(|width| *width > 0).map(usize::from)
 }

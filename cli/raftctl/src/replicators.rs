@@ -17,10 +17,9 @@ use crate::{
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval between requests while no node answers.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// Port of the first replicator on this machine, for nodes that do not name theirs, as those of earlier versions.
+/// Port of the first replicator on this host, for nodes that do not report theirs, as those of earlier versions.
 const FIRST_PORT: u16 = 6001;
 
-/// The replicators of a cluster.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Replicators {
     pub(crate) endpoints: Vec<Endpoint>,
@@ -35,7 +34,7 @@ impl From<Vec<Endpoint>> for Replicators {
     }
 }
 
-/// Returns the addresses in `--replicators`, or else those that the nodes name. So a command never reads the log of another cluster
+/// Returns the addresses in `--replicators`, or else those that the nodes report. So a command never reads the log of another cluster
 /// than that of `--endpoints`. Waits up to `limit` for a node that answers.
 pub(crate) async fn find(common: &Common, limit: Duration) -> Result<Replicators, Failure> {
     if let Some(given) = &common.replicators {
@@ -51,26 +50,26 @@ pub(crate) async fn find(common: &Common, limit: Duration) -> Result<Replicators
             if !named.endpoints.is_empty() && !answering(common, &named.endpoints, None).await?.is_empty() {
                 return Ok(named);
             }
-            // Earlier versions do not name them. Or their names are unknown here, as those of containers and pods, and their ports are
+            // Earlier versions do not report them. Or their host names are unknown here, as those of containers and pods, and their ports are
             // forwarded.
             let local = answering(common, &default_replicators()?, Some(&view.cluster_id)).await?;
             return match (local.is_empty(), named.endpoints.is_empty()) {
                 (false, _) => Ok(local.into()),
                 (true, false) => Ok(named),
                 (true, true) => Err(Failure::failed(format!(
-                    "the nodes of cluster {} do not name their replicators: give --replicators HOST:PORT,...",
+                    "the nodes of cluster {} do not report the addresses of their replicators: give --replicators HOST:PORT,...",
                     view.cluster_id
                 ))),
             };
         }
-        // As long as no node answers, the replicators on this machine may still serve the log.
+        // As long as no node answers, the replicators on this host may still serve the log.
         if common.origin == Origin::Default {
             return Ok(default_replicators()?.into());
         }
         if Instant::now() + RETRY_INTERVAL > deadline {
             let endpoints: Vec<&str> = common.endpoints.iter().map(Endpoint::as_str).collect();
             return Err(Failure::failed(format!(
-                "no node at {} names its replicator: start a node, or give --replicators HOST:PORT,...",
+                "no node at {} reports the address of its replicator: start a node, or give --replicators HOST:PORT,...",
                 endpoints.join(", ")
             )));
         }
@@ -78,22 +77,23 @@ pub(crate) async fn find(common: &Common, limit: Duration) -> Result<Replicators
     }
 }
 
-/// The replicators that the nodes name, without repetition.
+/// The replicators that the nodes report, without repetition.
 fn named(nodes: &[NodeView]) -> Replicators {
     let mut found = Replicators::default();
     for node in nodes {
         let Some(view) = &node.status else {
             let error = node.error();
-            found
-                .missing
-                .push(format!("the node at {} does not name it: {error}", node.endpoint));
+            found.missing.push(format!(
+                "the node at {} does not report it: {error}",
+                node.endpoint
+            ));
             continue;
         };
         match Endpoint::parse(&view.replicator_address) {
             Ok(replicator) if found.endpoints.contains(&replicator) => {}
             Ok(replicator) => found.endpoints.push(replicator),
             Err(_) => found.missing.push(format!(
-                "node {} at {} does not name it: start it, or give --replicators HOST:PORT,...",
+                "node {} at {} does not report it: start it, or give --replicators HOST:PORT,...",
                 view.node, node.endpoint
             )),
         }
@@ -102,7 +102,7 @@ fn named(nodes: &[NodeView]) -> Replicators {
 }
 
 fn default_replicators() -> Result<Vec<Endpoint>, Failure> {
-    Endpoints::on_this_machine(FIRST_PORT)
+    Endpoints::on_localhost(FIRST_PORT)
         .map(|endpoints| endpoints.0)
         .map_err(Failure::usage)
 }

@@ -6,6 +6,7 @@ use clap::{ArgMatches, CommandFactory as _, FromArgMatches as _, parser::ValueSo
 use raftlog_client::Options;
 
 use crate::{
+    binary,
     commands::{
         Arguments, Command, archive, bench, cert, client, completions, context, demo, explain, get, health,
         leader::{self, LeaderCommand},
@@ -16,7 +17,7 @@ use crate::{
     common::{Common, Origin},
     failure::Failure,
     listening::{self, Wait},
-    program, saved_clusters, usage,
+    saved_clusters, usage,
 };
 
 /// Runs raftctl. `origin` is that of `--endpoints`, if the user has not chosen them.
@@ -119,7 +120,7 @@ fn wait(common: &Common, command: &Command) -> Option<Wait> {
     let replicators = common.replicators.as_ref().unwrap_or(nodes);
     let (endpoints, limit) = match command {
         // The nodes of a demo start at the same time as its client.
-        Command::Client(_) if program::is_part_of_demo() => return None,
+        Command::Client(_) if binary::is_part_of_demo() => return None,
         Command::Client(_) => return Wait::new(nodes, None),
         Command::Submit(submit) => (nodes, submit.timeout),
         Command::Query(query) => (nodes, query.timeout),

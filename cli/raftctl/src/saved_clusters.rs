@@ -18,7 +18,7 @@ use crate::{
     flags::CommonFlags,
 };
 
-/// Names the file with the saved clusters.
+/// The variable with the path of the file with the saved clusters.
 pub(crate) const FILE_VARIABLE: &str = "RAFTCTL_CONFIG";
 
 /// The content of the file. Fields of later versions are kept.
@@ -66,12 +66,12 @@ pub(crate) struct Chosen {
     pub(crate) credentials: CredentialFlags,
 }
 
-/// Finds the cluster of a command: the addresses in its flags or variables, a saved cluster, or this machine. `--context` replaces
+/// Finds the cluster of a command: the addresses in its flags or variables, a saved cluster, or this host. `--context` replaces
 /// variables, and contradicts `--endpoints`.
 pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Failure> {
     if chosen.context && chosen.endpoints {
         return Err(Failure::usage(
-            "--context and --endpoints may name different clusters: give only one of them",
+            "--context and --endpoints may refer to different clusters: give only one of them",
         ));
     }
     let CommonFlags {

@@ -15,7 +15,7 @@ use crate::{
 
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum CertCommand {
-    /// Create the CAs
+    /// Create the certificate authorities (CAs)
     Ca {
         /// Names of the CAs, and of their files NAME.crt and NAME.key
         #[arg(value_name = "NAME", default_values = [PEERS, CLIENTS], value_parser = file_name)]
@@ -42,7 +42,6 @@ pub(crate) enum CertCommand {
     },
 }
 
-/// The use of a certificate.
 #[derive(Clone, Copy, Debug, Args)]
 #[group(multiple = false)]
 pub(crate) struct CertPurpose {
@@ -67,7 +66,7 @@ impl CertPurpose {
     }
 }
 
-/// The place of certificates.
+/// Where certificates are written.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct CertFiles {
     /// Directory of all files
@@ -105,7 +104,6 @@ impl Created {
     }
 }
 
-/// Runs a `cert` command.
 pub(crate) fn run(format: Format, command: &CertCommand) -> Result<(), Failure> {
     let (created, next) = match command {
         CertCommand::Ca { names, files } => {

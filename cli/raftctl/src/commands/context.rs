@@ -45,7 +45,6 @@ struct View<'a> {
     replicators: &'a [String],
 }
 
-/// Runs a `context` command.
 pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Failure> {
     let place = ContextFile::find().ok_or_else(|| {
         Failure::failed(format!(
@@ -69,7 +68,7 @@ pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Fa
             flags.credentials.clone().credentials()?;
             let tls = flags.credentials.clone().absolute().map_err(|error| {
                 Failure::failed(format!(
-                    "cannot find the present directory: {error}; give absolute paths"
+                    "cannot find the working directory: {error}; give absolute paths"
                 ))
             })?;
             let context = saved.contexts.entry(name.clone()).or_default();

@@ -22,7 +22,7 @@ pub(crate) struct ExplainArgs {
     /// Index of an operation to find
     #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     index: Option<u64>,
-    /// Data directory of a replicator on this machine, to look for the operation among those that it gave up
+    /// Data directory of a replicator on this host, to look for the operation among those that it gave up
     #[arg(long, value_name = "DIRECTORY", requires = "index")]
     dead_letters: Option<PathBuf>,
     /// Time limit for the answer of each node and replicator

@@ -64,7 +64,7 @@ struct Health {
     problems: Vec<String>,
     /// Remarks on other members, which do not make the result unhealthy; one line each.
     remarks: Vec<String>,
-    /// Members that ready nodes fail to reach, one line each. Nodes that are not ready name them in their reason. A member may be
+    /// Members that ready nodes fail to reach, one line each. Nodes that are not ready list them in their reason. A member may be
     /// none of the endpoints, so this does not affect the health.
     unreachable_members: Vec<String>,
 }
@@ -141,7 +141,7 @@ fn render(health: &Health) -> String {
     lines.join("\n")
 }
 
-/// Whether the endpoints are addresses of this machine for nodes that have other addresses, as in the health check of a container.
+/// Whether the endpoints are addresses of this host for nodes that have other addresses, as in the health check of a container.
 fn is_local_check(nodes: &[NodeView]) -> bool {
     let mut given = nodes.iter().filter(|node| !node.is_found);
     given.all(|node| {
@@ -180,7 +180,7 @@ fn evaluate(nodes: &[NodeView]) -> Health {
         .iter()
         .filter(|view| view.role == "leader")
         .max_by_key(|view| view.term);
-    // If the leader is not among the endpoints, a follower names it.
+    // If the leader is not among the endpoints, a follower reports it.
     let follower = views
         .iter()
         .filter(|view| view.leader.is_some())

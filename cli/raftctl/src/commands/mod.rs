@@ -42,7 +42,7 @@ pub(crate) struct Arguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a cluster on this machine
+    /// Run a cluster on this host
     ///
     /// Starts the nodes, a replicator for each, and a test client as separate processes, and prints their log lines.
     Demo(demo::DemoArgs),
@@ -67,7 +67,7 @@ pub(crate) enum Command {
     Explain(explain::ExplainArgs),
     /// Serve a web page that shows the cluster
     ///
-    /// The page is read-only, and without --listen only this machine can open it. It shows the leader, the log of each member, the latest
+    /// The page is read-only, and without --listen only this host can open it. It shows the leader, the log of each member, the latest
     /// operations, and what is wrong and why.
     Ui(ui::UiArgs),
     /// Check the health of the cluster
@@ -103,8 +103,8 @@ pub(crate) enum Command {
     Archive(archive::ArchiveArgs),
     /// Measure throughput and latency
     ///
-    /// Also prints the floor: the lowest latency that this machine allows, which is the sum of two gRPC round trips and of
-    /// the disk syncs of a majority of five nodes.
+    /// Also prints the floor: the lowest latency that this host allows, which is the sum of two gRPC round trips and of
+    /// the fsyncs of a majority of five nodes.
     Bench(bench::BenchArgs),
     /// Save the addresses of clusters under names
     ///

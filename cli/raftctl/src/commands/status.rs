@@ -49,7 +49,7 @@ pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), F
     } else {
         let endpoints: Vec<&str> = common.endpoints.iter().map(Endpoint::as_str).collect();
         Err(Failure::failed(format!(
-            "no node answered at {}: check --endpoints and that the nodes are running, or start a cluster on this machine with \
+            "no node answered at {}: check --endpoints and that the nodes are running, or start a cluster on this host with \
              `raftctl demo`",
             endpoints.join(", ")
         )))
@@ -109,7 +109,7 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
             continue;
         };
         let remark = remark(view);
-        // The reason names these problems.
+        // The reason lists these problems.
         let is_reported = !view.ready || view.log_full || view.snapshot_failure.is_some();
         if is_reported || !remark.is_empty() {
             notes.push(format!("node {}: {}{remark}", view.node, view.reason));
@@ -141,7 +141,7 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
     std::iter::once(table).chain(notes).collect::<Vec<_>>().join("\n")
 }
 
-/// Renders the table for programs, whose columns never change.
+/// Renders the table for scripts, whose columns never change.
 fn render(nodes: &[NodeView]) -> String {
     let rows = nodes.iter().map(|node| {
         node.status

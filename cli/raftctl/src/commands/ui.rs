@@ -6,17 +6,17 @@ use clap::Args;
 
 use crate::{
     common::Common,
-    console::{Page, on_this_machine},
+    console::{Page, on_localhost},
     failure::Failure,
     output::Output,
 };
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct UiArgs {
-    /// Port on this machine; 0 chooses a free port
+    /// Port on this host; 0 chooses a free port
     #[arg(long, value_name = "PORT", default_value_t = 8080)]
     port: u16,
-    /// Address to serve the page to other machines, such as [::]:8080. There is no login: all who can connect can read the page
+    /// Address to serve the page to other hosts, such as [::]:8080. There is no login: all who can connect can read the page
     #[arg(
         long,
         value_name = "ADDRESS",
@@ -24,7 +24,7 @@ pub(crate) struct UiArgs {
         conflicts_with = "port"
     )]
     listen: Option<SocketAddr>,
-    /// Host names by which browsers open the page, besides localhost; separated by commas
+    /// Host names by which browsers open the page, in addition to localhost; separated by commas
     #[arg(long, value_name = "NAME", env = "RAFTCTL_UI_HOSTS", value_delimiter = ',')]
     host: Vec<String>,
 }
@@ -33,7 +33,7 @@ pub(crate) struct UiArgs {
 pub(crate) async fn run(common: &Common, arguments: &UiArgs) -> Result<(), Failure> {
     let (flag, address) = match arguments.listen {
         Some(address) => ("--listen", address),
-        None => ("--port", on_this_machine(arguments.port)),
+        None => ("--port", on_localhost(arguments.port)),
     };
     let page = Page::open(common, flag, address, arguments.host.clone()).await?;
     let mut output = Output::stdout();

@@ -1,4 +1,4 @@
-//! `version`: prints the version of this program.
+//! `version`: prints the version of raftctl.
 
 use raftlog_version::{COMMIT, VERSION, WITH_COMMIT};
 use serde::Serialize;

@@ -21,8 +21,8 @@ pub(crate) struct Page {
     names: Vec<String>,
 }
 
-/// An address that other machines cannot connect to; port 0 chooses a free port.
-pub(crate) fn on_this_machine(port: u16) -> SocketAddr {
+/// An address that other hosts cannot connect to; port 0 chooses a free port.
+pub(crate) fn on_localhost(port: u16) -> SocketAddr {
     SocketAddr::new(address::loopback(), port)
 }
 

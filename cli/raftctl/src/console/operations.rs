@@ -17,7 +17,7 @@ use crate::{cluster_status::NodeView, common::Common, failure::Failure, text};
 const LATEST_MAX: u64 = 8;
 
 pub(super) struct Operations {
-    /// Each request names its replicator.
+    /// Each request selects its replicator.
     log: OperationLog,
     /// The latest operations of the previous answer.
     latest: Mutex<Vec<Operation>>,
@@ -55,7 +55,7 @@ impl Operations {
             return Err(errors
                 .into_iter()
                 .min()
-                .unwrap_or_else(|| "no node names a connected replicator".to_owned()));
+                .unwrap_or_else(|| "no node reports a connected replicator".to_owned()));
         }
         places.sort_by_key(|(last, _)| Reverse(*last));
         Ok(places)
@@ -114,7 +114,7 @@ impl Operations {
     }
 }
 
-/// The connected replicators that the nodes name.
+/// The connected replicators that the nodes report.
 fn named(nodes: &[NodeView]) -> Vec<Endpoint> {
     let views = nodes.iter().filter_map(|node| node.status.as_ref());
     let connected = views.filter(|view| view.executed_index.is_some());

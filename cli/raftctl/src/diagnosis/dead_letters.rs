@@ -1,4 +1,4 @@
-//! Looks for an operation in the dead letters of a replicator on this machine.
+//! Looks for an operation in the dead letters of a replicator on this host.
 
 use std::{
     fs::File,
@@ -57,7 +57,7 @@ pub(crate) fn find(directory: &Path, index: u64) -> Result<Option<Letter>, Failu
         return Ok(None);
     }
     Err(Failure::failed(format!(
-        "{} has no dead letters: give the --data-dir of a replicator with --on-failure skip, on its machine",
+        "{} has no dead letters: give the --data-dir of a replicator with --on-failure skip, on its host",
         directory.display()
     )))
 }

@@ -51,7 +51,7 @@ fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
         ),
         nodes,
         consequence: "The node is not ready and executes nothing; it still votes and stores entries".to_owned(),
-        next: "start `raft-replicator` again, at the address in --replicator of its node; its log names any error"
+        next: "start `raft-replicator` again, at the address in --replicator of its node; its log shows any error"
             .to_owned(),
     })
 }

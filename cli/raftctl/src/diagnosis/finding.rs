@@ -5,7 +5,7 @@ use serde::Serialize;
 /// A problem. Each text is a sentence without its period.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub(crate) struct Finding {
-    /// A name that never changes, for programs.
+    /// A name that never changes, for scripts.
     pub(crate) problem: &'static str,
     /// Numbers of the nodes that have the problem, as far as they are known.
     pub(crate) nodes: Vec<u32>,

@@ -60,10 +60,16 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
     Finding {
         problem: "no-answer",
         nodes: Vec::new(),
-        cause: format!("No node answers at {}: {}", endpoints.join(", "), errors.join(", ")),
-        consequence: "Either no node runs there, or the addresses are wrong; nothing else is known".to_owned(),
-        next: "check --endpoints and that the nodes are running; `raftctl demo` starts a cluster on this machine"
+        cause: format!(
+            "No node answers at {}: {}",
+            endpoints.join(", "),
+            errors.join(", ")
+        ),
+        consequence: "Either no node runs there, or the addresses are wrong; nothing else is known"
             .to_owned(),
+        next:
+            "check --endpoints and that the nodes are running; `raftctl demo` starts a cluster on this host"
+                .to_owned(),
     }
 }
 
@@ -128,8 +134,9 @@ fn no_leader(situation: &Situation<'_>) -> Finding {
                 words::nodes(&numbers(&stalled))
             ),
             consequence: "A node with a stalled disk starts no election, so all writes wait".to_owned(),
-            next: "look for errors of these disks with `dmesg` on their machines; the nodes continue by themselves"
-                .to_owned(),
+            next:
+                "look for errors of these disks with `dmesg` on their hosts; the nodes continue by themselves"
+                    .to_owned(),
         }
     } else if working - isolated.len() < majority {
         no_connection(situation, &isolated)

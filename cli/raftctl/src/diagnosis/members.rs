@@ -90,7 +90,7 @@ fn describe(
                 "{names} {} not respond: the process is paused or overloaded, or the network drops its packets ({error})",
                 words::either(nodes.len(), "does", "do")
             ),
-            "run `ps -C raft-node -o pid,stat,args` on its machine: a process with state T is paused, and `kill -CONT PID` continues it",
+            "run `ps -C raft-node -o pid,stat,args` on its host: a process with state T is paused, and `kill -CONT PID` continues it",
         ),
         Silence::OtherNode => (
             format!("{names} cannot be found at the address that it advertises: another node answers there"),
@@ -102,7 +102,7 @@ fn describe(
         ),
         Silence::Untrusted | Silence::Failed if !numbers.is_empty() => (
             format!("{names} cannot be reached: {error}"),
-            "check that its machine or pod runs, and the network to it",
+            "check that its host or pod runs, and the network to it",
         ),
         Silence::Untrusted | Silence::Failed => (
             format!("{names} cannot be used: {error}"),

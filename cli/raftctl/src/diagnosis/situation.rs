@@ -135,7 +135,7 @@ impl<'a> Situation<'a> {
 }
 
 /// Whether a node leads with a majority, or hears from the leader. Only the reason tells, as a node that has just lost its leader still
-/// names it.
+/// reports it.
 pub(crate) fn hears_leader(view: &View) -> bool {
     view.leader.is_some() && !view.has_reason(NotReadyKind::NoLeader)
 }

@@ -62,8 +62,7 @@ fn disk_stalled(nodes: Vec<u32>) -> Finding {
         cause: format!("{} nothing", disks.replace("{}", &words::nodes(&nodes))),
         nodes,
         consequence: "Entries do not get to that disk; if a majority stalls, all writes wait".to_owned(),
-        next: "look for errors of the disk with `dmesg` on its machine; the node continues by itself"
-            .to_owned(),
+        next: "look for errors of the disk with `dmesg` on its host; the node continues by itself".to_owned(),
     }
 }
 

@@ -96,7 +96,7 @@ fn out_of_reach(node: u32) -> UnreachableMember {
     }
 }
 
-/// A member that another member names, and that does not answer here.
+/// A member that another member lists, and that does not answer here.
 fn found(node: u32, kind: Silence, error: &str) -> NodeView {
     let member = Member {
         member_id: node.into(),

@@ -9,7 +9,7 @@ pub(crate) fn list(items: &[String]) -> String {
     }
 }
 
-/// Names nodes as `node 1` or `nodes 1 and 2`.
+/// Lists nodes as `node 1` or `nodes 1 and 2`.
 pub(crate) fn nodes(numbers: &[u32]) -> String {
     let noun = if numbers.len() == 1 { "node" } else { "nodes" };
     let mut numbers = numbers.to_vec();

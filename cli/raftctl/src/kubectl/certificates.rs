@@ -7,7 +7,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use super::{answer, arguments::Arguments, resource::Resource};
 use crate::failure::Failure;
 
-/// The name in the certificates of all members that leads to them through a port of this machine.
+/// The name in the certificates of all members that leads to them through a local port.
 const SERVER_NAME: &str = "localhost";
 
 /// Flags of raftctl and their files. The files are in memory, so that no key remains if this process is killed.

@@ -1,4 +1,4 @@
-//! A port of this machine that leads to a port of a pod, made by `kubectl port-forward`.
+//! A local port that leads to a port of a pod, made by `kubectl port-forward`.
 //!
 //! kubectl ends when the pod is replaced, or refuses a connection. So each port has its own kubectl, which is started again until this
 //! process ends.
@@ -18,7 +18,7 @@ use std::{
 use super::{arguments::Arguments, not_started};
 use crate::failure::Failure;
 
-/// Time limit for the first start of kubectl, which waits long for a machine that is cut off.
+/// Time limit for the first start of kubectl, which waits long for a Kubernetes node that is cut off.
 const START_TIMEOUT: Duration = Duration::from_secs(15);
 /// Pause before kubectl is started again.
 const RESTART_INTERVAL: Duration = Duration::from_secs(2);
@@ -29,13 +29,13 @@ const SCRIPT: &str =
 
 /// A port-forward that is starting.
 pub(super) struct Forward {
-    /// The port of this machine. The first kubectl chooses it, unless it fails.
+    /// The local port. The first kubectl chooses it, unless it fails.
     local: Arc<OnceLock<u16>>,
     started: Receiver<Result<(), String>>,
     deadline: Instant,
 }
 
-/// A port of this machine.
+/// A local port.
 pub(super) struct Port {
     pub(super) number: u16,
     /// The reason if it does not lead to the pod yet.

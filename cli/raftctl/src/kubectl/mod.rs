@@ -109,7 +109,7 @@ fn logs(arguments: &Arguments) -> Result<ExitCode, Failure> {
 fn run_in_a_pod(arguments: &Arguments) -> Result<ExitCode, Failure> {
     if arguments.command == "snapshot" && !["-", "-h", "--help"].iter().any(|word| arguments.has_flag(word)) {
         return Err(Failure::usage(format!(
-            "snapshot runs in a pod, without the files of this machine: use `kubectl raft snapshot {} save - > FILE`",
+            "snapshot runs in a pod, without the files of this host: use `kubectl raft snapshot {} save - > FILE`",
             arguments.cluster
         )));
     }

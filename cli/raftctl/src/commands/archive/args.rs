@@ -12,7 +12,7 @@ const INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ArchiveArgs {
-    /// URL of the archive: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` on this machine
+    /// URL of the archive: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` on this host
     #[arg(long = "to", visible_alias = "from", global = true, value_name = "URL", value_parser = Location::parse)]
     pub(super) url: Option<Location>,
     /// URL of the S3 store, if it is not that of AWS. Credentials, region and CA come from the variables AWS_*

@@ -21,10 +21,9 @@ use args::ArchiveCommand;
 
 use crate::{common::Common, failure::Failure, text};
 
-/// Maximum number of corrupt objects of a cluster that `list` and `restore` name.
+/// Maximum number of corrupt objects of a cluster that `list` and `restore` report.
 const WARNINGS_MAX: usize = 10;
 
-/// Runs an `archive` command.
 pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), Failure> {
     let (url, endpoint) = (arguments.url.clone(), arguments.endpoint.clone());
     let open = |location, create| open(location, create, endpoint.as_deref());
@@ -53,7 +52,7 @@ pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), F
 fn open(location: Option<Location>, create: bool, endpoint: Option<&str>) -> Result<Store, Failure> {
     let location = location.ok_or_else(|| {
         Failure::usage(
-            "no archive is given: name its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/PREFIX",
+            "no archive is given: add its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/PREFIX",
         )
     })?;
     match location {
@@ -83,7 +82,7 @@ async fn cluster(store: &Store, given: Option<u64>) -> Result<u64, Failure> {
     }
 }
 
-/// Names missing and corrupt objects on stderr.
+/// Lists missing and corrupt objects on stderr.
 fn warn(problems: &[String]) {
     for problem in problems.iter().take(WARNINGS_MAX) {
         eprintln!("raftctl: {problem}");

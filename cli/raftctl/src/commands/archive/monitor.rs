@@ -18,7 +18,6 @@ use crate::text;
 
 #[derive(Debug, Default, Serialize)]
 struct State {
-    /// ID of the archived cluster.
     cluster_id: Option<String>,
     /// The last archived operation; `None` until the archiver has looked at the archive.
     index: Option<u64>,

@@ -15,7 +15,7 @@ use crate::{
     text::{self, count},
 };
 
-/// An event for programs.
+/// An event for scripts.
 #[derive(Serialize)]
 struct EventView {
     event: &'static str,

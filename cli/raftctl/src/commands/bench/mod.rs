@@ -1,4 +1,4 @@
-//! `bench`: measures throughput and latency of a cluster, and the lowest latency that this machine allows (the floor).
+//! `bench`: measures throughput and latency of a cluster, and the lowest latency that this host allows (the floor).
 
 mod sessions;
 
@@ -38,7 +38,7 @@ pub(crate) struct BenchArgs {
     /// Pipeline operations: each client sends a stream with up to 1024 operations in flight
     #[arg(long)]
     stream: bool,
-    /// Directory on the disk to measure for the floor [default: the system's directory for temporary files]
+    /// Directory on the disk to measure for the floor [default: the system's temporary directory]
     #[arg(long, value_name = "DIRECTORY")]
     data_dir: Option<PathBuf>,
 }

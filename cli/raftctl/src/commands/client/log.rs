@@ -1,4 +1,4 @@
-//! The log lines of the test client. Other programs rely on their wording.
+//! The log lines of the test client. Scripts rely on their wording.
 
 use std::{
     io::{self, Write as _},
@@ -37,7 +37,6 @@ impl Log {
         Self { format }
     }
 
-    /// Prints a line.
     pub(super) fn line(self, message: &str) -> Result<(), Failure> {
         let line = self
             .format

@@ -13,17 +13,17 @@ use tokio::{
 };
 
 use super::{plan::Process, restart::Cause};
-use crate::program::{PARENT_VARIABLE, Program};
+use crate::binary::{Binary, PARENT_VARIABLE};
 
 /// Maximum length of a line in bytes; longer lines are split.
 const LINE_BYTES_MAX: usize = 64 << 10;
 
-/// Environment variables with these prefixes configure the programs, so they are not passed on.
+/// Environment variables with these prefixes configure the binaries, so they are not passed on.
 const FOREIGN_PREFIXES: [&str; 5] = ["RAFT_", "RAFTCTL_", "REPLICATOR_", "REPLICATE_", "LOG_FORMAT"];
 
 /// The state that the child processes should be in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
-pub(super) enum Order {
+pub(super) enum Request {
     Run,
     /// Stop all processes gracefully whose [`super::plan::Role::stop_order`] is at most this.
     Stop(u8),
@@ -44,11 +44,11 @@ pub(super) enum Event {
     },
 }
 
-/// Starts this binary under the name of another program. The process has its own process group, so that Ctrl-C in a terminal reaches
+/// Starts this binary under the name of another binary. The process has its own process group, so that Ctrl-C in a terminal reaches
 /// only the demo. The kernel kills it when the calling thread ends.
 pub(super) fn spawn(binary: &Path, process: &Process) -> io::Result<Child> {
     let mut command = Command::new(binary);
-    command.arg0(process.program.name()).args(&process.arguments);
+    command.arg0(process.binary.name()).args(&process.arguments);
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()
@@ -65,12 +65,12 @@ pub(super) fn spawn(binary: &Path, process: &Process) -> io::Result<Child> {
     command.process_group(0).kill_on_drop(true).spawn()
 }
 
-/// Reports the lines of a child process and then its exit, and carries out orders.
+/// Reports the lines of a child process and then its exit, and carries out requests.
 pub(super) async fn supervise(
     place: usize,
     stop_order: u8,
     mut child: Child,
-    mut orders: watch::Receiver<Order>,
+    mut requests: watch::Receiver<Request>,
     events: mpsc::Sender<Event>,
 ) {
     let stdout = child
@@ -84,7 +84,7 @@ pub(super) async fn supervise(
     let status = loop {
         tokio::select! {
             status = child.wait() => break status,
-            Ok(()) = orders.changed() => carry_out(*orders.borrow_and_update(), stop_order, &mut child),
+            Ok(()) = requests.changed() => carry_out(*requests.borrow_and_update(), stop_order, &mut child),
         }
     };
     // The remaining output is reported before the exit.
@@ -95,11 +95,11 @@ pub(super) async fn supervise(
 }
 
 /// Ignores errors, which mean that the process has already ended.
-fn carry_out(order: Order, stop_order: u8, child: &mut Child) {
-    match order {
-        Order::Run => {}
-        Order::Stop(turn) if turn < stop_order => {}
-        Order::Stop(_) => {
+fn carry_out(request: Request, stop_order: u8, child: &mut Child) {
+    match request {
+        Request::Run => {}
+        Request::Stop(turn) if turn < stop_order => {}
+        Request::Stop(_) => {
             let pid = child
                 .id()
                 .and_then(|id| i32::try_from(id).ok())
@@ -108,7 +108,7 @@ fn carry_out(order: Order, stop_order: u8, child: &mut Child) {
                 let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
             }
         }
-        Order::Kill => {
+        Request::Kill => {
             let _ = child.start_kill();
         }
     }
@@ -159,7 +159,6 @@ fn text(line: &[u8]) -> String {
     String::from_utf8_lossy(line).into_owned()
 }
 
-/// Describes how a process ended.
 pub(super) fn describe_exit(status: &io::Result<ExitStatus>) -> String {
     use std::os::unix::process::ExitStatusExt as _;
     match status {
@@ -187,10 +186,10 @@ pub(super) fn is_success(status: &io::Result<ExitStatus>) -> bool {
     matches!(status, Ok(status) if status.success())
 }
 
-/// The program of a process, for error messages.
-pub(super) fn program_of(process: &Process) -> &'static str {
-    match process.program {
-        Program::Raftctl => "raftctl client",
+/// The binary of a process, for error messages.
+pub(super) fn binary_of(process: &Process) -> &'static str {
+    match process.binary {
+        Binary::Raftctl => "raftctl client",
         other => other.name(),
     }
 }

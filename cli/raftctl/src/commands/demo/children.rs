@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use super::{
-    child::{self, Event, Order},
+    child::{self, Event, Request},
     plan::Process,
     restart::{Cause, RecentEnds},
 };
@@ -23,7 +23,7 @@ use super::{
 pub(super) struct Children {
     binary: PathBuf,
     processes: Vec<Process>,
-    orders: watch::Sender<Order>,
+    requests: watch::Sender<Request>,
     events: mpsc::Sender<Event>,
     running: BTreeSet<usize>,
     started: Vec<Instant>,
@@ -34,10 +34,10 @@ pub(super) struct Children {
 
 impl Children {
     pub(super) fn new(binary: PathBuf, processes: Vec<Process>, events: mpsc::Sender<Event>) -> Self {
-        let (orders, _) = watch::channel(Order::Run);
+        let (requests, _) = watch::channel(Request::Run);
         Self {
             binary,
-            orders,
+            requests,
             events,
             running: BTreeSet::new(),
             started: vec![Instant::now(); processes.len()],
@@ -59,7 +59,7 @@ impl Children {
             place,
             process.role.stop_order(),
             child,
-            self.orders.subscribe(),
+            self.requests.subscribe(),
             self.events.clone(),
         ));
         self.started[place] = Instant::now();
@@ -67,7 +67,6 @@ impl Children {
         Ok(())
     }
 
-    /// Records that a process ended.
     pub(super) fn ended(&mut self, place: usize) {
         self.running.remove(&place);
     }
@@ -104,21 +103,21 @@ impl Children {
         else {
             return;
         };
-        self.orders.send_if_modified(|order| {
-            let next = if *order == Order::Kill {
-                Order::Kill
+        self.requests.send_if_modified(|request| {
+            let next = if *request == Request::Kill {
+                Request::Kill
             } else {
-                Order::Stop(turn)
+                Request::Stop(turn)
             };
-            std::mem::replace(order, next) != next
+            std::mem::replace(request, next) != next
         });
     }
 
     pub(super) fn kill(&self) {
-        let _ = self.orders.send(Order::Kill);
+        let _ = self.requests.send(Request::Kill);
     }
 
     pub(super) fn are_killed(&self) -> bool {
-        *self.orders.borrow() == Order::Kill
+        *self.requests.borrow() == Request::Kill
     }
 }

@@ -1,4 +1,4 @@
-//! `demo`: runs a cluster on this machine, with a process for each node, replicator and client, and prints their log lines.
+//! `demo`: runs a cluster on this host, with a process for each node, replicator and client, and prints their log lines.
 
 mod certificates;
 mod child;
@@ -73,7 +73,6 @@ pub(crate) struct DemoArgs {
     tls: bool,
 }
 
-/// Runs the demo.
 pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
     let mut signals =
         Signals::listen().map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")))?;
@@ -195,7 +194,6 @@ enum End {
     ProcessFailed(usize, String),
 }
 
-/// A running demo.
 struct Demo {
     children: Children,
     events: mpsc::Receiver<Event>,
@@ -210,7 +208,7 @@ impl Demo {
     fn start(processes: Vec<Process>, arguments: &DemoArgs) -> Result<Self, Failure> {
         let binary = std::env::current_exe().map_err(|error| {
             Failure::failed(format!(
-                "cannot find the binary of this program: {error}; start it by its path"
+                "cannot find the binary of raftctl: {error}; start it by its path"
             ))
         })?;
         let printer = Printer::new(!arguments.no_heartbeats)?;
@@ -224,7 +222,7 @@ impl Demo {
                 Failure::failed(format!(
                     "cannot start {} ({}): {error}",
                     process.name,
-                    child::program_of(process)
+                    child::binary_of(process)
                 ))
             })?;
         }
@@ -407,7 +405,7 @@ impl Demo {
 
     fn process_failure(&self, child: usize, status: &str) -> Failure {
         let process = &self.children.processes()[child];
-        let program = child::program_of(process);
+        let binary = child::binary_of(process);
         let last = &self.last_errors[child];
         let details = if last.is_empty() {
             "see its log lines above".to_owned()
@@ -415,7 +413,7 @@ impl Demo {
             format!("its last error: {last}")
         };
         Failure::failed(format!(
-            "{} ({program}) ended unexpectedly: {status}; {details}",
+            "{} ({binary}) ended unexpectedly: {status}; {details}",
             process.name
         ))
     }

@@ -34,7 +34,7 @@ async fn open(options: &plan::Options<'_>) -> Result<Page, Failure> {
         origin: Origin::Chosen,
         ..Common::on_localhost(Format::Table)?
     };
-    let open = async |port| Page::open(&common, "--port", console::on_this_machine(port), Vec::new()).await;
+    let open = async |port| Page::open(&common, "--port", console::on_localhost(port), Vec::new()).await;
     match open(plan::page_port(options)).await {
         Ok(page) => Ok(page),
         Err(_) => open(0).await,

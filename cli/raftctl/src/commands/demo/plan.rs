@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::certificates::Certificates;
-use crate::program::Program;
+use crate::binary::Binary;
 
 /// Distance of a replicator's port from the port of its node.
 const REPLICATOR_OFFSET: u16 = 1000;
@@ -23,7 +23,6 @@ const PAGE_OFFSET: u16 = 2999;
 /// The session of the demo's test client.
 const CLIENT_ID: &str = "demo";
 
-/// The role of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Role {
     Node,
@@ -43,7 +42,6 @@ impl Role {
     }
 }
 
-/// A process of the demo.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Process {
     /// Prefix of its log lines.
@@ -51,13 +49,12 @@ pub(super) struct Process {
     pub(super) role: Role,
     /// Number of its node; 0 for the client.
     pub(super) number: u16,
-    pub(super) program: Program,
+    pub(super) binary: Binary,
     pub(super) arguments: Vec<OsString>,
     /// Ports that it listens on.
     pub(super) ports: Vec<u16>,
 }
 
-/// Parameters of a demo.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Options<'a> {
     pub(super) nodes: u16,
@@ -117,7 +114,7 @@ fn replicator(options: &Options<'_>, number: u16) -> Process {
         name,
         role: Role::Replicator(number),
         number,
-        program: Program::RaftReplicator,
+        binary: Binary::RaftReplicator,
         arguments,
         ports: vec![listen, http],
     }
@@ -156,7 +153,7 @@ fn node(options: &Options<'_>, number: u16) -> Process {
         name,
         role: Role::Node,
         number,
-        program: Program::RaftNode,
+        binary: Binary::RaftNode,
         arguments,
         ports: vec![listen, http],
     }
@@ -197,7 +194,7 @@ fn client(options: &Options<'_>) -> Process {
         name: "client".to_owned(),
         role: Role::Client,
         number: 0,
-        program: Program::Raftctl,
+        binary: Binary::Raftctl,
         arguments,
         ports: Vec::new(),
     }
@@ -229,7 +226,7 @@ mod tests {
             .iter()
             .map(|argument| argument.to_str().unwrap())
             .collect();
-        format!("{} {}", process.program.name(), arguments.join(" "))
+        format!("{} {}", process.binary.name(), arguments.join(" "))
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr, TcpListener};
 
 use super::plan::Process;
 
-/// Fails if a port is in use; the error names the port and the process that needs it.
+/// Fails if a port is in use; the error reports the port and the process that needs it.
 pub(super) fn check(host: IpAddr, processes: &[Process]) -> Result<(), String> {
     // Holds all ports at the same time, which also detects a port that two processes of the demo need.
     let mut listeners = Vec::new();
@@ -15,7 +15,7 @@ pub(super) fn check(host: IpAddr, processes: &[Process]) -> Result<(), String> {
                 Ok(listener) => listeners.push(listener),
                 Err(error) => {
                     return Err(format!(
-                        "{} cannot listen on {address}: {error}; stop the program that uses this port, or choose another --base-port",
+                        "{} cannot listen on {address}: {error}; stop the process that uses this port, or choose another --base-port",
                         process.name
                     ));
                 }
@@ -30,7 +30,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::{commands::demo::plan::Role, program::Program};
+    use crate::{binary::Binary, commands::demo::plan::Role};
 
     #[test]
     fn error_names_the_busy_port_and_its_process() {
@@ -41,7 +41,7 @@ mod tests {
             name: "node3".to_owned(),
             role: Role::Node,
             number: 3,
-            program: Program::RaftNode,
+            binary: Binary::RaftNode,
             arguments: Vec::new(),
             ports: vec![port],
         };

@@ -25,7 +25,6 @@ pub(super) enum Cause {
     Failed,
 }
 
-/// The recent ends of a process.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct RecentEnds {
     killed: u32,

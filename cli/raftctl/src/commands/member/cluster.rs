@@ -32,7 +32,6 @@ pub(super) async fn leader_status(client: &Client, timeout: Duration) -> Result<
     }
 }
 
-/// Requests the status of a node.
 pub(super) async fn status_of(client: &Client, node: &Endpoint) -> Result<NodeStatus, Failure> {
     Ok(client.status_of(node, ANSWER_TIMEOUT).await?)
 }
@@ -65,7 +64,7 @@ fn no_leader(endpoints: &str, statuses: &[NodeStatus]) -> String {
     }
 }
 
-/// The status with the highest term among those that name a leader.
+/// The status with the highest term among those that report a leader.
 fn newest_with_leader(statuses: &[NodeStatus]) -> Option<&NodeStatus> {
     statuses
         .iter()
@@ -73,7 +72,7 @@ fn newest_with_leader(statuses: &[NodeStatus]) -> Option<&NodeStatus> {
         .max_by_key(|status| status.term)
 }
 
-/// The status of the leader with the highest term, requested from the address that a follower names if necessary.
+/// The status of the leader with the highest term, requested from the address that a follower reports if necessary.
 async fn find_leader(client: &Client, statuses: &[NodeStatus]) -> Option<NodeStatus> {
     let leads = |status: &&NodeStatus| status.role() == Role::Leader;
     if let Some(leader) = statuses.iter().filter(leads).max_by_key(|status| status.term) {

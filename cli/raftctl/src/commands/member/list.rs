@@ -115,7 +115,7 @@ fn role(is_leader: bool, configuration: &v1::Configuration, member: &v1::Member)
     }
 }
 
-/// Renders the members for a terminal of this width, or for a program.
+/// Renders the members for a terminal of this width, or for a script.
 fn render(list: &MemberList, width: Option<usize>) -> String {
     let titles = [
         "NODE",

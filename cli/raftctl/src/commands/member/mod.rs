@@ -107,7 +107,6 @@ pub(crate) struct MemberChange {
     timeout: Duration,
 }
 
-/// Runs a `member` command.
 pub(crate) async fn run(common: &Common, command: MemberCommand) -> Result<(), Failure> {
     match command {
         MemberCommand::List { timeout } => {

@@ -44,7 +44,6 @@ pub(crate) enum SnapshotCommand {
     Restore(restore::RestoreArgs),
 }
 
-/// Runs a `snapshot` command.
 pub(crate) async fn run(common: &Common, command: SnapshotCommand) -> Result<(), Failure> {
     match command {
         SnapshotCommand::Save { file, timeout } => {

@@ -20,7 +20,6 @@ const ATTEMPTS_MAX: u32 = 5;
 /// Delay before an interrupted download continues.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// The reason why a download failed.
 enum DownloadError {
     /// The node has replaced the snapshot with a newer snapshot, which has to be downloaded instead.
     Replaced(String),

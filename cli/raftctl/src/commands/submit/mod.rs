@@ -100,7 +100,7 @@ async fn submit(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> 
     }
 }
 
-/// Whether the only operation is `-`. Beside others it is rejected, as it could mean either.
+/// Whether the only operation is `-`. Among others it is rejected, as it could mean either.
 fn reads_stdin(operations: &[OsString]) -> Result<bool, Failure> {
     match operations {
         [only] => Ok(only == "-"),

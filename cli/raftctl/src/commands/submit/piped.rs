@@ -131,7 +131,7 @@ fn failed(error: &Error, tally: &Tally, is_raw: bool) -> Failure {
     failure.with_note(&note)
 }
 
-/// The failure after a signal. It has the exit code that a shell reports for a program without a handler.
+/// The failure after a signal. It has the exit code that a shell reports for a process without a handler.
 fn interrupted(signal: &str, tally: &Tally, is_raw: bool) -> Failure {
     let committed = match tally.operations {
         0 => "no operation is known to be committed".to_owned(),

@@ -33,7 +33,6 @@ pub(super) struct Difference {
     pub(super) has_majority: bool,
 }
 
-/// The result of a comparison.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Outcome {
     /// Replicators whose logs agree as far as they can be compared.

@@ -1,4 +1,4 @@
-//! Selects the program to run by the name that the binary is called by.
+//! Selects the binary to run as, by the name that this file is called by.
 
 use std::{ffi::OsStr, path::Path};
 
@@ -10,9 +10,9 @@ pub(crate) fn is_part_of_demo() -> bool {
     std::env::var_os(PARENT_VARIABLE).is_some()
 }
 
-/// The programs that are linked into this binary.
+/// The binaries that are linked into raftctl.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Program {
+pub(crate) enum Binary {
     Raftctl,
     /// raftctl as a plugin of kubectl.
     KubectlRaft,
@@ -20,7 +20,7 @@ pub(crate) enum Program {
     RaftReplicator,
 }
 
-impl Program {
+impl Binary {
     /// Selects by the file name in the first argument; `raftctl` for any other name.
     pub(crate) fn called_as(name: &OsStr) -> Self {
         match Path::new(name).file_name().and_then(OsStr::to_str) {
@@ -32,7 +32,7 @@ impl Program {
         }
     }
 
-    /// The name that selects this program.
+    /// The name that selects this binary.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Raftctl => "raftctl",
@@ -70,26 +70,26 @@ mod tests {
     use super::*;
 
     #[test]
-    fn program_is_selected_by_name() {
+    fn binary_is_selected_by_name() {
         for (name, expected) in [
-            ("raftctl", Program::Raftctl),
-            ("/usr/local/bin/raftctl", Program::Raftctl),
-            ("/usr/local/bin/kubectl-raft", Program::KubectlRaft),
-            ("raft-node", Program::RaftNode),
-            ("./raft-node", Program::RaftNode),
-            ("/bin/raft-replicator", Program::RaftReplicator),
-            ("raft-node-2", Program::Raftctl),
-            ("", Program::Raftctl),
+            ("raftctl", Binary::Raftctl),
+            ("/usr/local/bin/raftctl", Binary::Raftctl),
+            ("/usr/local/bin/kubectl-raft", Binary::KubectlRaft),
+            ("raft-node", Binary::RaftNode),
+            ("./raft-node", Binary::RaftNode),
+            ("/bin/raft-replicator", Binary::RaftReplicator),
+            ("raft-node-2", Binary::Raftctl),
+            ("", Binary::Raftctl),
         ] {
-            assert_eq!(Program::called_as(OsStr::new(name)), expected, "{name}");
+            assert_eq!(Binary::called_as(OsStr::new(name)), expected, "{name}");
         }
-        for program in [
-            Program::Raftctl,
-            Program::KubectlRaft,
-            Program::RaftNode,
-            Program::RaftReplicator,
+        for binary in [
+            Binary::Raftctl,
+            Binary::KubectlRaft,
+            Binary::RaftNode,
+            Binary::RaftReplicator,
         ] {
-            assert_eq!(Program::called_as(OsStr::new(program.name())), program);
+            assert_eq!(Binary::called_as(OsStr::new(binary.name())), binary);
         }
     }
 }
