@@ -311,6 +311,6 @@ mod tests {
             assert_eq!(describe(&status), expected);
         }
         let long = describe(&Status::unavailable("x".repeat(10_000)));
-        assert_eq!(long.chars().count(), MESSAGE_CHARS_MAX + 1);
+        assert_eq!(long.chars().count(), MESSAGE_CHARS_MAX);
     }
 }
