@@ -1,196 +1,229 @@
-//! Requests to a collector, by gRPC or HTTP.
+//! Connections to a collector. The library encodes, compresses and retries requests. It gets its transport from here, because it neither
+//! counts attempts nor tells why a connection failed, and because its own HTTP client follows proxy variables and needs system CAs.
 
 use std::error::Error;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use async_trait::async_trait;
 use bytes::Bytes;
-use http::uri::PathAndQuery;
-use http::{Request, Response, Uri, header};
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper_util::rt::TokioIo;
-use prost::Message as _;
-use raftlog_net::names::Names;
-use raftlog_tls::Client;
-use tokio::net::TcpStream;
-use tonic::Code;
-use tonic::body::Body;
-use tonic::transport::Channel;
+use http::{HeaderMap, Request, Response};
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::connect::HttpConnector;
+use opentelemetry_http::hyper::HyperClient;
+use opentelemetry_http::{HttpClient, HttpError};
+use opentelemetry_otlp::{
+    Protocol, RetryPolicy, SpanExporter, WithExportConfig as _, WithHttpConfig as _, WithTonicConfig as _,
+};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
+use opentelemetry_sdk::trace::SpanExporter as _;
+use prometheus_client::metrics::counter::Counter;
+use raftlog_text::{causes, root_cause};
+use rustls::sign::SingleCertAndKey;
+use rustls::{CertificateError, ClientConfig, RootCertStore};
+use tokio::time::error::Elapsed;
+use tonic::metadata::MetadataMap;
+use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt as _;
 
-use crate::otlp::{ExportTraceServiceRequest, ExportTraceServiceResponse};
 use crate::settings::Destination;
 
-const GRPC_METHOD: &str = "/opentelemetry.proto.collector.trace.v1.TraceService/Export";
-const RESPONSE_BYTES_MAX: usize = 64 << 10;
-
-type Answer = Result<ExportTraceServiceResponse, Failure>;
-
-pub(crate) struct Failure {
-    pub(crate) why: String,
-    /// Whether a retry may succeed.
-    pub(crate) is_transient: bool,
-}
+/// No retry of a batch begins later. This leaves room for the longest `Retry-After` that the library waits for, 30 seconds.
+const RETRY_PERIOD: Duration = Duration::from_mins(1);
 
 pub(crate) struct Collector {
     to: Destination,
-    /// `HOST:PORT`.
-    address: String,
-    tls: Option<Client>,
-    /// For gRPC and for HTTPS, which both use HTTP/2.
-    channel: Option<Channel>,
+    tls: Arc<ClientConfig>,
+    attempts: Arc<Attempts>,
 }
 
 impl Collector {
-    pub(crate) fn new(to: Destination) -> Result<Self, String> {
-        let has_tls = to.url.scheme_str() == Some("https");
-        let port = to.url.port_u16().unwrap_or(if has_tls { 443 } else { 80 });
+    pub(crate) fn new(to: Destination, failures: Counter) -> Result<Self, String> {
         Ok(Self {
-            address: format!("{}:{port}", to.url.host().unwrap_or_default()),
-            tls: has_tls.then(|| tls(&to)).transpose()?,
+            tls: tls(&to)?,
+            attempts: Arc::new(Attempts {
+                failures,
+                timeout: to.timeout,
+                ..Attempts::default()
+            }),
             to,
-            channel: None,
         })
     }
 
-    /// Makes a single attempt.
-    pub(crate) async fn export(&mut self, request: &ExportTraceServiceRequest) -> Answer {
-        let limit = self.to.timeout;
-        let attempt = async {
-            if self.to.is_grpc {
-                self.call(request).await
-            } else {
-                self.post(request).await
-            }
+    /// Later exporters use renewed certificates, if their files can be read.
+    pub(crate) fn reload_certificates(&mut self) {
+        if let Ok(tls) = tls(&self.to) {
+            self.tls = tls;
+        }
+    }
+
+    /// An exporter with a connection of its own, which opens at the first request.
+    pub(crate) fn exporter(&self, resource: &Resource, retries: RetryPolicy) -> Result<SpanExporter, String> {
+        let mut tcp = HttpConnector::new();
+        tcp.enforce_http(false);
+        tcp.set_nodelay(true);
+        // Shared by the addresses of a name, so that one that does not answer leaves time for the others.
+        tcp.set_connect_timeout(Some(self.to.timeout));
+        let connector = HttpsConnector::from((tcp, Arc::clone(&self.tls)));
+        let attempts = Arc::clone(&self.attempts);
+        let built = if self.to.protocol == Protocol::Grpc {
+            SpanExporter::builder()
+                .with_tonic()
+                .with_channel(self.channel(connector).map_err(|error| root_cause(&error))?)
+                .with_metadata(MetadataMap::from_headers(self.to.headers.clone()))
+                .with_interceptor(move |request| {
+                    attempts.begin();
+                    Ok(request)
+                })
+                .with_retry_policy(retries)
+                .with_timeout(RETRY_PERIOD)
+                .build()
+        } else {
+            SpanExporter::builder()
+                .with_http()
+                .with_protocol(self.to.protocol)
+                .with_endpoint(self.to.url.to_string())
+                .with_http_client(Http {
+                    client: HyperClient::new(connector, self.to.timeout, None),
+                    headers: self.to.headers.clone(),
+                    attempts,
+                })
+                .with_retry_policy(retries)
+                .with_timeout(RETRY_PERIOD)
+                .build()
         };
-        let answer = tokio::time::timeout(limit, attempt).await;
-        let answer = answer.unwrap_or_else(|_| {
-            Err(Failure {
-                why: format!("no answer within {limit:?}"),
-                is_transient: true,
-            })
-        });
-        if answer.is_err() {
-            // The collector may have moved, and certificates may have been renewed.
-            self.channel = None;
-            self.tls = self.tls.take().map(|before| tls(&self.to).unwrap_or(before));
-        }
-        answer
+        let mut exporter = built.map_err(|error| error.to_string())?;
+        exporter.set_resource(resource);
+        Ok(exporter)
     }
 
-    async fn channel(&mut self) -> Result<Channel, Failure> {
-        if let Some(channel) = &self.channel {
-            return Ok(channel.clone());
-        }
-        let url = format!("http://{}", self.address);
-        let connection = Names::of_process()
-            .connect(&url, self.tls.clone(), self.to.timeout, |endpoint| endpoint)
-            .await?;
-        if connection.is_remembered {
-            // Another server may have the collector's last address by now.
-            return Err(std::io::Error::other("its name cannot be resolved").into());
-        }
-        Ok(self.channel.insert(connection.channel).clone())
+    fn channel(&self, connector: HttpsConnector<HttpConnector>) -> Result<Channel, tonic::transport::Error> {
+        let (url, attempts) = (self.to.url.clone(), Arc::clone(&self.attempts));
+        let connector = connector
+            .map_request(move |_| url.clone())
+            .map_err(move |error| attempts.note(error));
+        // The connector ignores this address. With `https://`, tonic would add TLS again if an application enables that feature.
+        Ok(Endpoint::from_shared("http://collector.invalid")?
+            .origin(self.to.url.clone())
+            .connect_timeout(self.to.timeout)
+            .timeout(self.to.timeout)
+            .connect_with_connector_lazy(connector))
     }
 
-    async fn call(&mut self, message: &ExportTraceServiceRequest) -> Answer {
-        let mut client = tonic::client::Grpc::new(self.channel().await?);
-        client.ready().await?;
-        let mut request = tonic::Request::new(message.clone());
-        *request.metadata_mut().as_mut() = self.to.headers.clone();
-        let method = PathAndQuery::from_static(GRPC_METHOD);
-        match client
-            .unary(request, method, tonic_prost::ProstCodec::default())
-            .await
-        {
-            Ok(response) => Ok(response.into_inner()),
-            Err(status) if status.source().is_some() => Err(status.into()),
-            Err(status) => Err(Failure {
-                why: format!("{:?}: {}", status.code(), status.message()),
-                is_transient: matches!(
-                    status.code(),
-                    Code::Unavailable | Code::DeadlineExceeded | Code::Aborted | Code::Cancelled
-                ),
-            }),
-        }
+    /// Counts the last attempt of an export, and explains its failure.
+    pub(crate) fn conclude(&self, result: OTelSdkResult) -> Result<(), String> {
+        let was_sent = self.attempts.is_exporting.swap(false, Ordering::Relaxed);
+        let cause = self.attempts.cause().take();
+        let Err(error) = result else { return Ok(()) };
+        self.attempts.failures.inc_by(was_sent.into());
+        Err(cause.unwrap_or_else(|| match error {
+            OTelSdkError::InternalFailure(why) => why,
+            other => other.to_string(),
+        }))
     }
 
-    async fn post(&mut self, message: &ExportTraceServiceRequest) -> Answer {
-        let body = Body::new(Full::new(Bytes::from(message.encode_to_vec())));
-        let request = Request::post(self.to.url.path().parse::<Uri>()?);
-        let mut request = request
-            .header(header::CONTENT_TYPE, "application/x-protobuf")
-            .body(body)?;
-        request.headers_mut().extend(self.to.headers.clone());
-        if self.tls.is_some() {
-            return read(self.channel().await?.oneshot(request).await?).await;
-        }
-        request.headers_mut().insert(header::HOST, self.address.parse()?);
-        let stream = TcpStream::connect(self.address.as_str()).await?;
-        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-        // The connection ends when its sender is dropped.
-        let exchange = async move { read(sender.send_request(request).await?.map(Body::new)).await };
-        tokio::join!(exchange, connection).0
+    /// A collector may quote the headers that it received.
+    pub(crate) fn without_secrets(&self, answer: &str) -> String {
+        let sent = self.to.headers.values().filter_map(|value| value.to_str().ok());
+        raftlog_tls::secrets::hide(answer.as_bytes(), sent)
     }
 }
 
 impl fmt::Display for Collector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(
-            f,
-            "{} by {}",
-            self.to.url,
-            if self.to.is_grpc { "gRPC" } else { "HTTP" }
-        )
+        let is_grpc = self.to.protocol == Protocol::Grpc;
+        write!(f, "{} by {}", self.to.url, if is_grpc { "gRPC" } else { "HTTP" })
     }
 }
 
-/// An error of the connection, described by its first cause.
-impl<E: Error> From<E> for Failure {
-    fn from(error: E) -> Self {
-        let mut cause: &dyn Error = &error;
-        while let Some(source) = cause.source() {
-            cause = source;
-        }
-        // Errors of handshakes name the flags for connections to the cluster.
-        let why = cause
-            .to_string()
-            .replace("--cacert or --tls-ca", "OTEL_EXPORTER_OTLP_CERTIFICATE");
-        Self {
-            why: why.replace(", or give --server-name", ""),
-            is_transient: true,
-        }
-    }
+/// Observes the requests of the one export that runs at a time.
+#[derive(Debug, Default)]
+struct Attempts {
+    failures: Counter,
+    timeout: Duration,
+    /// Whether the export has made a request. Another one means that it failed.
+    is_exporting: AtomicBool,
+    /// Why the connection of the latest request failed.
+    cause: Mutex<Option<String>>,
 }
 
-async fn read(response: Response<Body>) -> Answer {
-    let status = response.status();
-    if !status.is_success() {
-        return Err(Failure {
-            why: status.to_string(),
-            is_transient: matches!(status.as_u16(), 429 | 502..=504),
+impl Attempts {
+    fn begin(&self) {
+        let is_retry = self.is_exporting.swap(true, Ordering::Relaxed);
+        self.failures.inc_by(is_retry.into());
+        *self.cause() = None;
+    }
+
+    fn note(&self, error: HttpError) -> HttpError {
+        let cause: &(dyn Error + 'static) = &*error;
+        *self.cause() = Some(match causes(cause).find_map(|cause| cause.downcast_ref()) {
+            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
+                "the server's certificate is signed by a CA that is not trusted here: give its CA (OTEL_EXPORTER_OTLP_CERTIFICATE)".to_owned()
+            }
+            Some(rustls::Error::InvalidMessage(_)) => {
+                "the server answers without TLS: connect without TLS, or enable TLS there".to_owned()
+            }
+            _ if cause.is::<Elapsed>() => format!("no answer within {:?}", self.timeout),
+            _ => root_cause(cause),
         });
+        error
     }
-    // The spans have arrived, even if the body cannot be read.
-    let body = Limited::new(response.into_body(), RESPONSE_BYTES_MAX)
-        .collect()
-        .await
-        .unwrap_or_default();
-    Ok(ExportTraceServiceResponse::decode(body.to_bytes()).unwrap_or_default())
+
+    fn cause(&self) -> MutexGuard<'_, Option<String>> {
+        self.cause.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
-fn tls(to: &Destination) -> Result<Client, String> {
-    let authorities = if let Some(file) = &to.authorities {
-        raftlog_tls::authorities(file)?
-    } else {
-        let mut found = rustls_native_certs::load_native_certs().certs;
-        found.retain(|certificate| rustls::RootCertStore::empty().add(certificate.clone()).is_ok());
-        found
+#[derive(Debug)]
+struct Http {
+    client: HyperClient<HttpsConnector<HttpConnector>>,
+    /// The library would percent-decode them a second time.
+    headers: HeaderMap,
+    attempts: Arc<Attempts>,
+}
+
+#[async_trait]
+impl HttpClient for Http {
+    async fn send_bytes(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        self.attempts.begin();
+        request.headers_mut().extend(self.headers.clone());
+        let response = self.client.send_bytes(request).await;
+        response.map_err(|error| self.attempts.note(error))
+    }
+}
+
+/// For `http://`, no file is read, and nothing is trusted.
+fn tls(to: &Destination) -> Result<Arc<ClientConfig>, String> {
+    let has_tls = to.url.scheme_str() == Some("https");
+    let mut roots = RootCertStore::empty();
+    if has_tls {
+        roots.add_parsable_certificates(match &to.ca_file {
+            Some(file) => raftlog_tls::authorities(file)?,
+            None => rustls_native_certs::load_native_certs().certs,
+        });
+        if roots.is_empty() {
+            return Err(
+                "there is no usable CA; give the collector's CA in OTEL_EXPORTER_OTLP_CERTIFICATE".into(),
+            );
+        }
+    }
+    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(|error| format!("TLS 1.3 is not available: {error}"))?
+        .with_root_certificates(roots);
+    let mut config = match &to.identity {
+        Some((certificate, key)) if has_tls => {
+            let identity = SingleCertAndKey::from(raftlog_tls::key_pair(certificate, key)?);
+            builder.with_client_cert_resolver(Arc::new(identity))
+        }
+        _ => builder.with_no_client_auth(),
     };
-    let identity = to
-        .identity
-        .as_ref()
-        .map(|(certificate, key)| raftlog_tls::key_pair(certificate, key));
-    let client = Client::new(&authorities, identity.transpose()?.map(Arc::new));
-    client.map_err(|why| format!("{why}; give the collector's CA in OTEL_EXPORTER_OTLP_CERTIFICATE"))
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    if to.protocol != Protocol::Grpc {
+        config.alpn_protocols.push(b"http/1.1".to_vec());
+    }
+    Ok(Arc::new(config))
 }

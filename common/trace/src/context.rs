@@ -3,16 +3,20 @@
 use std::sync::Arc;
 
 use http::{HeaderMap, HeaderValue};
+use opentelemetry::Context;
+use opentelemetry::trace::{SpanContext, TraceContextExt as _, TraceFlags};
 
-/// A longer `tracestate` is not passed on.
+/// A longer `tracestate` is truncated.
 const STATE_BYTES_MAX: usize = 512;
+/// Longer entries are the first that a truncated `tracestate` loses.
+const LONG_ENTRY_BYTES: usize = 128;
 const SAMPLED: u8 = 1;
 
 tokio::task_local! {
     static CURRENT: Option<TraceContext>;
 }
 
-/// Identifies a span, so that other spans can name it as their parent.
+/// Identifies a span, so that it can be the parent of other spans.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TraceContext {
     pub(crate) trace: u128,
@@ -20,6 +24,8 @@ pub struct TraceContext {
     pub(crate) is_sampled: bool,
     /// Whether the trace began in this process.
     pub(crate) is_local: bool,
+    /// Whether the span belongs to another process.
+    pub(crate) is_remote: bool,
     pub(crate) state: Option<Arc<str>>,
 }
 
@@ -31,6 +37,7 @@ impl TraceContext {
 
     /// Reads the values of `traceparent` and of `tracestate`, which may be empty. `None` if `traceparent` is invalid.
     pub fn parse(traceparent: &str, tracestate: &str) -> Option<Self> {
+        // The propagator of the SDK accepts IDs of the wrong length, and has no limit for the state, which is kept for each operation.
         let mut fields = traceparent.trim().split('-');
         let mut next = |digits| hexadecimal(fields.next()?, digits);
         let (version, trace, span, flags) = (next(2)?, next(32)?, next(16)?, next(2)?);
@@ -38,14 +45,13 @@ impl TraceContext {
         if version == 0xff || version == 0 && fields.next().is_some() || trace == 0 || span == 0 {
             return None;
         }
-        let has_state = (1..=STATE_BYTES_MAX).contains(&tracestate.len())
-            && tracestate.bytes().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
         Some(Self {
             trace,
             span: u64::try_from(span).ok()?,
             is_sampled: flags & u128::from(SAMPLED) != 0,
             is_local: false,
-            state: has_state.then(|| tracestate.into()),
+            is_remote: true,
+            state: bounded_state(tracestate),
         })
     }
 
@@ -101,11 +107,41 @@ impl TraceContext {
             }
         }
     }
+
+    pub(crate) fn to_parent(&self) -> Context {
+        let state = self.tracestate().and_then(|state| state.parse().ok());
+        Context::new().with_remote_span_context(SpanContext::new(
+            self.trace.into(),
+            self.span.into(),
+            TraceFlags::default().with_sampled(self.is_sampled),
+            self.is_remote,
+            state.unwrap_or_default(),
+        ))
+    }
 }
 
 /// Runs a future with this as [`TraceContext::current`]. Tasks that it spawns do not inherit the context.
 pub fn scope<F: Future>(context: Option<TraceContext>, future: F) -> impl Future<Output = F::Output> {
     CURRENT.scope(context, future)
+}
+
+/// Truncates as W3C Trace Context requires: whole entries, first the long ones, then from the end.
+fn bounded_state(state: &str) -> Option<Arc<str>> {
+    if state.is_empty() || !state.bytes().all(|byte| matches!(byte, b'\t' | b' '..=b'~')) {
+        return None;
+    }
+    if state.len() <= STATE_BYTES_MAX {
+        return Some(state.into());
+    }
+    let entries = state.split(',').map(str::trim);
+    let mut kept = String::new();
+    for entry in entries.filter(|entry| (1..=LONG_ENTRY_BYTES).contains(&entry.len())) {
+        if kept.len() + entry.len() > STATE_BYTES_MAX {
+            break;
+        }
+        kept.extend([entry, ","]);
+    }
+    kept.strip_suffix(',').map(Arc::from)
 }
 
 fn hexadecimal(text: &str, digits: usize) -> Option<u128> {
@@ -128,6 +164,17 @@ mod tests {
             context.add_to(&mut headers);
             assert_eq!(TraceContext::from_headers(&headers), Some(context));
         }
+    }
+
+    #[test]
+    fn long_state_loses_long_entries_and_then_the_last() {
+        let entry = |number: usize, bytes: usize| format!("k{number}={}", "v".repeat(bytes - 3));
+        let all = [100, 200, 100, 100, 100, 108, 4].into_iter().enumerate();
+        let all: Vec<_> = all.map(|(number, bytes)| entry(number, bytes)).collect();
+        let context = TraceContext::parse(&format!("00-{IDS}-01"), &all.join(", ")).unwrap();
+        let expected = [&all[..1], &all[2..6]].concat().join(",");
+        assert_eq!(expected.len(), STATE_BYTES_MAX);
+        assert_eq!(context.tracestate(), Some(&*expected));
     }
 
     #[test]

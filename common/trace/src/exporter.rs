@@ -1,88 +1,115 @@
-//! Sends the queued spans to the collector in batches.
+//! Passes the queued spans to the OTLP exporter of the library, counts what becomes of them, and warns of losses.
 
-use std::sync::atomic::Ordering;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::collector::Collector;
-use crate::otlp;
-use crate::tracer::Tracer;
+use opentelemetry_otlp::{RetryPolicy, SpanExporter};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::trace::{SpanData, SpanExporter as _};
+use raftlog_text::one_line;
+use tracing::Dispatch;
+use tracing::instrument::WithSubscriber as _;
 
-/// The waits before the retries of a request.
-const RETRY_WAITS: [Duration; 3] = [
-    Duration::from_millis(100),
-    Duration::from_millis(400),
-    Duration::from_millis(800),
-];
+use crate::collector::Collector;
+use crate::queue::SpanQueue;
+use crate::rejections::{Rejection, Rejections};
+use crate::settings::Export;
+
+/// With waits that double from 100 ms, these retries outlast a restart of the collector of about 20 seconds.
+const RETRIES_MAX: usize = 9;
+const RETRY_WAIT_MAX: Duration = Duration::from_secs(5);
 /// Minimum time between warnings.
 const WARNING_INTERVAL: Duration = Duration::from_mins(5);
+const REASON_CHARS_MAX: usize = 500;
 
 pub(crate) struct Exporter {
-    pub(crate) collector: Collector,
-    pub(crate) resource: otlp::Resource,
-    /// Maximum time that a span waits for others.
-    pub(crate) delay: Duration,
-    pub(crate) warn: fn(&str),
-    pub(crate) warned_at: Option<Instant>,
+    queue: Arc<SpanQueue>,
+    collector: Collector,
+    /// `None` before the first export, and after a failure.
+    otlp: Option<SpanExporter>,
+    resource: Resource,
+    delay: Duration,
+    warn: fn(&str),
+    warned_at: Option<Instant>,
 }
 
 impl Exporter {
-    /// Runs until the tracer stops and its queue is empty.
-    pub(crate) async fn run(mut self, tracer: &Tracer) {
-        loop {
-            let is_stopping = tracer.is_stopping.load(Ordering::SeqCst);
-            if !is_stopping {
-                let _ = tokio::time::timeout(self.delay, tracer.queue.due.notified()).await;
-            }
-            let spans = tracer.queue.take();
-            let count = u64::try_from(spans.len()).unwrap_or(u64::MAX);
-            if count > 0 {
-                let lost = self.export(tracer, spans).await.unwrap_or(count).min(count);
-                tracer.queue.metrics.dropped.inc_by(lost);
-                tracer.queue.metrics.exported.inc_by(count - lost);
-            } else if is_stopping {
-                return;
-            }
-        }
+    pub(crate) fn new(export: Export, queue: Arc<SpanQueue>, warn: fn(&str)) -> Result<Self, String> {
+        Ok(Self {
+            collector: Collector::new(export.destination, queue.metrics.failures.clone())?,
+            queue,
+            otlp: None,
+            resource: export.resource,
+            delay: export.delay,
+            warn,
+            warned_at: None,
+        })
     }
 
-    /// Returns the number of spans that the collector has rejected; `None` if the whole request failed.
-    async fn export(&mut self, tracer: &Tracer, spans: Vec<otlp::Span>) -> Option<u64> {
-        let scope = Some(otlp::InstrumentationScope {
-            name: "raftlog".into(),
-        });
-        let resource_spans = vec![otlp::ResourceSpans {
-            resource: Some(self.resource.clone()),
-            scope_spans: vec![otlp::ScopeSpans { scope, spans }],
-        }];
-        let request = otlp::ExportTraceServiceRequest { resource_spans };
-        let mut waits = RETRY_WAITS.into_iter();
-        loop {
-            let failure = match self.collector.export(&request).await {
-                Ok(response) => {
-                    let partial = response.partial_success.unwrap_or_default();
-                    if partial.rejected_spans > 0 {
-                        self.report(&partial.error_message);
-                    }
-                    return Some(u64::try_from(partial.rejected_spans).unwrap_or(0));
+    /// Runs until the queue is stopped and empty.
+    pub(crate) async fn run(mut self) {
+        let retries = RetryPolicy::recommended()
+            .with_max_retries(RETRIES_MAX)
+            .with_max_delay(RETRY_WAIT_MAX);
+        let rejections = Arc::new(Rejections::default());
+        let run = async {
+            loop {
+                let _ = tokio::time::timeout(self.delay, self.queue.due.notified()).await;
+                if self.queue.is_stopping() {
+                    break;
                 }
-                Err(failure) => failure,
-            };
-            tracer.queue.metrics.failures.inc();
-            let may_retry = failure.is_transient && !tracer.is_stopping.load(Ordering::SeqCst);
-            let Some(wait) = waits.next().filter(|_| may_retry) else {
-                self.report(&failure.why);
-                return None;
-            };
-            tokio::time::sleep(wait).await;
+                self.export_batch(&retries, &rejections).await;
+            }
+            // A process that exits does not wait for a collector to come back.
+            self.otlp = None;
+            while self.export_batch(&RetryPolicy::disabled(), &rejections).await {}
+        };
+        run.with_subscriber(Dispatch::new(Arc::clone(&rejections))).await;
+    }
+
+    /// Returns whether there were any spans.
+    async fn export_batch(&mut self, retries: &RetryPolicy, rejections: &Rejections) -> bool {
+        let spans = self.queue.take();
+        let count = u64::try_from(spans.len()).unwrap_or(u64::MAX);
+        if count == 0 {
+            return false;
         }
+        let lost = match self.send(spans, retries).await {
+            Ok(()) => rejections.take(),
+            Err(why) => {
+                self.collector.reload_certificates();
+                Rejection { spans: count, why }
+            }
+        };
+        if lost.spans > 0 {
+            self.report(&lost.why);
+        }
+        self.queue.metrics.dropped.inc_by(lost.spans.min(count));
+        self.queue
+            .metrics
+            .exported
+            .inc_by(count.saturating_sub(lost.spans));
+        true
+    }
+
+    async fn send(&mut self, spans: Vec<SpanData>, retries: &RetryPolicy) -> Result<(), String> {
+        let otlp = match self.otlp.take() {
+            Some(otlp) => otlp,
+            None => self.collector.exporter(&self.resource, retries.clone())?,
+        };
+        self.collector.conclude(otlp.export(spans).await)?;
+        // A failure drops the connection, because the collector may have moved.
+        self.otlp = Some(otlp);
+        Ok(())
     }
 
     fn report(&mut self, why: &str) {
         if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
-            let (collector, why) = (&self.collector, why.replace(char::is_control, " "));
+            let collector = &self.collector;
+            let why = one_line(&collector.without_secrets(why), REASON_CHARS_MAX);
             (self.warn)(&format!(
-                "cannot export spans to {collector}: {why:.500}; check the collector, its port and OTEL_EXPORTER_OTLP_PROTOCOL"
+                "cannot export spans to {collector}: {why}; check the collector, its port and OTEL_EXPORTER_OTLP_PROTOCOL"
             ));
         }
     }

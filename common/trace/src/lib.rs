@@ -15,11 +15,14 @@ mod collector;
 mod context;
 mod exporter;
 pub mod operations;
+#[doc(hidden)]
 pub mod otlp;
 mod queue;
-mod sampler;
+mod rejections;
 mod settings;
 mod span;
+#[cfg(test)]
+mod tests;
 mod tracer;
 
 pub use context::{TraceContext, scope};

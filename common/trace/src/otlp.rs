@@ -1,4 +1,5 @@
-//! The fields of OTLP, the protocol of OpenTelemetry, that the exporter uses.
+//! Some messages of OTLP. The exporter does not use them: they stay because they are part of the released API. New code should use the
+//! crate `opentelemetry-proto`.
 
 // The specification of the protocol documents them, under the same names.
 #![allow(missing_docs)]
@@ -99,24 +100,4 @@ pub struct AnyValue {
     pub string_value: Option<String>,
     #[prost(int64, optional, tag = "3")]
     pub int_value: Option<i64>,
-}
-
-impl KeyValue {
-    pub(crate) fn text(key: &str, text: &str) -> Self {
-        Self::new(key, Some(text.to_owned()), None)
-    }
-
-    pub(crate) fn number(key: &str, number: u64) -> Self {
-        Self::new(key, None, Some(i64::try_from(number).unwrap_or(i64::MAX)))
-    }
-
-    fn new(key: &str, string_value: Option<String>, int_value: Option<i64>) -> Self {
-        Self {
-            key: key.to_owned(),
-            value: Some(AnyValue {
-                string_value,
-                int_value,
-            }),
-        }
-    }
 }

@@ -1,31 +1,39 @@
 //! Ended spans that wait for their export. A full queue drops new spans, so that operations never wait for a collector.
+//!
+//! The `BatchSpanProcessor` of the SDK reports neither the length of its queue nor the spans that it drops, and it runs no runtime, which
+//! the connection to the collector needs.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::fmt;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use opentelemetry::Context;
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::trace::{Span, SpanData, SpanProcessor};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use tokio::sync::Notify;
-
-use crate::otlp::Span;
 
 /// Maximum number of spans in a request.
 const BATCH_SPANS_MAX: usize = 512;
 
 #[derive(Default)]
 pub(crate) struct SpanQueue {
-    spans: Mutex<VecDeque<Span>>,
+    spans: Mutex<VecDeque<SpanData>>,
     spans_max: usize,
     /// Notified when the exporter should not wait for more spans.
     pub(crate) due: Notify,
+    is_stopping: AtomicBool,
     pub(crate) metrics: Metrics,
 }
 
 raftlog_metrics::declare! {
     pub(crate) struct Metrics {
         /// Spans that wait for their export
-        queued: Gauge = "raftlog_trace_spans_queued",
+        pub(crate) queued: Gauge = "raftlog_trace_spans_queued",
         /// Spans that the collector has accepted
         pub(crate) exported: Counter = "raftlog_trace_spans_exported",
         /// Spans that are lost, because the queue was full or the collector did not accept them
@@ -47,7 +55,17 @@ impl SpanQueue {
         self.metrics.register(registry);
     }
 
-    pub(crate) fn push(&self, span: Span) {
+    /// Tells the exporter to send the remaining spans, and then to end.
+    pub(crate) fn stop(&self) {
+        self.is_stopping.store(true, Ordering::SeqCst);
+        self.due.notify_one();
+    }
+
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::SeqCst)
+    }
+
+    fn push(&self, span: SpanData) {
         let mut spans = self.spans();
         if spans.len() >= self.spans_max {
             self.metrics.dropped.inc();
@@ -61,7 +79,7 @@ impl SpanQueue {
     }
 
     /// Takes the oldest spans for a request.
-    pub(crate) fn take(&self) -> Vec<Span> {
+    pub(crate) fn take(&self) -> Vec<SpanData> {
         let mut spans = self.spans();
         let count = spans.len().min(self.batch_spans());
         let batch = spans.drain(..count).collect();
@@ -78,24 +96,34 @@ impl SpanQueue {
         BATCH_SPANS_MAX.min(self.spans_max)
     }
 
-    fn spans(&self) -> MutexGuard<'_, VecDeque<Span>> {
+    fn spans(&self) -> MutexGuard<'_, VecDeque<SpanData>> {
         self.spans.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+/// Receives the ended spans from the SDK. The provider lives as long as the process, so nothing flushes it or shuts it down.
+pub(crate) struct Enqueue(pub(crate) Arc<SpanQueue>);
 
-    #[test]
-    fn full_queue_drops_and_counts_spans() {
-        let queue = SpanQueue::new(600);
-        (0..700).for_each(|_| queue.push(Span::default()));
-        assert_eq!(
-            (queue.metrics.queued.get(), queue.metrics.dropped.get()),
-            (600, 100)
-        );
-        assert_eq!([(); 3].map(|()| queue.take().len()), [512, 88, 0]);
-        assert_eq!(queue.metrics.queued.get(), 0);
+impl fmt::Debug for Enqueue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Enqueue")
+    }
+}
+
+impl SpanProcessor for Enqueue {
+    fn on_start(&self, _: &mut Span, _: &Context) {}
+
+    fn on_end(&self, mut span: SpanData) {
+        // The clock may have been set back.
+        span.end_time = span.end_time.max(span.start_time);
+        self.0.push(span);
+    }
+
+    fn force_flush(&self) -> OTelSdkResult {
+        Ok(())
+    }
+
+    fn shutdown_with_timeout(&self, _: Duration) -> OTelSdkResult {
+        Ok(())
     }
 }

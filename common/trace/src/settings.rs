@@ -1,14 +1,18 @@
 //! The standard variables of OpenTelemetry.
+//!
+//! The libraries can read them too, but they have other defaults, skip invalid values in silence, and quote endpoints with their passwords.
 
 use std::path::PathBuf;
 use std::str::FromStr;
 use std::time::Duration;
 
 use http::{HeaderMap, HeaderName, HeaderValue, Uri};
+use opentelemetry::KeyValue;
+use opentelemetry_otlp::Protocol;
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::trace::Sampler;
 use percent_encoding::percent_decode_str;
 
-use crate::otlp::{KeyValue, Resource};
-use crate::sampler::Sampler;
 use crate::tracer::Service;
 
 /// The usual port and path of OTLP over HTTP.
@@ -39,20 +43,25 @@ impl FromStr for OtlpEndpoint {
 }
 
 pub(crate) struct Settings {
-    pub(crate) destination: Destination,
-    pub(crate) resource: Resource,
     pub(crate) sampler: Sampler,
     pub(crate) queued_spans_max: usize,
+    pub(crate) export: Export,
+}
+
+pub(crate) struct Export {
+    pub(crate) destination: Destination,
+    pub(crate) resource: Resource,
+    /// Maximum time that a span waits for others.
     pub(crate) delay: Duration,
 }
 
 /// How to reach the collector.
 pub(crate) struct Destination {
     pub(crate) url: Uri,
-    pub(crate) is_grpc: bool,
+    pub(crate) protocol: Protocol,
     pub(crate) headers: HeaderMap,
     pub(crate) timeout: Duration,
-    pub(crate) authorities: Option<PathBuf>,
+    pub(crate) ca_file: Option<PathBuf>,
     /// Certificate and key of this client.
     pub(crate) identity: Option<(PathBuf, PathBuf)>,
 }
@@ -74,17 +83,15 @@ impl Settings {
         let Some(destination) = variables.destination(flag)? else {
             return Ok(None);
         };
-        let (sampler, argument) = (
-            variables.get("OTEL_TRACES_SAMPLER"),
-            variables.get("OTEL_TRACES_SAMPLER_ARG"),
-        );
         let queued_spans_max = variables.number("OTEL_BSP_MAX_QUEUE_SIZE", 8_192)?;
         Ok(Some(Self {
-            destination,
-            resource: variables.resource(service)?,
-            sampler: Sampler::parse(sampler.as_deref(), argument.as_deref())?,
+            sampler: variables.sampler(service.warn)?,
             queued_spans_max: usize::try_from(queued_spans_max).unwrap_or(usize::MAX),
-            delay: Duration::from_millis(variables.number("OTEL_BSP_SCHEDULE_DELAY", 500)?.into()),
+            export: Export {
+                destination,
+                resource: variables.resource(service)?,
+                delay: Duration::from_millis(variables.number("OTEL_BSP_SCHEDULE_DELAY", 500)?.into()),
+            },
         }))
     }
 }
@@ -135,24 +142,29 @@ impl Variables<'_> {
             (None, Some(text)) => parse(text)?,
             (None, None) => return Ok(None),
         };
-        let protocol = self.name_of("PROTOCOL");
-        let is_grpc = match self.get(&protocol).as_deref() {
-            None => url.port_u16() != Some(HTTP_PORT) && url.path() == "/",
-            Some("grpc") => true,
-            Some("http/protobuf") => false,
-            Some(_) => return Err(format!("{protocol} is not supported: give grpc or http/protobuf")),
+        let choice = self.name_of("PROTOCOL");
+        let protocol = match self.get(&choice).as_deref() {
+            None if url.port_u16() != Some(HTTP_PORT) && url.path() == "/" => Protocol::Grpc,
+            Some("grpc") => Protocol::Grpc,
+            None | Some("http/protobuf") => Protocol::HttpBinary,
+            Some("http/json") => Protocol::HttpJson,
+            Some(_) => {
+                return Err(format!(
+                    "{choice} is not supported: give grpc, http/protobuf or http/json"
+                ));
+            }
         };
         let is_complete = flag.is_none() && name.contains("TRACES") || url.path().ends_with(HTTP_PATH);
-        if !is_grpc && !is_complete {
+        if protocol != Protocol::Grpc && !is_complete {
             OtlpEndpoint(url) = parse(format!("{}{HTTP_PATH}", url.to_string().trim_end_matches('/')))?;
         }
         let file = |setting| self.get(&self.name_of(setting)).map(PathBuf::from);
         Ok(Some(Destination {
             url,
-            is_grpc,
+            protocol,
             headers: self.headers()?,
             timeout: Duration::from_millis(self.number(&self.name_of("TIMEOUT"), 10_000)?.into()),
-            authorities: file("CERTIFICATE"),
+            ca_file: file("CERTIFICATE"),
             identity: file("CLIENT_CERTIFICATE").zip(file("CLIENT_KEY")),
         }))
     }
@@ -169,41 +181,56 @@ impl Variables<'_> {
         Ok(headers)
     }
 
+    fn sampler(&self, warn: fn(&str)) -> Result<Sampler, String> {
+        let parent_based = |for_roots| Sampler::ParentBased(Box::new(for_roots));
+        let ratio = || match self
+            .get("OTEL_TRACES_SAMPLER_ARG")
+            .map_or(Ok(1.0), |text| text.parse())
+        {
+            Ok(ratio @ 0.0..=1.0) => Ok(Sampler::TraceIdRatioBased(ratio)),
+            _ => Err("OTEL_TRACES_SAMPLER_ARG is invalid: give a number from 0 to 1"),
+        };
+        let name = self
+            .get("OTEL_TRACES_SAMPLER")
+            .map(|name| name.to_ascii_lowercase());
+        Ok(match name.as_deref() {
+            Some("always_on") => Sampler::AlwaysOn,
+            Some("always_off") => Sampler::AlwaysOff,
+            Some("traceidratio") => ratio()?,
+            None | Some("parentbased_always_on") => parent_based(Sampler::AlwaysOn),
+            Some("parentbased_always_off") => parent_based(Sampler::AlwaysOff),
+            Some("parentbased_traceidratio") => parent_based(ratio()?),
+            Some(name) => {
+                warn(&format!(
+                    "OTEL_TRACES_SAMPLER {name:?} is not supported: give always_on, always_off or traceidratio, with or without the \
+                     prefix parentbased_; using parentbased_always_on"
+                ));
+                parent_based(Sampler::AlwaysOn)
+            }
+        })
+    }
+
+    /// Later attributes replace earlier ones.
     fn resource(&self, service: Service) -> Result<Resource, String> {
-        let mut attributes = vec![KeyValue::text("service.name", service.name)];
-        if let Some(node) = service.node {
-            attributes.push(KeyValue::number("raftlog.node", node.into()));
-        }
-        let mut given = self.pairs("OTEL_RESOURCE_ATTRIBUTES")?;
-        if let Some(name) = self.get("OTEL_SERVICE_NAME") {
-            given.push(("service.name".to_owned(), name));
-        }
-        for (key, value) in given {
-            attributes.retain(|attribute| attribute.key != key);
-            attributes.push(KeyValue::text(&key, &value));
-        }
-        Ok(Resource { attributes })
+        let node = service
+            .node
+            .map(|node| KeyValue::new("raftlog.node", i64::from(node)));
+        let name = self
+            .get("OTEL_SERVICE_NAME")
+            .map(|name| ("service.name".to_owned(), name));
+        let given = self.pairs("OTEL_RESOURCE_ATTRIBUTES")?.into_iter().chain(name);
+        Ok(Resource::builder_empty()
+            .with_service_name(service.name)
+            .with_attributes(node)
+            .with_attributes(given.map(|(key, value)| KeyValue::new(key, value)))
+            .build())
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// `variables` are separated by spaces, and have no prefix.
-    fn read(flag: &str, variables: &str) -> Result<Option<Settings>, String> {
-        let service = Service {
-            name: "test",
-            node: None,
-            warn: |_| (),
-        };
-        Settings::read(service, flag.parse().ok().as_ref(), &|name| {
-            let start = format!("{}=", name.replace("OTEL_", "").replace("EXPORTER_OTLP_", ""));
-            variables
-                .split(' ')
-                .find_map(|pair| Some(pair.strip_prefix(&start)?.to_owned()))
-        })
-    }
+    use crate::tests::read;
 
     #[test]
     fn tracing_is_off_without_an_endpoint_or_if_disabled() {
@@ -239,8 +266,12 @@ mod tests {
                 false,
             ),
         ] {
-            let to = read(flag, variables).unwrap().unwrap().destination;
-            assert_eq!((&*to.url.to_string(), to.is_grpc), (url, is_grpc), "{variables}");
+            let to = read(flag, variables).unwrap().unwrap().export.destination;
+            assert_eq!(
+                (&*to.url.to_string(), to.protocol == Protocol::Grpc),
+                (url, is_grpc),
+                "{variables}"
+            );
         }
     }
 
@@ -250,12 +281,13 @@ mod tests {
             "ENDPOINT=a:4317",
             "ENDPOINT=http://a:99999",
             "ENDPOINT=http://me:secret@a",
-            "PROTOCOL=http/json",
+            "PROTOCOL=thrift",
             "HEADERS=secret",
             "HEADERS=key=secret%0A",
             "TIMEOUT=1s",
             "BSP_MAX_QUEUE_SIZE=0",
-            "TRACES_SAMPLER=xray",
+            "TRACES_SAMPLER_ARG=NaN TRACES_SAMPLER=traceidratio",
+            "TRACES_SAMPLER_ARG=1.5 TRACES_SAMPLER=parentbased_traceidratio",
         ] {
             let why = read("", &format!("{variable} ENDPOINT=http://a"))
                 .err()

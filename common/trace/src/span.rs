@@ -1,13 +1,13 @@
 //! Spans in progress.
 
-use std::time::SystemTime;
+use std::panic::AssertUnwindSafe;
+
+use opentelemetry::trace::{Span as _, SpanBuilder, SpanKind, Status, Tracer as _};
+use opentelemetry::{Context, KeyValue};
 
 use crate::context::TraceContext;
-use crate::otlp::{self, KeyValue};
 use crate::tracer::tracer;
 
-/// The status code of a failed span in OTLP.
-const ERROR: i32 = 2;
 /// Characters of an error that a span keeps.
 const ERROR_CHARS_MAX: usize = 1_000;
 
@@ -30,35 +30,35 @@ pub enum Kind {
 #[derive(Debug)]
 pub struct Span {
     context: TraceContext,
-    /// `None` if the span is not sampled.
-    record: Option<Box<otlp::Span>>,
+    /// `None` if the span is not sampled. It ends when it is dropped. The wrapper keeps the auto traits of the released type.
+    record: Option<Box<AssertUnwindSafe<opentelemetry_sdk::trace::Span>>>,
 }
 
 impl Span {
     /// Starts a span, in a new trace if it has no parent. `None` if tracing is off.
     pub fn start(name: &str, kind: Kind, parent: Option<&TraceContext>) -> Option<Self> {
-        let sampler = tracer()?.sampler;
-        let trace = parent.map_or_else(|| rand::random::<u128>().max(1), |parent| parent.trace);
+        let sdk = &tracer()?.sdk;
+        let builder = SpanBuilder::from_name(name.to_owned()).with_kind(match kind {
+            Kind::Internal => SpanKind::Internal,
+            Kind::Server => SpanKind::Server,
+            Kind::Client => SpanKind::Client,
+            Kind::Producer => SpanKind::Producer,
+            Kind::Consumer => SpanKind::Consumer,
+        });
+        let span = sdk.build_with_context(
+            builder,
+            &parent.map_or_else(Context::new, TraceContext::to_parent),
+        );
+        let ids = span.span_context();
         let context = TraceContext {
-            trace,
-            span: rand::random::<u64>().max(1),
-            is_sampled: sampler.samples(trace, parent.map(|parent| parent.is_sampled)),
+            trace: u128::from_be_bytes(ids.trace_id().to_bytes()),
+            span: u64::from_be_bytes(ids.span_id().to_bytes()),
+            is_sampled: ids.is_sampled(),
             is_local: parent.is_none_or(|parent| parent.is_local),
+            is_remote: false,
             state: parent.and_then(|parent| parent.state.clone()),
         };
-        let record = context.is_sampled.then(|| {
-            Box::new(otlp::Span {
-                trace_id: trace.to_be_bytes().into(),
-                span_id: context.span.to_be_bytes().into(),
-                trace_state: context.tracestate().unwrap_or_default().to_owned(),
-                parent_span_id: parent.map_or_else(Vec::new, |parent| parent.span.to_be_bytes().into()),
-                name: name.to_owned(),
-                kind: kind as i32,
-                start_time_unix_nano: now(),
-                status: Some(failure("cancelled")),
-                ..otlp::Span::default()
-            })
-        });
+        let record = context.is_sampled.then(|| Box::new(AssertUnwindSafe(span)));
         Some(Self { context, record })
     }
 
@@ -70,14 +70,17 @@ impl Span {
     /// Adds an attribute with a text.
     pub fn text(&mut self, key: &str, text: &str) {
         if let Some(record) = &mut self.record {
-            record.attributes.push(KeyValue::text(key, text));
+            record.set_attribute(KeyValue::new(key.to_owned(), text.to_owned()));
         }
     }
 
     /// Adds an attribute with a number.
     pub fn number(&mut self, key: &str, number: u64) {
         if let Some(record) = &mut self.record {
-            record.attributes.push(KeyValue::number(key, number));
+            record.set_attribute(KeyValue::new(
+                key.to_owned(),
+                i64::try_from(number).unwrap_or(i64::MAX),
+            ));
         }
     }
 
@@ -89,38 +92,25 @@ impl Span {
 
     /// Ends the span without an error.
     pub fn succeed(mut self) {
-        if let Some(record) = &mut self.record {
-            record.status = None;
-        }
+        self.record = None;
     }
 
     /// Ends the span with an error.
     pub fn fail(mut self, why: &str) {
-        if let Some(record) = &mut self.record {
-            record.status = Some(failure(why));
+        self.end_with_error(why);
+    }
+
+    fn end_with_error(&mut self, why: &str) {
+        if let Some(mut record) = self.record.take() {
+            record.set_status(Status::error(
+                why.chars().take(ERROR_CHARS_MAX).collect::<String>(),
+            ));
         }
     }
 }
 
 impl Drop for Span {
     fn drop(&mut self) {
-        if let (Some(mut record), Some(tracer)) = (self.record.take(), tracer()) {
-            // The clock may have been set back.
-            record.end_time_unix_nano = now().max(record.start_time_unix_nano);
-            tracer.queue.push(*record);
-        }
+        self.end_with_error("cancelled");
     }
-}
-
-fn failure(why: &str) -> otlp::Status {
-    otlp::Status {
-        message: why.chars().take(ERROR_CHARS_MAX).collect(),
-        code: ERROR,
-    }
-}
-
-/// Nanoseconds since 1970.
-fn now() -> u64 {
-    let since = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-    u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }

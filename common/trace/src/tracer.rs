@@ -1,31 +1,47 @@
 //! The tracer of this process.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{OnceLock, mpsc};
+use std::sync::{Arc, OnceLock, mpsc};
 use std::time::Duration;
 
+use opentelemetry::trace::TracerProvider as _;
+use opentelemetry_sdk::trace::{Sampler, SdkTracer, SdkTracerProvider};
 use prometheus_client::registry::Registry;
 
-use crate::collector::Collector;
 use crate::exporter::Exporter;
 use crate::operations::Contexts;
-use crate::queue::SpanQueue;
-use crate::sampler::Sampler;
+use crate::queue::{Enqueue, SpanQueue};
 use crate::settings::{OtlpEndpoint, Settings};
 
-/// Maximum time that the end of a program waits for the export of its last spans.
+/// Maximum time that an exiting process waits for the export of its last spans.
 const FLUSH_MAX: Duration = Duration::from_secs(1);
 
 static TRACER: OnceLock<Tracer> = OnceLock::new();
 
 pub(crate) struct Tracer {
-    pub(crate) sampler: Sampler,
-    pub(crate) queue: SpanQueue,
+    pub(crate) sdk: SdkTracer,
+    pub(crate) queue: Arc<SpanQueue>,
     pub(crate) contexts: Contexts,
-    pub(crate) is_stopping: AtomicBool,
 }
 
-/// The program that records spans.
+impl Tracer {
+    pub(crate) fn new(sampler: Sampler, queued_spans_max: usize) -> Self {
+        let queue = Arc::new(SpanQueue::new(queued_spans_max));
+        // The SDK reads the variables too, and would repeat our warnings in the log.
+        let provider = tracing::dispatcher::with_default(&tracing::Dispatch::none(), || {
+            SdkTracerProvider::builder()
+                .with_sampler(sampler)
+                .with_span_processor(Enqueue(Arc::clone(&queue)))
+                .build()
+        });
+        Self {
+            sdk: provider.tracer("raftlog"),
+            queue,
+            contexts: Contexts::default(),
+        }
+    }
+}
+
+/// The application that records spans.
 #[derive(Debug, Clone, Copy)]
 pub struct Service {
     /// Its name, unless `OTEL_SERVICE_NAME` is set.
@@ -43,7 +59,7 @@ pub struct Tracing {
     warn: fn(&str),
 }
 
-/// Turns tracing on if `endpoint` or the `OTEL_` variables name a collector. Variables are often set for many programs at once, so
+/// Turns tracing on if `endpoint` or the `OTEL_` variables specify a collector. Variables are often set for many processes at once, so
 /// values that cannot be used only cause a warning, and leave tracing off.
 #[must_use]
 pub fn start(service: Service, endpoint: Option<&OtlpEndpoint>) -> Option<Tracing> {
@@ -57,29 +73,18 @@ fn try_start(service: Service, endpoint: Option<&OtlpEndpoint>) -> Result<Option
     let Some(settings) = Settings::read(service, endpoint, &|name| std::env::var(name).ok())? else {
         return Ok(None);
     };
-    let exporter = Exporter {
-        collector: Collector::new(settings.destination)?,
-        resource: settings.resource,
-        delay: settings.delay,
-        warn: service.warn,
-        warned_at: None,
-    };
+    let tracer = Tracer::new(settings.sampler, settings.queued_spans_max);
+    let exporter = Exporter::new(settings.export, Arc::clone(&tracer.queue), service.warn)?;
     let no_thread = |error| format!("cannot start a thread: {error}; see ulimit -u");
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .map_err(no_thread)?;
-    let tracer = Tracer {
-        sampler: settings.sampler,
-        queue: SpanQueue::new(settings.queued_spans_max),
-        contexts: Contexts::default(),
-        is_stopping: AtomicBool::new(false),
-    };
     TRACER.set(tracer).map_err(|_| "it can be started only once")?;
     let (running, ended) = mpsc::channel();
     // On a thread of its own, encoding does not delay operations.
     let export = move || {
-        runtime.block_on(exporter.run(TRACER.wait()));
+        runtime.block_on(exporter.run());
         drop(running);
     };
     std::thread::Builder::new()
@@ -95,8 +100,7 @@ fn try_start(service: Service, endpoint: Option<&OtlpEndpoint>) -> Result<Option
 impl Drop for Tracing {
     fn drop(&mut self) {
         let Some(tracer) = tracer() else { return };
-        tracer.is_stopping.store(true, Ordering::SeqCst);
-        tracer.queue.due.notify_one();
+        tracer.queue.stop();
         if self.ended.recv_timeout(FLUSH_MAX) == Err(mpsc::RecvTimeoutError::Timeout) {
             (self.warn)(&format!(
                 "the last spans were not exported within {FLUSH_MAX:?}: check the collector"

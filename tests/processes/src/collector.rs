@@ -128,7 +128,10 @@ impl Collector {
                     parent: hexadecimal(&span.parent_span_id),
                     name: span.name,
                     attributes: resource.iter().chain(&span.attributes).map(attribute).collect(),
-                    error: span.status.map(|status| status.message),
+                    error: span
+                        .status
+                        .filter(|status| status.code != 0)
+                        .map(|status| status.message),
                 });
             }
         }

@@ -189,6 +189,25 @@ async fn commands_get_the_context_even_if_it_is_not_sampled() {
 }
 
 #[test_support::test]
+async fn export_needs_no_system_cas_and_ignores_proxies() {
+    let (collector, proxy) = (Collector::start().await, Collector::start().await);
+    let cluster = Cluster::start(Options::quick().of(1)).await;
+    for (number, protocol) in [(1, "grpc"), (2, "http/protobuf")] {
+        let variables = format!(
+            "OTEL_EXPORTER_OTLP_ENDPOINT={} OTEL_EXPORTER_OTLP_PROTOCOL={protocol} TRACEPARENT={} HTTP_PROXY={url} ALL_PROXY={url} \
+             SSL_CERT_FILE=/dev/null SSL_CERT_DIR=/no/such/directory",
+            collector.url,
+            traceparent(number, "01"),
+            url = proxy.url
+        );
+        let submitted = submit(&cluster, 1, &variables, "hello").await;
+        assert!(submitted.stderr.is_empty(), "{:?}", submitted.stderr);
+        collector.paths((&trace(number), ROOT), "submit", 1).await;
+    }
+    assert!(proxy.spans().is_empty());
+}
+
+#[test_support::test]
 async fn operations_succeed_without_a_collector() {
     // The port is reserved, and refuses connections.
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
@@ -196,8 +215,9 @@ async fn operations_succeed_without_a_collector() {
     let url = format!("http://{}", socket.local_addr().unwrap());
     let cluster = Cluster::start(traced(1, &url, &[])).await;
     for (variables, warning) in [
-        ("", "check the collector"),
-        ("OTEL_TRACES_SAMPLER=x", "tracing is off"),
+        ("", "Connection refused"),
+        ("OTEL_TRACES_SAMPLER=x", "using parentbased_always_on"),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL=x", "tracing is off"),
     ] {
         let submitted = submit(
             &cluster,
