@@ -21,7 +21,7 @@ pub(crate) fn endpoint(origin: &str, url: &str) -> Result<String, Error> {
     )))
 }
 
-/// Checks a region, which becomes a part of headers and host names. `origin` is the variable that it comes from.
+/// Checks a region, which becomes a part of headers and host names. `origin` is the setting that it comes from.
 pub(crate) fn region(origin: &str, region: &str) -> Result<String, Error> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if region.bytes().all(is_allowed) && is_url(&format!("https://s3.{region}.amazonaws.com")) {

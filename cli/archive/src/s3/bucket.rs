@@ -21,8 +21,7 @@ use crate::{
 use super::{
     checked::Checked,
     client::Http,
-    container::Provider,
-    credentials::{Credentials, Profile},
+    credentials::{Issuer, Renewing, Source},
     failure::Failure,
     settings::Settings,
 };
@@ -48,10 +47,11 @@ impl Bucket {
         let failed = |why: &dyn std::fmt::Display| Error::lasting(format!("cannot use s3://{bucket}: {why}"));
         let prefix = Path::parse(prefix).map_err(|error| failed(&error))?;
         let (max_retries, retry_timeout) = RETRIES;
+        let http = Http::new(settings.ca_file.as_deref())?;
         let mut builder = AmazonS3Builder::new()
             .with_bucket_name(bucket)
             .with_region(&settings.region)
-            .with_http_connector(Http::new(settings.authorities.as_deref())?)
+            .with_http_connector(http.clone())
             .with_retry(RetryConfig {
                 max_retries,
                 retry_timeout,
@@ -62,12 +62,12 @@ impl Bucket {
         if let Some(endpoint) = &settings.endpoint {
             builder = builder.with_endpoint(endpoint);
         }
-        let builder = with_credentials(builder, &settings)?;
+        let builder = with_credentials(builder, &settings, http);
         // Only a store that was built has the provider for a role.
         let unchecked = builder.clone().build().map_err(|error| failed(&error))?;
         let checked = Checked {
             provider: Arc::clone(unchecked.credentials()),
-            origin: settings.credentials.origin(),
+            origin: settings.credentials.to_string(),
         };
         let store = builder.with_credentials(Arc::new(checked)).build();
         Ok(Self {
@@ -97,22 +97,27 @@ impl Bucket {
     }
 }
 
-/// Always chooses credentials: without them, the builder would ask the metadata service of the machine.
-fn with_credentials(builder: AmazonS3Builder, settings: &Settings) -> Result<AmazonS3Builder, Error> {
-    Ok(match settings.credentials.clone() {
-        Credentials::Container(service) => {
-            let http = Http::direct(settings.authorities.as_deref())?;
-            builder.with_credentials(Arc::new(Provider::new(service, http)))
-        }
-        Credentials::Keys { id, secret, session } => {
-            builder.with_credentials(Arc::new(StaticCredentialProvider::new(AwsCredential {
-                key_id: id,
-                secret_key: secret,
-                token: session,
-            })))
-        }
-        Credentials::File { path, profile } => builder.with_credentials(Arc::new(Profile { path, profile })),
-        Credentials::Role {
+/// Always chooses credentials: without them, the builder would ask the instance metadata service.
+fn with_credentials(builder: AmazonS3Builder, settings: &Settings, http: Http) -> AmazonS3Builder {
+    let renewing = |issuer| Arc::new(Renewing::new(issuer));
+    match settings.credentials.clone() {
+        Source::Keys {
+            key_id,
+            secret_key,
+            token,
+        } => builder.with_credentials(Arc::new(StaticCredentialProvider::new(AwsCredential {
+            key_id,
+            secret_key,
+            token,
+        }))),
+        Source::Container(service) => builder.with_credentials(renewing(Issuer::Container(service))),
+        Source::Profile(profile, container) => builder.with_credentials(renewing(Issuer::Profile {
+            profile,
+            region: settings.region.clone(),
+            http,
+            container,
+        })),
+        Source::Role {
             token_file,
             role,
             session_name,
@@ -126,7 +131,7 @@ fn with_credentials(builder: AmazonS3Builder, settings: &Settings) -> Result<Ama
         .into_iter()
         .filter_map(|(key, value)| Some((key, value?)))
         .fold(builder, |builder, (key, value)| builder.with_config(key, value)),
-    })
+    }
 }
 
 impl Objects for Bucket {

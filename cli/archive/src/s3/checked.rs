@@ -24,11 +24,11 @@ impl CredentialProvider for Checked {
 
     async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
         let given = self.provider.get_credential().await?;
-        Ok(Arc::new(check(&given, &self.origin).map_err(Failure::new)?))
+        Ok(Arc::new(check(&given, &self.origin)?))
     }
 }
 
-fn check(given: &AwsCredential, origin: &str) -> Result<AwsCredential, String> {
+fn check(given: &AwsCredential, origin: &str) -> Result<AwsCredential, Failure> {
     let in_header = |name: &str, value: &str| header(&format!("the {name} from {origin}"), value);
     let token = given
         .token
@@ -42,14 +42,14 @@ fn check(given: &AwsCredential, origin: &str) -> Result<AwsCredential, String> {
 }
 
 /// A value for a header. The error does not quote it, because it may be a secret.
-pub(crate) fn header(name: &str, value: &str) -> Result<String, String> {
+pub(crate) fn header(name: &str, value: &str) -> Result<String, Failure> {
     let value = value.trim();
     if value.bytes().all(|byte| byte == b' ' || byte.is_ascii_graphic()) {
         return Ok(value.to_owned());
     }
-    Err(format!(
+    Err(Failure::new(format!(
         "{name} contains a line break or another character that is not printable ASCII: remove it"
-    ))
+    )))
 }
 
 #[cfg(test)]
@@ -70,11 +70,13 @@ mod tests {
         assert!(
             checked("i\u{1}d", "token")
                 .unwrap_err()
+                .to_string()
                 .contains("access key from a file")
         );
         assert!(
             checked("id", "to\nken")
                 .unwrap_err()
+                .to_string()
                 .contains("session token from a file")
         );
     }

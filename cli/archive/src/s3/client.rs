@@ -1,9 +1,16 @@
-//! Sends the requests of `object_store`, and explains the answers that it has no use for.
+//! Sends the requests of `object_store` and `aws-config`, and explains the answers that they have no use for.
 
 use std::{fs, path::Path, time::Duration};
 
 use crate::{Error, object::OBJECT_BYTES_MAX};
 use async_trait::async_trait;
+use aws_smithy_runtime_api::client::{
+    http::{self as sdk, HttpConnectorFuture, HttpConnectorSettings, SharedHttpConnector},
+    orchestrator::{HttpRequest as SdkRequest, HttpResponse as SdkResponse},
+    result::ConnectorError,
+    runtime_components::RuntimeComponents,
+};
+use aws_smithy_types::body::SdkBody;
 use bytes::Bytes;
 use http::{StatusCode, response::Parts};
 use http_body_util::{BodyExt as _, Limited};
@@ -11,6 +18,7 @@ use object_store::{
     ClientOptions,
     client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
 };
+use raftlog_text::one_line;
 use raftlog_tls::secrets;
 use reqwest::{Body, Certificate, Client, ClientBuilder, Request, redirect};
 
@@ -30,16 +38,16 @@ pub(crate) struct Http(Client);
 
 impl Http {
     /// Trusts the servers of the CAs in this file, or else those that the system trusts.
-    pub(crate) fn new(authorities: Option<&Path>) -> Result<Self, Error> {
-        Self::build(Client::builder(), authorities)
+    pub(crate) fn new(ca_file: Option<&Path>) -> Result<Self, Error> {
+        Self::build(Client::builder(), ca_file)
     }
 
     /// Like [`Http::new`], but ignores the proxy variables of the environment.
-    pub(crate) fn direct(authorities: Option<&Path>) -> Result<Self, Error> {
-        Self::build(Client::builder().no_proxy(), authorities)
+    pub(crate) fn direct(ca_file: Option<&Path>) -> Result<Self, Error> {
+        Self::build(Client::builder().no_proxy(), ca_file)
     }
 
-    fn build(builder: ClientBuilder, authorities: Option<&Path>) -> Result<Self, Error> {
+    fn build(builder: ClientBuilder, ca_file: Option<&Path>) -> Result<Self, Error> {
         // Fails only if there is a provider already.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let mut builder = builder
@@ -47,7 +55,7 @@ impl Http {
             .http1_only()
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(TIMEOUT);
-        if let Some(file) = authorities {
+        if let Some(file) = ca_file {
             builder = builder.tls_certs_only(certificates(file)?);
         }
         let client = builder.build().map_err(|error| {
@@ -75,6 +83,38 @@ impl Http {
         let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
         let body = body.map_err(|error| failed(&*error))?;
         Ok((parts, body.to_bytes()))
+    }
+
+    /// Sends a request to the security token service or to SSO. Requests and answers contain secrets, so both need TLS, and no message of
+    /// the server is shown.
+    async fn ask_for_credentials(&self, request: SdkRequest) -> Result<SdkResponse, Failure> {
+        let request = request
+            .try_into_http1x()
+            .map_err(|error| Failure::of_connection(&error))?;
+        let host = request.uri().host().unwrap_or_default().to_owned();
+        if request.uri().scheme_str() != Some("https") {
+            return Err(Failure::new(format!(
+                "the token of a role must not be sent to {host} without TLS; set AWS_ENDPOINT_URL_STS or AWS_ENDPOINT_URL_SSO to an \
+                 https:// URL"
+            )));
+        }
+        let request = request.map(|body| body.bytes().unwrap_or_default().to_vec().into());
+        let answer = self.exchange(request).await;
+        let (parts, body) = answer
+            .map_err(|error| Failure::new(format!("cannot ask {host}: {}", Failure::explanation(&error))))?;
+        if !parts.status.is_success() {
+            let code =
+                failure::code(&body).map(|code| format!(" ({})", one_line(code, failure::TEXT_LENGTH_MAX)));
+            return Err(Failure::new(format!(
+                "{host} answers {}{}; check the role and its trust policy, or run 'aws sso login'",
+                parts.status,
+                code.unwrap_or_default()
+            )));
+        }
+        let response = http::Response::from_parts(parts, SdkBody::from(body));
+        response
+            .try_into()
+            .map_err(|error| Failure::of_connection(&error))
     }
 }
 
@@ -106,6 +146,22 @@ impl HttpService for Http {
 impl HttpConnector for Http {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
+    }
+}
+
+impl sdk::HttpConnector for Http {
+    fn call(&self, request: SdkRequest) -> HttpConnectorFuture {
+        let http = self.clone();
+        HttpConnectorFuture::new(async move {
+            let answer = http.ask_for_credentials(request).await;
+            answer.map_err(|failure| ConnectorError::other(failure.into(), None))
+        })
+    }
+}
+
+impl sdk::HttpClient for Http {
+    fn http_connector(&self, _: &HttpConnectorSettings, _: &RuntimeComponents) -> SharedHttpConnector {
+        SharedHttpConnector::new(self.clone())
     }
 }
 

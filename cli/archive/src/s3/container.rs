@@ -1,26 +1,25 @@
 //! Credentials from the service of a container platform, such as ECS or EKS Pod Identity.
 //!
-//! `object_store` supports only some combinations of these variables, and asks the metadata service of the machine for the others.
+//! Neither library serves here. `aws-config` rejects a token that ends with a line break and an answer without `Token`, takes empty
+//! variables for set, and quotes the URL. `object_store` asks the instance metadata service for some combinations of the variables.
 
 use std::{
     fmt,
     net::IpAddr,
-    path::PathBuf,
-    sync::Arc,
-    time::{Duration, Instant, SystemTime},
+    path::{Path, PathBuf},
 };
 
-use crate::Error;
-use async_trait::async_trait;
-use futures::lock::Mutex;
-use http::{Request, header::AUTHORIZATION};
-use object_store::{
-    aws::AwsCredential,
-    client::{CredentialProvider, HttpRequestBody},
+use aws_credential_types::{
+    Credentials,
+    provider::{ProvideCredentials, error::CredentialsError, future},
 };
+use http::{Request, header::AUTHORIZATION};
+use object_store::client::HttpRequestBody;
 use raftlog_tls::secrets::shown_path;
 use reqwest::Url;
 use serde::Deserialize;
+
+use crate::Error;
 
 use super::{
     client::Http,
@@ -32,18 +31,16 @@ const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
 const FULL_URI: &str = "AWS_CONTAINER_CREDENTIALS_FULL_URI";
 /// The address of the service in ECS.
 const ECS: &str = "169.254.170.2";
-/// The hosts that may be asked without TLS, besides loopback addresses: this machine, ECS and EKS.
+/// The hosts that may be asked without TLS, apart from loopback addresses: this host, ECS and EKS.
 const LOCAL_HOSTS: [&str; 4] = ["localhost", ECS, "169.254.170.23", "fd00:ec2::23"];
-/// Credentials are renewed after half of their remaining time, and at the latest after this time.
-const RENEW_AFTER_MAX: Duration = Duration::from_mins(5);
 
-/// The service that the environment variables name.
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone)]
 pub(crate) struct Service {
     url: Url,
     /// Takes precedence over `token`, and is read for each request.
     token_file: Option<PathBuf>,
     token: Option<String>,
+    http: Http,
 }
 
 impl fmt::Debug for Service {
@@ -54,8 +51,8 @@ impl fmt::Debug for Service {
 }
 
 impl Service {
-    /// `None` if no variable names a service.
-    pub(crate) fn find(variable: Variable<'_>) -> Result<Option<Self>, Error> {
+    /// `None` if no variable has its URL.
+    pub(crate) fn find(variable: Variable<'_>, ca_file: Option<&Path>) -> Result<Option<Self>, Error> {
         let (name, url) = match (variable(RELATIVE_URI), variable(FULL_URI)) {
             (Some(path), _) => (
                 RELATIVE_URI,
@@ -66,17 +63,36 @@ impl Service {
         };
         let url = Url::parse(&url).ok().filter(is_private).ok_or_else(|| {
             Error::lasting(format!(
-                "{name} must name an https:// URL, or an http:// URL of this machine, ECS or EKS, so that credentials stay secret: correct it"
+                "{name} must be an https:// URL, or an http:// URL of this host, ECS or EKS, so that credentials stay secret: correct it"
             ))
         })?;
         Ok(Some(Self {
             url,
             token_file: variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(PathBuf::from),
             token: variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"),
+            http: Http::direct(ca_file)?,
         }))
     }
 
-    async fn ask(&self, http: &Http) -> Result<Issued, String> {
+    pub(crate) async fn credentials(&self) -> Result<Credentials, Failure> {
+        let issued = self.ask().await.map_err(|why| {
+            Failure::new(format!(
+                "there are no credentials from {self:?}: {why}; check the role of the container and the variables AWS_CONTAINER_*"
+            ))
+        })?;
+        let expiry = issued
+            .expiration
+            .and_then(|time| humantime::parse_rfc3339(&time).ok());
+        Ok(Credentials::new(
+            issued.access_key_id,
+            issued.secret_access_key,
+            issued.token,
+            expiry,
+            "container",
+        ))
+    }
+
+    async fn ask(&self) -> Result<Issued, String> {
         let token = match &self.token_file {
             Some(file) => Some(
                 credentials::read(file)
@@ -91,7 +107,8 @@ impl Service {
         let request = request
             .body(HttpRequestBody::empty())
             .map_err(|error| error.to_string())?;
-        let (parts, body) = http
+        let (parts, body) = self
+            .http
             .exchange(request)
             .await
             .map_err(|error| Failure::explanation(&error))?;
@@ -101,6 +118,17 @@ impl Service {
         // The error of the parser could quote a secret.
         serde_json::from_slice(&body)
             .map_err(|_| "its answer has no AccessKeyId and SecretAccessKey".to_owned())
+    }
+}
+
+impl ProvideCredentials for Service {
+    fn provide_credentials<'a>(&'a self) -> future::ProvideCredentials<'a>
+    where
+        Self: 'a,
+    {
+        future::ProvideCredentials::new(async {
+            self.credentials().await.map_err(CredentialsError::provider_error)
+        })
     }
 }
 
@@ -121,63 +149,6 @@ struct Issued {
     expiration: Option<String>,
 }
 
-impl Issued {
-    fn renew_after(&self, now: SystemTime) -> Duration {
-        let end = self
-            .expiration
-            .as_deref()
-            .and_then(|time| humantime::parse_rfc3339(time).ok());
-        end.map_or(RENEW_AFTER_MAX, |end| {
-            RENEW_AFTER_MAX.min(end.duration_since(now).unwrap_or_default() / 2)
-        })
-    }
-}
-
-/// Gets credentials from a service, and renews them.
-#[derive(Debug)]
-pub(crate) struct Provider {
-    service: Service,
-    http: Http,
-    /// With the time of their renewal.
-    latest: Mutex<Option<(Arc<AwsCredential>, Instant)>>,
-}
-
-impl Provider {
-    pub(crate) fn new(service: Service, http: Http) -> Self {
-        Self {
-            service,
-            http,
-            latest: Mutex::default(),
-        }
-    }
-}
-
-#[async_trait]
-impl CredentialProvider for Provider {
-    type Credential = AwsCredential;
-
-    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        let mut latest = self.latest.lock().await;
-        if let Some((credential, _)) = latest.as_ref().filter(|(_, renewal)| Instant::now() < *renewal) {
-            return Ok(Arc::clone(credential));
-        }
-        let issued = self.service.ask(&self.http).await.map_err(|why| {
-            Failure::new(format!(
-                "there are no credentials from {:?}: {why}; check the role of the container and the variables AWS_CONTAINER_*",
-                self.service
-            ))
-        })?;
-        let renewal = Instant::now() + issued.renew_after(SystemTime::now());
-        let credential = Arc::new(AwsCredential {
-            key_id: issued.access_key_id,
-            secret_key: issued.secret_access_key,
-            token: issued.token.filter(|token| !token.is_empty()),
-        });
-        *latest = Some((Arc::clone(&credential), renewal));
-        Ok(credential)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -193,25 +164,9 @@ mod tests {
             ("ftp://localhost/a", false),
             ("/a", false),
         ] {
-            let found = Service::find(&|name| (name == FULL_URI).then(|| url.to_owned()));
+            let found = Service::find(&|name| (name == FULL_URI).then(|| url.to_owned()), None);
             assert_eq!(found.is_ok(), is_accepted, "{url}");
         }
-        assert_eq!(Service::find(&|_| None), Ok(None));
-    }
-
-    #[test]
-    fn credentials_are_renewed_before_they_expire() {
-        let now = SystemTime::UNIX_EPOCH + Duration::from_mins(1);
-        for (expiration, seconds) in [
-            ("1970-01-01T00:00:00Z", 0),
-            ("1970-01-01T00:02:00Z", 30),
-            ("1970-01-02T00:00:00Z", 300),
-            ("soon", 300),
-        ] {
-            let answer =
-                serde_json::json!({"AccessKeyId": "a", "SecretAccessKey": "b", "Expiration": expiration});
-            let issued: Issued = serde_json::from_value(answer).unwrap();
-            assert_eq!(issued.renew_after(now).as_secs(), seconds, "{expiration}");
-        }
+        assert!(matches!(Service::find(&|_| None, None), Ok(None)));
     }
 }

@@ -1,83 +1,79 @@
-//! Credentials for S3, from the places that the tools of AWS use.
+//! Chooses the source of the credentials for S3, and renews them.
 //!
-//! The metadata service of the machine is never asked, and that of a container only if a variable names it: without other credentials, there
-//! is an error instead of a request.
+//! The default chain of `aws-config` is not used: it ends with the instance metadata service, which is never asked, and it continues with
+//! another identity if keys are incomplete or a profile is missing.
 
 use std::{
     fmt,
     fs::File,
     io::{self, Read as _},
-    path::{Path, PathBuf},
+    path::Path,
     sync::Arc,
+    time::{Duration, Instant, SystemTime},
 };
 
 use async_trait::async_trait;
+use futures::lock::Mutex;
 use object_store::{aws::AwsCredential, client::CredentialProvider};
 
 use crate::Error;
 
-use super::{address, checked, container::Service, failure::Failure};
+use super::{
+    address, checked,
+    client::Http,
+    container::Service,
+    failure::Failure,
+    profile::{Contents, Profile},
+};
 
 /// Maximum size of a file with credentials.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Credentials are renewed after half of their remaining time, and at the latest after this time.
+const RENEW_AFTER_MAX: Duration = Duration::from_mins(5);
+/// Time limit for a renewal, which may run a `credential_process`.
+const RENEWAL_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// Reads an environment variable.
 pub(crate) type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
 
-/// The source of credentials.
-#[derive(Clone, PartialEq, Eq)]
-pub(crate) enum Credentials {
-    /// From environment variables.
+#[derive(Clone)]
+pub(crate) enum Source {
     Keys {
-        id: String,
-        secret: String,
-        session: Option<String>,
+        key_id: String,
+        secret_key: String,
+        token: Option<String>,
     },
-    /// A token in a file, which the security token service of AWS exchanges for credentials.
+    /// A token in a file, which `object_store` exchanges for credentials at the security token service. `aws-config` would send it to
+    /// `AWS_ENDPOINT_URL`, which here is the store.
     Role {
         token_file: String,
         role: String,
         session_name: Option<String>,
         endpoint: Option<String>,
     },
-    /// A profile in a file, which may change at any time.
-    File { path: PathBuf, profile: String },
-    /// The credential service of a container platform.
+    /// With the service that the profile may use as its `credential_source`.
+    Profile(Profile, Option<Service>),
     Container(Service),
 }
 
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Keys { .. } => "Keys",
-            Self::Role { .. } => "Role",
-            Self::File { .. } => "File",
-            Self::Container(_) => "Container",
-        })
-    }
-}
-
-impl Credentials {
-    /// The source of the credentials, for messages.
-    pub(crate) fn origin(&self) -> String {
-        match self {
-            Self::Keys { .. } => "the variables AWS_*".to_owned(),
-            Self::Role { .. } => "the role in AWS_ROLE_ARN".to_owned(),
-            Self::File { path, .. } => path.display().to_string(),
-            Self::Container(service) => format!("{service:?}"),
-        }
-    }
-
-    /// Finds the first credentials in the order of the tools of AWS.
-    pub(crate) fn find(variable: Variable<'_>) -> Result<Self, Error> {
+impl Source {
+    /// Finds the first source in the order of the AWS tools.
+    pub(crate) fn find(
+        variable: Variable<'_>,
+        profile: Profile,
+        ca_file: Option<&Path>,
+    ) -> Result<Self, Error> {
         match (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) {
-            (Some(id), Some(secret)) => {
-                let in_header = |name, value: &str| checked::header(name, value).map_err(Error::lasting);
-                let id = in_header("AWS_ACCESS_KEY_ID", &id)?;
-                let session =
-                    variable("AWS_SESSION_TOKEN").map(|token| in_header("AWS_SESSION_TOKEN", &token));
-                let session = session.transpose()?;
-                return Ok(Self::Keys { id, secret, session });
+            (Some(id), Some(secret_key)) => {
+                let in_header = |name, value: &str| {
+                    checked::header(name, value).map_err(|why| Error::lasting(why.to_string()))
+                };
+                let token = variable("AWS_SESSION_TOKEN").map(|token| in_header("AWS_SESSION_TOKEN", &token));
+                return Ok(Self::Keys {
+                    key_id: in_header("AWS_ACCESS_KEY_ID", &id)?,
+                    secret_key,
+                    token: token.transpose()?,
+                });
             }
             (None, None) => {}
             (Some(_), None) => return Err(incomplete("AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY")),
@@ -100,59 +96,32 @@ impl Credentials {
                 endpoint: endpoint.transpose()?,
             });
         }
-        let profile = variable("AWS_PROFILE").unwrap_or_else(|| "default".to_owned());
-        if let Some(path) = variable("AWS_SHARED_CREDENTIALS_FILE").map(PathBuf::from) {
-            return Ok(Self::File { path, profile });
+        let service = Service::find(variable, ca_file);
+        if profile.is_chosen() {
+            // Most profiles do not need the service, so its variables may be invalid.
+            return Ok(Self::Profile(profile, service.unwrap_or_default()));
         }
-        let path = variable("HOME").map(|home| Path::new(&home).join(".aws/credentials"));
-        match path.filter(|path| path.is_file()) {
-            Some(path) => Ok(Self::File { path, profile }),
-            None => Service::find(variable)?.map(Self::Container).ok_or_else(|| Error::lasting(
+        service?.map(Self::Container).ok_or_else(|| {
+            Error::lasting(
                 "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE",
-            )),
+            )
+        })
+    }
+}
+
+impl fmt::Display for Source {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Keys { .. } => f.write_str("the variables AWS_*"),
+            Self::Role { .. } => f.write_str("the role in AWS_ROLE_ARN"),
+            Self::Profile(profile, _) => f.write_str(&profile.origin()),
+            Self::Container(service) => write!(f, "{service:?}"),
         }
     }
 }
 
 fn incomplete(set: &str, missing: &str) -> Error {
     Error::lasting(format!("{set} is set, and {missing} is not: set both"))
-}
-
-/// A profile in a file. The file is read for each request, so that renewed credentials are used at once.
-#[derive(Debug)]
-pub(crate) struct Profile {
-    pub(crate) path: PathBuf,
-    pub(crate) profile: String,
-}
-
-#[async_trait]
-impl CredentialProvider for Profile {
-    type Credential = AwsCredential;
-
-    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
-        Ok(Arc::new(self.read().map_err(Failure::new)?))
-    }
-}
-
-impl Profile {
-    /// Reads the credentials.
-    pub(crate) fn read(&self) -> Result<AwsCredential, String> {
-        let text = read(&self.path)
-            .map_err(|error| format!("cannot read the credentials in {}: {error}", self.path.display()))?;
-        let value = |name| find(&text, &self.profile, name);
-        match (value("aws_access_key_id"), value("aws_secret_access_key")) {
-            (Some(id), Some(secret)) => Ok(AwsCredential {
-                key_id: id.to_owned(),
-                secret_key: secret.to_owned(),
-                token: value("aws_session_token").map(ToOwned::to_owned),
-            }),
-            _ => Err(format!(
-                "{} has no aws_access_key_id and aws_secret_access_key for profile {:?}: add them, or set AWS_PROFILE",
-                self.path.display(),
-                self.profile
-            )),
-        }
-    }
 }
 
 /// Reads a file with a secret.
@@ -162,95 +131,251 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// The value of a name in the section of a profile.
-fn find<'a>(text: &'a str, profile: &str, name: &str) -> Option<&'a str> {
-    let mut is_in_profile = false;
-    let mut found = None;
-    for line in text.lines().map(str::trim) {
-        if let Some(section) = line.strip_prefix('[').and_then(|rest| rest.split(']').next()) {
-            is_in_profile = section.trim() == profile;
-        } else if is_in_profile
-            && let Some((key, value)) = line.split_once('=')
-            && key.trim().eq_ignore_ascii_case(name)
-        {
-            found = Some(value.trim()).filter(|value| !value.is_empty());
-        }
-    }
-    found
+/// Where credentials that expire or change come from.
+#[derive(Debug)]
+pub(crate) enum Issuer {
+    Profile {
+        profile: Profile,
+        region: String,
+        http: Http,
+        container: Option<Service>,
+    },
+    Container(Service),
 }
 
+/// Keeps credentials until they are due, or the files of their profile change. The files are read for each request.
+#[derive(Debug)]
+pub(crate) struct Renewing {
+    issuer: Issuer,
+    latest: Mutex<Option<(Arc<AwsCredential>, Instant, Contents)>>,
+}
+
+impl Renewing {
+    pub(crate) fn new(issuer: Issuer) -> Self {
+        Self {
+            issuer,
+            latest: Mutex::default(),
+        }
+    }
+
+    async fn issue(&self, contents: &Contents) -> Result<aws_credential_types::Credentials, Failure> {
+        match &self.issuer {
+            Issuer::Profile {
+                profile,
+                region,
+                http,
+                container,
+            } => {
+                let issued = Box::pin(profile.credentials(contents, region, http, container.as_ref()));
+                tokio::time::timeout(RENEWAL_TIMEOUT, issued).await.map_err(|_| {
+                    Failure::new(format!(
+                        "there are no credentials from {} within {RENEWAL_TIMEOUT:?}: check its credential_process and the network",
+                        profile.origin()
+                    ))
+                })?
+            }
+            Issuer::Container(service) => service.credentials().await,
+        }
+    }
+}
+
+#[async_trait]
+impl CredentialProvider for Renewing {
+    type Credential = AwsCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<AwsCredential>> {
+        let mut latest = self.latest.lock().await;
+        let contents = match &self.issuer {
+            Issuer::Profile { profile, .. } => profile.read()?,
+            Issuer::Container(_) => Contents::default(),
+        };
+        if let Some((credential, due, from)) = &*latest
+            && Instant::now() < *due
+            && *from == contents
+        {
+            return Ok(Arc::clone(credential));
+        }
+        let issued = self.issue(&contents).await?;
+        let due = Instant::now() + renew_after(issued.expiry(), SystemTime::now());
+        let credential = Arc::new(AwsCredential {
+            key_id: issued.access_key_id().to_owned(),
+            secret_key: issued.secret_access_key().to_owned(),
+            token: issued
+                .session_token()
+                .filter(|token| !token.is_empty())
+                .map(str::to_owned),
+        });
+        *latest = Some((Arc::clone(&credential), due, contents));
+        Ok(credential)
+    }
+}
+
+fn renew_after(expiry: Option<SystemTime>, now: SystemTime) -> Duration {
+    expiry.map_or(RENEW_AFTER_MAX, |expiry| {
+        RENEW_AFTER_MAX.min(expiry.duration_since(now).unwrap_or_default() / 2)
+    })
+}
+
+/// None of these tests makes a request. Those of roles, SSO and the container's service run `raftctl` in a clean environment.
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use std::fs;
 
-    fn credentials(variables: &[(&str, &str)]) -> Result<Credentials, String> {
-        let variable = |name: &str| {
-            let known = variables.iter().find(|(known, _)| *known == name);
-            known.map(|(_, value)| (*value).to_owned())
+    use tempfile::TempDir;
+
+    use super::*;
+    use crate::s3::settings::Settings;
+
+    const CONTAINER: (&str, &str) = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:9/a");
+
+    fn home(files: &[(&str, &str)]) -> TempDir {
+        let home = tempfile::tempdir().unwrap();
+        fs::create_dir(home.path().join(".aws")).unwrap();
+        for (name, text) in files {
+            fs::write(home.path().join(".aws").join(name), text).unwrap();
+        }
+        home
+    }
+
+    fn settings(home: &TempDir, variables: &[(&str, &str)]) -> Result<Settings, Error> {
+        Settings::new(
+            None,
+            &|name| match variables.iter().find(|(known, _)| *known == name) {
+                Some((_, value)) => Some((*value).to_owned()),
+                None => (name == "HOME").then(|| home.path().display().to_string()),
+            },
+        )
+    }
+
+    fn provider(home: &TempDir, profile: &str) -> Renewing {
+        let settings = settings(home, &[("AWS_PROFILE", profile), CONTAINER]).unwrap();
+        let Source::Profile(profile, container) = settings.credentials else {
+            panic!("{}", settings.credentials);
         };
-        Credentials::find(&variable).map_err(|error| error.to_string())
+        Renewing::new(Issuer::Profile {
+            profile,
+            region: settings.region,
+            http: Http::direct(None).unwrap(),
+            container,
+        })
     }
 
     #[test]
     fn credentials_are_found_in_the_usual_order() {
-        let directory = tempfile::tempdir().unwrap();
-        std::fs::create_dir(directory.path().join(".aws")).unwrap();
-        let home = directory.path().to_str().unwrap();
-        let path = directory.path().join(".aws/credentials");
-        assert!(
-            credentials(&[("HOME", home)])
-                .unwrap_err()
-                .contains("AWS_ACCESS_KEY_ID")
-        );
-        std::fs::write(&path, "").unwrap();
         let all = [
             ("AWS_ACCESS_KEY_ID", "id"),
             ("AWS_SECRET_ACCESS_KEY", "secret"),
             ("AWS_WEB_IDENTITY_TOKEN_FILE", "/token"),
             ("AWS_ROLE_ARN", "role"),
             ("AWS_SHARED_CREDENTIALS_FILE", "/file"),
-            ("HOME", home),
+            ("AWS_PROFILE", "other"),
+            CONTAINER,
         ];
-        let file = |path: &Path| Credentials::File {
-            path: path.to_owned(),
-            profile: "default".to_owned(),
-        };
-        assert!(matches!(credentials(&all), Ok(Credentials::Keys { .. })));
-        assert!(
-            credentials(&all[1..])
-                .unwrap_err()
-                .contains("AWS_ACCESS_KEY_ID is not")
-        );
-        assert!(matches!(credentials(&all[2..]), Ok(Credentials::Role { .. })));
-        assert_eq!(credentials(&all[3..]), Ok(file(Path::new("/file"))));
-        assert_eq!(credentials(&all[5..]), Ok(file(&path)));
+        for (skipped, file, expected) in [
+            (0, ("config", "broken"), "the variables AWS_*"),
+            (1, ("config", ""), "AWS_ACCESS_KEY_ID is not"),
+            (2, ("config", ""), "the role in AWS_ROLE_ARN"),
+            (4, ("config", ""), "profile \"other\" in /file"),
+            (5, ("config", ""), "profile \"other\""),
+            (6, ("credentials", ""), "profile \"default\""),
+            (6, ("config", "[default]\nrole_arn = a"), "profile \"default\""),
+            (6, ("config", "broken"), "profile \"default\""),
+            (6, ("config", "[default]\nregion = a"), "http://127.0.0.1:9"),
+            (7, ("config", "[default]\nregion = a"), "there are no credentials"),
+        ] {
+            let found = settings(&home(&[file]), &all[skipped..]);
+            let found = found.map_or_else(|error| error.to_string(), |found| found.credentials.to_string());
+            assert!(found.contains(expected), "{skipped} {file:?}: {found}");
+        }
     }
 
     #[test]
-    fn secrets_are_not_in_debug_output() {
-        let keys = credentials(&[("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")]).unwrap();
-        assert!(!format!("{keys:?}").contains("secret"));
+    fn region_of_the_profile_is_the_default() {
+        let home = home(&[("config", "[profile other]\nregion = eu-west-3")]);
+        for (variable, expected) in [("", "eu-west-3"), ("eu-north-1", "eu-north-1")] {
+            let variables = [("AWS_PROFILE", "other"), ("AWS_DEFAULT_REGION", variable)];
+            assert_eq!(settings(&home, &variables).unwrap().region, expected);
+        }
+    }
+
+    #[tokio::test]
+    async fn changed_file_is_used_at_once() {
+        let home = home(&[("credentials", "")]);
+        let provider = provider(&home, "other");
+        for (text, expected) in [
+            (
+                "# a comment\n[ other ]\n  AWS_ACCESS_KEY_ID=a\n  aws_secret_access_key = b==\naws_session_token =",
+                ("a", "b==", None),
+            ),
+            (
+                "[other]\naws_access_key_id=c\naws_secret_access_key=d\naws_session_token=e",
+                ("c", "d", Some("e")),
+            ),
+        ] {
+            fs::write(home.path().join(".aws/credentials"), text).unwrap();
+            let found = provider.get_credential().await.unwrap();
+            assert_eq!(
+                (&*found.key_id, &*found.secret_key, found.token.as_deref()),
+                expected
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn credential_process_runs_once_for_many_requests() {
+        let process = r#"printf '{"Version": 1, "AccessKeyId": "%s", "SecretAccessKey": "b"}' $$"#;
+        let home = home(&[("config", &format!("[default]\ncredential_process = {process}"))]);
+        let provider = provider(&home, "");
+        let first = provider.get_credential().await.unwrap();
+        assert_eq!(first.secret_key, "b");
+        assert_eq!(provider.get_credential().await.unwrap().key_id, first.key_id);
+    }
+
+    #[tokio::test]
+    async fn errors_of_profiles_are_one_line_without_secrets() {
+        for (config, expected) in [
+            (
+                "[default]\naws_access_key_id = hush\naws_secret_access_key = hush",
+                "no such profile",
+            ),
+            ("[profile a]\nregion = b", "has no aws_access_key_id"),
+            (
+                "[profile a]\naws_access_key_id = hush",
+                "missing aws_secret_access_key",
+            ),
+            ("[profile a]\n\nhush", "line 3"),
+            (
+                "[profile a]\nrole_arn = b\nsource_profile = c\n  aws_secret_access_key = hush",
+                "`c",
+            ),
+            (
+                "[profile a]\ncredential_process = echo hush >&2 && false",
+                "by hand",
+            ),
+            (
+                "[profile a]\ncredential_process = echo '{\"Version\": 1, \"hush'",
+                "by hand",
+            ),
+        ] {
+            let error = provider(&home(&[("config", config)]), "a")
+                .get_credential()
+                .await
+                .unwrap_err();
+            let why = Failure::explanation(&error);
+            assert!(why.contains("profile \"a\"") && why.contains(expected), "{why}");
+            assert!(!why.contains("hush") && !why.contains('\n'), "{why}");
+        }
     }
 
     #[test]
-    fn changed_file_is_used_at_once() {
-        let directory = tempfile::tempdir().unwrap();
-        let path = directory.path().join("credentials");
-        let profile = |profile: &str| Profile {
-            path: path.clone(),
-            profile: profile.to_owned(),
-        };
-        let text = "# a comment\n[default]\naws_access_key_id = a\naws_secret_access_key=b==\n[ other ]\nAWS_ACCESS_KEY_ID=c\n";
-        std::fs::write(&path, text).unwrap();
-        let found = profile("default").read().unwrap();
-        assert_eq!(
-            (&found.key_id[..], &found.secret_key[..], found.token),
-            ("a", "b==", None)
-        );
-        assert!(profile("other").read().unwrap_err().contains("\"other\""));
-        let more = format!("{text}aws_secret_access_key = d\naws_session_token = e\n");
-        std::fs::write(&path, more).unwrap();
-        let found = profile("other").read().unwrap();
-        assert_eq!((&found.key_id[..], found.token.as_deref()), ("c", Some("e")));
+    fn credentials_are_renewed_before_they_expire() {
+        let at = |seconds| SystemTime::UNIX_EPOCH + Duration::from_secs(seconds);
+        for (expiry, seconds) in [(Some(0), 0), (Some(120), 30), (Some(86_400), 300), (None, 300)] {
+            assert_eq!(
+                renew_after(expiry.map(at), at(60)).as_secs(),
+                seconds,
+                "{expiry:?}"
+            );
+        }
     }
 }

@@ -7,7 +7,7 @@ use raftlog_text::causes;
 use rustls::CertificateError;
 
 /// Maximum length of a text from a server in a message.
-const TEXT_LENGTH_MAX: usize = 200;
+pub(crate) const TEXT_LENGTH_MAX: usize = 200;
 
 /// The reason why a request failed, with the next step.
 #[derive(Debug)]

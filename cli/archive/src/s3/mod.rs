@@ -7,6 +7,7 @@ mod client;
 mod container;
 mod credentials;
 mod failure;
+mod profile;
 mod settings;
 
 pub(crate) use bucket::Bucket;

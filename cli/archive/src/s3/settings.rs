@@ -1,25 +1,21 @@
-//! How an S3 store is reached: from the environment variables that the tools of AWS use.
+//! How an S3 store is reached: from the environment variables and the profile that the AWS tools use.
 
 use std::path::PathBuf;
 
 use crate::Error;
 
-use super::{address, credentials::Credentials};
+use super::{address, credentials::Source, profile::Profile};
 
 /// The region of stores that have none, and the default of S3.
 const DEFAULT_REGION: &str = "us-east-1";
 
-/// How an S3 store is reached.
-#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Settings {
     /// URL of the server; `None` for the S3 service of AWS.
     pub(crate) endpoint: Option<String>,
-    /// Region of the bucket.
     pub(crate) region: String,
     /// File with the CAs of the server, instead of those that the system trusts.
-    pub(crate) authorities: Option<PathBuf>,
-    /// They sign the requests.
-    pub(crate) credentials: Credentials,
+    pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) credentials: Source,
 }
 
 impl Settings {
@@ -35,15 +31,18 @@ impl Settings {
         let endpoint = endpoint
             .map(|url| ("--endpoint", url.trim().to_owned()))
             .or_else(|| first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
-        let region =
-            first(["AWS_REGION", "AWS_DEFAULT_REGION"]).map(|(name, region)| address::region(name, &region));
+        let profile = Profile::find(&variable);
+        let region = first(["AWS_REGION", "AWS_DEFAULT_REGION"])
+            .or_else(|| Some(("the region of the AWS profile", profile.region()?)))
+            .map(|(origin, region)| address::region(origin, &region));
+        let ca_file = variable("AWS_CA_BUNDLE").map(PathBuf::from);
         Ok(Self {
             endpoint: endpoint
                 .map(|(origin, url)| address::endpoint(origin, &url))
                 .transpose()?,
             region: region.transpose()?.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
-            authorities: variable("AWS_CA_BUNDLE").map(PathBuf::from),
-            credentials: Credentials::find(&variable)?,
+            credentials: Source::find(&variable, profile, ca_file.as_deref())?,
+            ca_file,
         })
     }
 
@@ -57,14 +56,18 @@ impl Settings {
 mod tests {
     use super::*;
 
-    fn settings(endpoint: Option<&str>, variables: &[(&str, &str)]) -> Result<Settings, String> {
+    fn settings(
+        endpoint: Option<&str>,
+        variables: &[(&str, &str)],
+    ) -> Result<(Option<String>, String), String> {
         let keys = [("AWS_ACCESS_KEY_ID", "id"), ("AWS_SECRET_ACCESS_KEY", "secret")];
         let variable = |name: &str| {
             let mut all = variables.iter().chain(&keys);
             all.find(|(known, _)| *known == name)
                 .map(|(_, value)| (*value).to_owned())
         };
-        Settings::new(endpoint, &variable).map_err(|error| error.to_string())
+        let settings = Settings::new(endpoint, &variable).map_err(|error| error.to_string())?;
+        Ok((settings.endpoint, settings.region))
     }
 
     #[test]
@@ -101,8 +104,8 @@ mod tests {
             (None, &all[..1], (Some("http://general"), "us-east-1")),
             (None, &[], (None, "us-east-1")),
         ] {
-            let settings = settings(endpoint, variables).unwrap();
-            assert_eq!((settings.endpoint.as_deref(), &settings.region[..]), expected);
+            let (endpoint, region) = settings(endpoint, variables).unwrap();
+            assert_eq!((endpoint.as_deref(), &*region), expected);
         }
     }
 }

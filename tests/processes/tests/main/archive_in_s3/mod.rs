@@ -2,6 +2,7 @@
 
 mod clock;
 mod credentials;
+mod profiles;
 mod restores;
 mod servers;
 

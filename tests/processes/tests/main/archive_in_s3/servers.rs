@@ -5,8 +5,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use processes::certificates::Certificates;
+use rustls::ServerConfig;
+use rustls::sign::SingleCertAndKey;
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader,
+};
 use tokio::net::{TcpListener, TcpStream};
+use tokio_rustls::TlsAcceptor;
 
 /// Serves each connection, and returns the URL.
 async fn listen<F>(serve: impl Fn(TcpStream) -> F + Send + 'static) -> String
@@ -33,28 +39,50 @@ pub(super) fn header<'a>(head: &'a str, name: &str) -> Option<&'a str> {
 
 /// Answers the head of each request with a status and a body.
 pub(super) async fn http(answer: impl Fn(&str) -> (u16, String) + Clone + Send + 'static) -> String {
-    listen(move |stream| {
-        let (answer, mut stream) = (answer.clone(), BufReader::new(stream));
-        async move {
-            loop {
-                let mut head = String::new();
-                while !head.ends_with("\r\n\r\n") {
-                    if stream.read_line(&mut head).await? == 0 {
-                        return Ok(());
-                    }
-                }
-                let length = header(&head, "content-length").and_then(|length| length.parse().ok());
-                stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await?;
-                let (status, body) = answer(&head);
-                let response = format!(
-                    "HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}",
-                    body.len()
-                );
-                stream.write_all(response.as_bytes()).await?;
+    listen(move |stream| serve(stream, answer.clone())).await
+}
+
+/// Like [`http`], with the certificate of the members.
+pub(super) async fn https(
+    certificates: &Certificates,
+    answer: impl Fn(&str) -> (u16, String) + Clone + Send + 'static,
+) -> String {
+    let identity = raftlog_tls::key_pair(&certificates.path("peer.crt"), &certificates.path("peer.key"));
+    let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("ring supports them")
+        .with_no_client_auth()
+        .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity.expect("a key pair"))));
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let url = listen(move |stream| {
+        let (accepting, answer) = (acceptor.accept(stream), answer.clone());
+        async move { serve(accepting.await?, answer).await }
+    });
+    url.await.replace("http:", "https:")
+}
+
+async fn serve(
+    stream: impl AsyncRead + AsyncWrite + Unpin,
+    answer: impl Fn(&str) -> (u16, String),
+) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    loop {
+        let mut head = String::new();
+        while !head.ends_with("\r\n\r\n") {
+            if stream.read_line(&mut head).await? == 0 {
+                return Ok(());
             }
         }
-    })
-    .await
+        let length = header(&head, "content-length").and_then(|length| length.parse().ok());
+        stream.read_exact(&mut vec![0; length.unwrap_or(0)]).await?;
+        let (status, body) = answer(&head);
+        let response = format!(
+            "HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}",
+            body.len()
+        );
+        stream.write_all(response.as_bytes()).await?;
+        stream.flush().await?;
+    }
 }
 
 /// Forwards requests to a port. Responses are late, and every seventh is lost with its connection.

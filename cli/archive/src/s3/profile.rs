@@ -1,0 +1,230 @@
+//! A profile in the shared files of the AWS tools. `aws-config` turns it into credentials: keys, assumed roles, SSO or `credential_process`.
+//!
+//! It gets the contents of the files from here, because it reads files only once, and takes an unreadable file for an empty one.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
+
+use aws_config::{
+    Region,
+    profile::{ProfileFileCredentialsProvider, ProfileFileLoadError, ProfileSet},
+    provider_config::ProviderConfig,
+};
+use aws_credential_types::{
+    Credentials,
+    credential_fn::provide_credentials_fn,
+    provider::{ProvideCredentials as _, error::CredentialsError},
+};
+use aws_runtime::env_config::file::{EnvConfigFileKind as Kind, EnvConfigFiles};
+use aws_types::os_shim_internal::{Env, Fs};
+use futures::FutureExt as _;
+use raftlog_text::{causes, one_line, root_cause};
+use raftlog_tls::secrets::shown_path;
+use tracing::{Dispatch, instrument::WithSubscriber as _};
+
+use super::{
+    client::Http,
+    container::Service,
+    credentials::{Variable, read},
+    failure::{Failure, TEXT_LENGTH_MAX},
+};
+
+/// A profile with any of these settings is meant to give credentials.
+const CREDENTIAL_SETTINGS: [&str; 8] = [
+    "aws_access_key_id",
+    "credential_process",
+    "credential_source",
+    "login_session",
+    "role_arn",
+    "sso_session",
+    "sso_start_url",
+    "web_identity_token_file",
+];
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Profile {
+    name: String,
+    config: Option<PathBuf>,
+    credentials: Option<PathBuf>,
+    /// Whether a variable or a credentials file shows that the user expects this profile to be used.
+    is_expected: bool,
+}
+
+/// The contents of both files at one moment.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Contents {
+    config: String,
+    credentials: String,
+}
+
+impl Contents {
+    fn files(&self) -> EnvConfigFiles {
+        EnvConfigFiles::builder()
+            .with_contents(Kind::Config, &self.config)
+            .with_contents(Kind::Credentials, &self.credentials)
+            .build()
+    }
+}
+
+impl Profile {
+    pub(crate) fn find(variable: Variable<'_>) -> Self {
+        let in_home = |file| Some(Path::new(&variable("HOME")?).join(file)).filter(|path| path.is_file());
+        let path = |name, default| variable(name).map(PathBuf::from).or_else(|| in_home(default));
+        let (name, credentials) = (
+            variable("AWS_PROFILE"),
+            path("AWS_SHARED_CREDENTIALS_FILE", ".aws/credentials"),
+        );
+        Self {
+            is_expected: name.is_some() || credentials.is_some(),
+            name: name.unwrap_or_else(|| "default".to_owned()),
+            config: path("AWS_CONFIG_FILE", ".aws/config"),
+            credentials,
+        }
+    }
+
+    /// Whether the credentials have to come from this profile. If it then gives none, no other identity takes its place.
+    pub(crate) fn is_chosen(&self) -> bool {
+        let has_credentials = |profiles: ProfileSet| {
+            CREDENTIAL_SETTINGS
+                .iter()
+                .any(|name| profiles.get(name).is_some())
+        };
+        self.is_expected || self.load().map_or(true, has_credentials)
+    }
+
+    pub(crate) fn region(&self) -> Option<String> {
+        // An indented line continues the value before it, and may be a secret.
+        Some(self.load().ok()?.get("region")?.lines().next()?.to_owned())
+    }
+
+    /// The profile, for messages.
+    pub(crate) fn origin(&self) -> String {
+        let files = [&self.credentials, &self.config].into_iter().flatten();
+        let files: Vec<_> = files.map(|file| shown_path(file)).collect();
+        let files = if files.is_empty() {
+            "~/.aws".to_owned()
+        } else {
+            files.join(" or ")
+        };
+        format!("profile {:?} in {files}", self.name)
+    }
+
+    pub(crate) fn read(&self) -> Result<Contents, Failure> {
+        let credentials = self.credentials.as_ref().map(|path| {
+            read(path).map_err(|error| {
+                Failure::new(format!(
+                    "cannot read the credentials in {}: {error}",
+                    shown_path(path)
+                ))
+            })
+        });
+        let credentials = credentials.transpose()?.unwrap_or_default();
+        Ok(Contents {
+            // The AWS tools work without this file.
+            config: self
+                .config
+                .as_ref()
+                .and_then(|path| read(path).ok())
+                .unwrap_or_default(),
+            // The AWS CLI accepts indented keys, and the SDK does not.
+            credentials: credentials.lines().flat_map(|line| [line.trim(), "\n"]).collect(),
+        })
+    }
+
+    fn load(&self) -> Result<ProfileSet, Failure> {
+        self.parse(&self.read()?)
+    }
+
+    fn parse(&self, contents: &Contents) -> Result<ProfileSet, Failure> {
+        let (fs, env, files) = (Fs::from_slice(&[]), Env::from_slice(&[]), contents.files());
+        let parsing = aws_config::profile::load(&fs, &env, &files, Some(self.name.clone().into()));
+        // Without files to read, it never waits. Its events quote lines.
+        let parsed = parsing.with_subscriber(Dispatch::none()).now_or_never();
+        parsed
+            .ok_or_else(|| self.failure("the files cannot be parsed"))?
+            .map_err(|error: ProfileFileLoadError| {
+                // This has the number of the line, and nothing of its content.
+                let why = one_line(&root_cause(&error), TEXT_LENGTH_MAX);
+                self.failure(&format!("{why}; correct the file"))
+            })
+    }
+
+    /// `region` is that of the security token service. `container` serves `credential_source = EcsContainer`.
+    pub(crate) async fn credentials(
+        &self,
+        contents: &Contents,
+        region: &str,
+        http: &Http,
+        container: Option<&Service>,
+    ) -> Result<Credentials, Failure> {
+        if self.parse(contents)?.get_profile(&self.name).is_none() {
+            return Err(self.failure("there is no such profile; add it, or correct AWS_PROFILE"));
+        }
+        let refusal = |why: &'static str| {
+            provide_credentials_fn(
+                move || async move { Err(CredentialsError::provider_error(Failure::new(why))) },
+            )
+        };
+        let config = ProviderConfig::without_region()
+            .with_region(Some(Region::new(region.to_owned())))
+            .with_http_client(http.clone());
+        // With these names taken, the SDK does not create its clients of the metadata service and of the container's service.
+        let builder = ProfileFileCredentialsProvider::builder()
+            .configure(&config)
+            .profile_files(contents.files())
+            .profile_name(&self.name)
+            .with_custom_provider(
+                "Ec2InstanceMetadata",
+                refusal("the instance metadata service is never asked; use source_profile instead of credential_source"),
+            );
+        let builder = match container {
+            Some(service) => builder.with_custom_provider("EcsContainer", service.clone()),
+            None => builder.with_custom_provider(
+                "EcsContainer",
+                refusal("its credential_source needs AWS_CONTAINER_CREDENTIALS_RELATIVE_URI or _FULL_URI; set one"),
+            ),
+        };
+        // The events of the SDK contain key IDs.
+        let provided = async { builder.build().provide_credentials().await };
+        let provided = provided.with_subscriber(Dispatch::none()).await;
+        provided.map_err(|error| self.failure(&explain(&error)))
+    }
+
+    fn failure(&self, why: &str) -> Failure {
+        Failure::new(format!("there are no credentials from {}: {why}", self.origin()))
+    }
+}
+
+/// The SDK's own messages may quote the output of a `credential_process`, or a cached token. So only some are shown.
+fn explain(error: &CredentialsError) -> String {
+    if let Some(failure) = causes(error).find_map(|cause| cause.downcast_ref::<Failure>()) {
+        return failure.to_string();
+    }
+    match (error, std::error::Error::source(error)) {
+        (CredentialsError::CredentialsNotLoaded(_), None) => {
+            "it has no aws_access_key_id and aws_secret_access_key; add them, or set AWS_PROFILE".to_owned()
+        }
+        (
+            CredentialsError::CredentialsNotLoaded(_) | CredentialsError::InvalidConfiguration(_),
+            Some(why),
+        ) => {
+            // It quotes the values of settings such as `source_profile`, which an indented line with a secret may continue.
+            let why = why.to_string();
+            format!(
+                "{}; correct the profile",
+                one_line(why.lines().next().unwrap_or_default(), TEXT_LENGTH_MAX)
+            )
+        }
+        _ => {
+            let cause = causes(error).find_map(|cause| cause.downcast_ref::<io::Error>());
+            let cause = cause
+                .map(|cause| format!(" ({})", cause.kind()))
+                .unwrap_or_default();
+            format!(
+                "its credential_process, SSO session or role gives none{cause}; run the process by hand, or 'aws sso login'"
+            )
+        }
+    }
+}
