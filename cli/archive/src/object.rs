@@ -17,7 +17,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 
-/// Length of the head.
+/// The body of an object begins at this offset.
 pub const HEAD_BYTES: usize = 88;
 /// No object with a head is longer: a segment is written once it has [`crate::chain::SEGMENT_BYTES`], and an operation has at most 1 MiB.
 pub const OBJECT_BYTES_MAX: u64 = 16 << 20;
@@ -64,9 +64,9 @@ pub struct ArchivePosition {
 /// The times at which operations were received, in milliseconds since 1970. Clocks jump: later operations may have earlier times.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Times {
-    /// The earliest.
+    /// The lowest time in the object.
     pub earliest: i64,
-    /// The latest.
+    /// The highest time in the object.
     pub latest: i64,
 }
 
@@ -149,30 +149,36 @@ impl Head {
     }
 
     /// Reads the head of an object, whose other bytes may be missing.
-    pub fn decode(object: &[u8]) -> Result<Self, String> {
+    pub fn decode(object: &[u8]) -> Result<Self, DecodeError> {
         let Some((fields, mut crc)) = object
             .get(..HEAD_BYTES)
             .and_then(|head| head.split_at_checked(HEAD_BYTES - 4))
         else {
-            return Err(format!("it is cut short: it has {} bytes", object.len()));
+            return Err(DecodeError::Corrupt(format!(
+                "it is cut short: it has {} bytes",
+                object.len()
+            )));
         };
         let mut from = fields;
         let mut magic = [0; 8];
         from.copy_to_slice(&mut magic);
         if &magic != MAGIC {
-            return Err("it does not belong to an archive".to_owned());
+            return Err(DecodeError::Corrupt(
+                "it does not belong to an archive".to_owned(),
+            ));
         }
         if crc32fast::hash(fields) != crc.get_u32_le() {
-            return Err("the checksum of its head does not match".to_owned());
+            return Err(DecodeError::Corrupt(
+                "the checksum of its head does not match".to_owned(),
+            ));
         }
         let (version, kind) = (from.get_u8(), from.get_u8());
         if version != VERSION {
-            return Err(format!(
-                "it has format version {version}, and this program reads version {VERSION}: use a newer program"
-            ));
+            return Err(DecodeError::Version(version));
         }
         from.advance(6);
-        let kind = Kind::of(kind).ok_or_else(|| format!("it has the unknown kind {kind}"))?;
+        let kind =
+            Kind::of(kind).ok_or_else(|| DecodeError::Corrupt(format!("it has the unknown kind {kind}")))?;
         let (cluster, first, last) = (from.get_u64_le(), from.get_u64_le(), from.get_u64_le());
         let (before, after) = (from.get_u64_le(), from.get_u64_le());
         let times = Times {
@@ -181,11 +187,15 @@ impl Head {
         };
         let (body_bytes, body_crc) = (from.get_u64_le(), from.get_u32_le());
         let before = ArchivePosition {
-            index: first.checked_sub(1).ok_or("it begins with operation 0")?,
+            index: first
+                .checked_sub(1)
+                .ok_or_else(|| DecodeError::Corrupt("it begins with operation 0".to_owned()))?,
             running_hash: before,
         };
         if last < first || last == u64::MAX {
-            return Err(format!("it has the operations {first} to {last}"));
+            return Err(DecodeError::Corrupt(format!(
+                "it has the operations {first} to {last}"
+            )));
         }
         Ok(Self {
             kind,
@@ -202,21 +212,34 @@ impl Head {
     }
 
     /// Reads a whole object, and checks its body.
-    pub fn split(object: &Bytes) -> Result<(Self, Bytes), String> {
+    pub fn split(object: &Bytes) -> Result<(Self, Bytes), DecodeError> {
         let head = Self::decode(object)?;
         let body = object.slice(HEAD_BYTES..);
         if body.len() as u64 != head.body_bytes {
-            return Err(format!(
+            return Err(DecodeError::Corrupt(format!(
                 "its body has {} bytes instead of {}",
                 body.len(),
                 head.body_bytes
-            ));
+            )));
         }
         if crc32fast::hash(&body) != head.body_crc {
-            return Err("the checksum of its body does not match".to_owned());
+            return Err(DecodeError::Corrupt(
+                "the checksum of its body does not match".to_owned(),
+            ));
         }
         Ok((head, body))
     }
+}
+
+/// The reason why an object cannot be read.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DecodeError {
+    /// Its head is intact, and another binary may be able to read it.
+    #[error("it has format version {0}, and this binary reads version {VERSION}: use a newer binary")]
+    Version(u8),
+    /// No binary can read it.
+    #[error("{0}")]
+    Corrupt(String),
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::{
     error::Error,
     names::{self, Named, SnapshotName},
-    object::{ArchivePosition, HEAD_BYTES, Head, Kind, OBJECT_BYTES_MAX},
+    object::{ArchivePosition, DecodeError, HEAD_BYTES, Head, Kind, OBJECT_BYTES_MAX},
     objects::{Created, Objects},
     segment::{self, Operation},
 };
@@ -133,7 +133,7 @@ impl Store {
         let name = names::log(cluster, first);
         let object = self.read(&name).await?;
         let object = object.ok_or_else(|| self.corrupt(&name, "it is missing"))?;
-        let (head, body) = Head::split(&object).map_err(|why| self.corrupt(&name, &why))?;
+        let (head, body) = Head::split(&object).map_err(|error| self.undecodable(&name, &error))?;
         self.check_head(&name, &head, cluster, first)?;
         Ok((head, body))
     }
@@ -151,7 +151,7 @@ impl Store {
         let name = names::log(cluster, first);
         let head = self.objects.read(&name, HEAD_BYTES as u64).await?;
         let head = head.ok_or_else(|| self.corrupt(&name, "it is missing"))?;
-        let head = Head::decode(&head).map_err(|why| self.corrupt(&name, &why))?;
+        let head = Head::decode(&head).map_err(|error| self.undecodable(&name, &error))?;
         self.check_head(&name, &head, cluster, first)?;
         Ok(head)
     }
@@ -244,5 +244,14 @@ impl Store {
     /// The error of an object that is not what it should be.
     pub fn corrupt(&self, name: &str, why: &str) -> Error {
         Error::lasting(format!("{name} in {} is corrupt: {why}", self.url()))
+    }
+
+    pub(crate) fn undecodable(&self, name: &str, error: &DecodeError) -> Error {
+        match error {
+            DecodeError::Version(_) => {
+                Error::lasting(format!("cannot read {name} in {}: {error}", self.url()))
+            }
+            DecodeError::Corrupt(why) => self.corrupt(name, why),
+        }
     }
 }

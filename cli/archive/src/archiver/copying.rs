@@ -224,7 +224,7 @@ impl<'a, S: Source> Copying<'a, S> {
             report,
             ..
         } = *self.session;
-        let own = Head::decode(&bytes).map_err(Error::lasting)?;
+        let own = Head::decode(&bytes).map_err(|error| Error::lasting(error.to_string()))?;
         let name = names::log(cluster, first);
         let head = match store.create(&name, bytes.into()).await? {
             Created::Now => own,

@@ -152,7 +152,7 @@ pub async fn read_manifest(
     let path = names::manifest(cluster, name);
     let object = store.read(&path).await?;
     let object = object.ok_or_else(|| store.corrupt(&path, "it is missing"))?;
-    let (head, body) = Head::split(&object).map_err(|why| store.corrupt(&path, &why))?;
+    let (head, body) = Head::split(&object).map_err(|error| store.undecodable(&path, &error))?;
     let manifest: Manifest = serde_json::from_slice(&body)
         .map_err(|error| store.corrupt(&path, &format!("it is not a manifest: {error}")))?;
     let named = (Kind::Snapshot, cluster, name.index, name.crc);
