@@ -18,7 +18,6 @@ use crate::{
 /// Names of files that are being written begin with this. After a crash such a file remains, and can be deleted.
 const INCOMPLETE: &str = ".incomplete-";
 
-/// A local directory.
 #[derive(Debug, Clone)]
 pub(crate) struct Directory {
     path: Arc<Path>,
@@ -161,7 +160,7 @@ fn create(root: &Path, name: &str, object: &[u8]) -> io::Result<Created> {
     file.as_file().sync_all()?;
     match file.persist_noclobber(&path) {
         Ok(_) => sync(directory).map(|()| Created::Now),
-        // The other writer may not have synced the directory yet.
+        // The other writer may not have fsynced the directory yet.
         Err(error) if error.error.kind() == ErrorKind::AlreadyExists => {
             sync(directory).map(|()| Created::Before)
         }

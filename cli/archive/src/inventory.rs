@@ -83,7 +83,7 @@ impl Chain {
     /// The first operation that a cluster can be restored to.
     pub fn restorable_from(&self, snapshots: &[SnapshotName]) -> Option<u64> {
         match self.first {
-            // Any snapshot names the members and the executor.
+            // Any snapshot records the members and the executor.
             1 if !snapshots.is_empty() => Some(1),
             _ => self.snapshots(snapshots).next().map(|name| name.index),
         }

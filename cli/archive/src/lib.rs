@@ -10,18 +10,18 @@
 //! | `CLUSTER/snapshots/LAST-CRC/manifest` | describes the snapshot; written last |
 //!
 //! `CLUSTER` is the cluster ID in 16 hexadecimal digits, and `CRC` the CRC-32 of the snapshot in 8. `FIRST`, `LAST` and `OFFSET` have 20
-//! decimal digits. A recovered cluster has an ID, and so a directory, of its own. The manifests of its snapshots name its parent and their last
+//! decimal digits. A recovered cluster has an ID, and so a prefix, of its own. The manifests of its snapshots record its parent and their last
 //! common operation.
 //!
 //! All objects but the data of snapshots have the same head ([`object`]): a version, the cluster, the first and the last operation, the
-//! running hash before and after them, lengths and checksums. So an object that was corrupt, truncated or exchanged is noticed, and an object
+//! running hash before and after them, lengths and checksums. So an object that is corrupt, truncated or exchanged is noticed, and an object
 //! that is missing, because its neighbours do not match. [`segment`] describes the encoding of operations, [`snapshot`] that of manifests.
 //!
 //! # The log is a list
 //!
 //! The successor of operation `n` is the object with the name `n + 1`, and objects are created and never replaced. So there is one
 //! successor, whichever archiver writes it. If the cluster has dropped operations that were not archived, the successor is a **gap**: it
-//! names the missing operations. After it, a new chain of operations begins, which can be restored from a snapshot on. That snapshot is
+//! lists the missing operations. After it, a new chain of operations begins, which can be restored from a snapshot on. That snapshot is
 //! written before the gap. Any other snapshot is written after the operations up to it, and only if it has their running hash.
 //!
 //! [`chain::Chain`] decides, without any I/O, which object comes next. The archiver has no state besides the archive:
@@ -34,7 +34,7 @@
 //! | the store fails | the write is repeated after a delay. Reading pauses once a segment is full |
 //! | the cluster fails | the operations that were read are written, and another session begins after a delay |
 //! | the clock jumps | the times in objects jump too. Retention ignores a jump ahead |
-//! | the cluster is recovered as another cluster | after each read, the archiver asks the replicator for its cluster, and changes directories |
+//! | the cluster is recovered as another cluster | after each read, the archiver asks the replicator for its cluster, and changes to its prefix |
 //! | the cluster has lost archived operations and kept its ID | its log is shorter or the running hashes differ, and the archiver ends with an error |
 //! | a replicator that may hold the next operation does not answer | the gap waits for it, for five minutes at most |
 //! | the archive is emptied | the archiver notices it within a minute, and begins again |

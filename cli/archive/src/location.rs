@@ -12,7 +12,7 @@ use crate::{directory::Directory, error::Error, s3::Bucket, store::Store};
 pub enum Location {
     /// A local directory.
     Directory(PathBuf),
-    /// A bucket of an S3 store, or a directory in it.
+    /// A bucket of an S3 store, or a prefix in it.
     Bucket(BucketLocation),
 }
 
@@ -21,7 +21,7 @@ pub enum Location {
 pub struct BucketLocation {
     /// Name of the bucket.
     pub bucket: String,
-    /// The directory in it; empty for the whole bucket.
+    /// Without slashes at its ends; empty for the whole bucket.
     pub prefix: String,
 }
 
@@ -48,12 +48,12 @@ pub fn open_directory(path: &Path, create: bool) -> Result<Store, Error> {
     Ok(Store::new(Arc::new(Directory::open(path, create)?)))
 }
 
-/// Opens the archive in a bucket. `endpoint` is the URL of the S3 store, if it is neither that of AWS nor named by environment variables.
+/// Opens the archive in a bucket. `endpoint` is the URL of the S3 store, if it is neither that of AWS nor set by environment variables.
 pub fn open_bucket(location: &BucketLocation, endpoint: Option<&str>) -> Result<Store, Error> {
     Ok(Store::new(Arc::new(Bucket::open(location, endpoint)?)))
 }
 
-/// Accepts what S3 accepts as the name of a bucket, and directories whose names need no encoding.
+/// Accepts what S3 accepts as the name of a bucket, and prefixes that need no encoding.
 fn parse_bucket(rest: &str) -> Result<Location, String> {
     if rest.contains('@') {
         return Err(
@@ -70,10 +70,10 @@ fn parse_bucket(rest: &str) -> Result<Location, String> {
     }
     let prefix = prefix.trim_end_matches('/');
     let in_prefix = |byte: u8| byte.is_ascii_alphanumeric() || b"-._=/".contains(&byte);
-    let is_directory = |part: &str| !part.is_empty() && part != "." && part != "..";
-    if !prefix.bytes().all(in_prefix) || !(prefix.is_empty() || prefix.split('/').all(is_directory)) {
+    let is_part = |part: &str| !part.is_empty() && part != "." && part != "..";
+    if !prefix.bytes().all(in_prefix) || !(prefix.is_empty() || prefix.split('/').all(is_part)) {
         return Err(format!(
-            "the directory {prefix:?} may only have letters, digits and - . _ = between single slashes"
+            "the prefix {prefix:?} may only have letters, digits and - . _ = between single slashes"
         ));
     }
     Ok(Location::Bucket(BucketLocation {
@@ -87,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn url_names_a_bucket_or_a_directory() {
+    fn url_is_a_bucket_or_a_directory() {
         for (url, expected) in [
             ("file:///a/b", Some(("", "/a/b"))),
             ("file://a/b", None),

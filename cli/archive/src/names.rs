@@ -26,7 +26,7 @@ pub struct SnapshotName {
     pub crc: u32,
 }
 
-/// The directory of a cluster.
+/// The prefix of the objects of a cluster.
 pub fn cluster(cluster: u64) -> String {
     format!("{cluster:016x}")
 }
@@ -74,7 +74,7 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
     is_canonical.then_some(named)
 }
 
-/// The cluster whose directory this is.
+/// The cluster whose prefix this is.
 pub fn parse_cluster(directory: &str) -> Option<u64> {
     let id = u64::from_str_radix(directory, 16).ok();
     id.filter(|id| directory == cluster(*id))

@@ -18,7 +18,7 @@ pub enum Created {
     Before,
 }
 
-/// An object store, or a directory in it. Names consist of parts with `/` between them, and are relative to that directory. Errors say what failed,
+/// An object store, or a prefix in it. Names consist of parts with `/` between them, and are relative to that prefix. Errors say what failed,
 /// where, and what to do next.
 pub trait Objects: Debug + Send + Sync {
     /// The URL, for messages.
@@ -30,12 +30,12 @@ pub trait Objects: Debug + Send + Sync {
     /// Reads the first bytes of an object, at most `bytes_max`. `None` if there is no such object.
     fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> Answer<'a, Option<Bytes>>;
 
-    /// Lists the names and lengths of all objects in a directory, and in the directories in it.
+    /// Lists the names and lengths of all objects under a prefix, at any depth.
     fn list<'a>(&'a self, directory: &'a str) -> Answer<'a, Vec<(String, u64)>>;
 
     /// Deletes an object, if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()>;
 
-    /// Lists the directories at the top.
+    /// Lists the first parts of all names that have several parts.
     fn directories(&self) -> Answer<'_, Vec<String>>;
 }

@@ -82,7 +82,7 @@ pub fn decode(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, String> {
     }
     if place != head.after {
         return Err(format!(
-            "its operations end with {} and running hash {:016x}, and its head names {} and {:016x}",
+            "its operations end with {} and running hash {:016x}, and its head has {} and {:016x}",
             place.index, place.running_hash, head.after.index, head.after.running_hash
         ));
     }

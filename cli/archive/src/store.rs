@@ -12,7 +12,7 @@ use crate::{
     segment::{self, Operation},
 };
 
-/// An archive.
+/// An archive: the objects of any number of clusters under one URL.
 #[derive(Debug, Clone)]
 pub struct Store {
     objects: Arc<dyn Objects>,
@@ -34,7 +34,7 @@ impl Listed {
     }
 }
 
-/// The names in the directory of a cluster.
+/// The names under the prefix of a cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contents {
     /// Segments and gaps, in the order of their operations.
@@ -46,7 +46,7 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Sorts the names in the directory of a cluster.
+    /// Sorts the names under the prefix of a cluster.
     pub fn of(cluster: u64, names: &[(String, u64)]) -> Self {
         let mut contents = Self::default();
         for (name, bytes) in names {
@@ -168,7 +168,7 @@ impl Store {
         Ok(())
     }
 
-    /// The clusters that have a directory.
+    /// The clusters that have objects.
     pub async fn clusters(&self) -> Result<Vec<u64>, Error> {
         let directories = self.objects.directories().await?;
         let mut clusters: Vec<_> = directories
@@ -184,12 +184,12 @@ impl Store {
         self.objects.delete(name).await
     }
 
-    /// Lists the names and lengths of all objects in the directory of a cluster.
+    /// Lists the names and lengths of all objects under the prefix of a cluster.
     pub async fn names(&self, cluster: u64) -> Result<Vec<(String, u64)>, Error> {
         self.objects.list(&names::cluster(cluster)).await
     }
 
-    /// Lists the directory of a cluster.
+    /// Lists the objects of a cluster.
     pub async fn contents(&self, cluster: u64) -> Result<Contents, Error> {
         Ok(Contents::of(cluster, &self.names(cluster).await?))
     }

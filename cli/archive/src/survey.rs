@@ -38,7 +38,7 @@ pub(crate) struct Flaw {
     pub(crate) operations: RangeInclusive<u64>,
     /// It belongs to the log, and not to a snapshot.
     pub(crate) is_in_log: bool,
-    /// Names the object.
+    /// Its message has the name of the object.
     pub(crate) error: Error,
 }
 

@@ -45,7 +45,7 @@ pub struct Settings {
     pub once: bool,
 }
 
-/// News for people.
+/// What the archiver reports to its user.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
     /// A session began, and continues after this operation of the cluster.
@@ -68,7 +68,6 @@ pub enum Event {
     Failing(Error),
 }
 
-/// How a session ended.
 enum Ended {
     /// The session was stopped, or has read all requested operations.
     Complete,
@@ -76,7 +75,7 @@ enum Ended {
     Outdated,
 }
 
-/// An archiver.
+/// Copies the log and the snapshots of a cluster to an archive.
 pub struct Archiver<'a, S, W> {
     /// The cluster.
     pub source: &'a S,

@@ -1,4 +1,4 @@
-//! Joins consecutive writes, because a sync of each would take most of the time of a restore.
+//! Joins consecutive writes, because an fsync of each would take most of the time of a restore.
 //!
 //! Operations keep their order, and none succeeds after a write has failed. So all data are durable once the identity is written, and the
 //! directory belongs to no node before that.

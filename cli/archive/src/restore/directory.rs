@@ -17,7 +17,6 @@ use raftlog_storage::{
 use super::{Restored, buffered::BUFFER_BYTES};
 use crate::{error::Error, object::ArchivePosition, segment::Operation};
 
-/// Describes a snapshot.
 pub(super) fn manifest(last: LogPosition, metadata: Bytes, (bytes, crc): (u64, u32)) -> Manifest {
     Manifest {
         index: last.index,

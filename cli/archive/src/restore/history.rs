@@ -7,7 +7,7 @@ use crate::store::Listed;
 const BYTES_MAX: u64 = 256 << 20;
 /// They take at most this part of the volume, which node and replicator may share.
 const VOLUME_DIVISOR: u64 = 32;
-/// The bytes that an entry has beside its operation.
+/// The bytes that an entry has in addition to its operation.
 const ENTRY_BYTES: u64 = 64;
 
 /// The operation after which the restored log begins: 0, `target`, or the first operation of an object in `log`, which ends with the

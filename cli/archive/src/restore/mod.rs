@@ -1,6 +1,6 @@
 //! Restores the data directory of a node from an archive.
 //!
-//! The directory looks like that of a member that was recovered: its identity names the archived cluster, and the next start of the node
+//! The directory looks like that of a member that was recovered: its identity refers to the archived cluster, and the next start of the node
 //! appends the first entry of the new cluster. The identity is written last. Until then the directory belongs to no node, and a node that finds
 //! a log in it refuses it.
 //!
@@ -93,7 +93,7 @@ impl<'a> Restore<'a> {
                 .clone()
                 .advising("there is no other snapshot: put back a copy of it"),
             None => Error::lasting(format!(
-                "{} has no snapshot of cluster {cluster:016x} yet, which names its members: run 'raftctl archive --to URL --once'",
+                "{} has no snapshot of cluster {cluster:016x} yet, which lists its members: run 'raftctl archive --to URL --once'",
                 store.url()
             )),
         };
@@ -195,7 +195,7 @@ impl<'a> Restore<'a> {
             directory.end_executed(self.target)?;
         }
         let parent = ClusterId::new(self.cluster)
-            .ok_or_else(|| Error::lasting("the archive belongs to no cluster: its directory is named 0"))?;
+            .ok_or_else(|| Error::lasting("the archive belongs to no cluster: its cluster ID is 0"))?;
         directory.finish(restored, parent, node)?;
         Ok(restored)
     }
@@ -234,7 +234,7 @@ impl<'a> Restore<'a> {
             parent: None,
             ..self.replicated_state.clone()
         };
-        // These executors have the same short state after all operations: it names their kind.
+        // These executors have the same short state after all operations: it consists of their kind.
         let state_bytes = self.nearest.metadata.state_bytes;
         let place = (self.cluster, self.nearest.name);
         let part = snapshot::read_part(self.store, place, &self.nearest.manifest, 0)

@@ -1,4 +1,4 @@
-//! A bucket of an S3 store, or a directory in it.
+//! A bucket of an S3 store, or a prefix in it.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,7 +29,6 @@ use super::{
 /// How often, and how long, a failed request is sent again.
 const RETRIES: (usize, Duration) = (5, Duration::from_mins(1));
 
-/// A bucket, or a directory in it.
 #[derive(Debug)]
 pub(crate) struct Bucket {
     store: AmazonS3,

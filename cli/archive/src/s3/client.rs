@@ -26,7 +26,6 @@ use super::failure::{self, Failure};
 
 /// Time limit for a request and its answer: enough for the largest object at 150 kB/s.
 const TIMEOUT: Duration = Duration::from_mins(2);
-/// Time limit for a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit on an answer, which is an object or a thousand names.
 const ANSWER_BYTES_MAX: usize = 32 << 20;
@@ -185,7 +184,7 @@ fn kind(status: StatusCode, code: Option<&str>) -> Option<HttpErrorKind> {
 fn certificates(file: &Path) -> Result<Vec<Certificate>, Error> {
     let failed = |why: &dyn std::fmt::Display| {
         Error::lasting(format!(
-            "cannot use the certificates in {}, which AWS_CA_BUNDLE names: {why}",
+            "cannot use the certificates in {} (AWS_CA_BUNDLE): {why}",
             secrets::shown_path(file)
         ))
     };

@@ -45,7 +45,7 @@ impl Failure {
         let why = root.to_string();
         Self::new(match root.downcast_ref::<rustls::Error>() {
             Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => {
-                "its certificate is signed by a CA that is not trusted here: name a file with its CA in AWS_CA_BUNDLE"
+                "its certificate is signed by a CA that is not trusted here: set AWS_CA_BUNDLE to a file with its CA"
                     .to_owned()
             }
             Some(rustls::Error::InvalidCertificate(_)) => {
@@ -133,7 +133,7 @@ fn explain(status: StatusCode, code: &str, region: Option<&str>, message: Option
         "ExpiredToken" | "ExpiredTokenException" | "TokenRefreshRequired" | "InvalidToken" => {
             "the credentials have expired: renew them"
         }
-        "RequestTimeTooSkewed" => "its clock differs from the clock of this machine: correct the clock",
+        "RequestTimeTooSkewed" => "its clock differs from the clock of this host: correct the clock",
         "AccessDenied" | "AllAccessDisabled" => {
             "access is denied: the key needs s3:ListBucket, s3:GetObject and s3:PutObject, and for --keep s3:DeleteObject"
         }

@@ -11,7 +11,7 @@ fn no_snapshot(events: &[Event]) -> String {
     format!("{:?}", failed.expect("a snapshot has failed"))
 }
 
-/// Runs an archiver beside `meanwhile`, and then ends it like kill -9.
+/// Runs an archiver concurrently with `meanwhile`, and then ends it like kill -9.
 async fn kill_after(cluster: &Cluster, store: &Store, meanwhile: impl Future<Output = ()>) {
     let archiver = Archiver {
         source: cluster,
