@@ -278,4 +278,14 @@ mod tests {
         let longer = [&object[..], b"x"].concat();
         assert!(Head::split(&longer.into()).is_err());
     }
+
+    #[test]
+    fn newer_version_is_not_corruption() {
+        let mut object = head(b"").encode(b"");
+        object[MAGIC.len()] = VERSION + 1;
+        assert!(matches!(Head::decode(&object), Err(DecodeError::Corrupt(_))));
+        let (fields, crc) = object.split_at_mut(HEAD_BYTES - 4);
+        crc.copy_from_slice(&crc32fast::hash(fields).to_le_bytes());
+        assert_eq!(Head::decode(&object), Err(DecodeError::Version(VERSION + 1)));
+    }
 }
