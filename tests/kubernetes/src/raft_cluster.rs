@@ -140,6 +140,12 @@ impl<'a> RaftCluster<'a> {
     /// # Panics
     /// When they cannot be deleted.
     pub fn lose_volumes(&self, nodes: impl Iterator<Item = u32>, reason: &str) -> Condition {
+        self.delete_volumes(nodes);
+        self.until_degraded(reason)
+    }
+
+    /// Requests the deletion of the PVCs and pods of these nodes.
+    pub fn delete_volumes(&self, nodes: impl Iterator<Item = u32>) {
         let pods: Vec<String> = nodes.map(|node| self.pod(node)).collect();
         let claims = pods.iter().map(|pod| format!("pvc/data-{pod}"));
         let objects: Vec<String> = claims
@@ -149,6 +155,10 @@ impl<'a> RaftCluster<'a> {
             .into_iter()
             .chain(objects.iter().map(String::as_str));
         self.installed.kubectl(&delete.collect::<Vec<_>>());
+    }
+
+    /// Waits until `Degraded` has that reason.
+    pub fn until_degraded(&self, reason: &str) -> Condition {
         eventually(&format!("Degraded with reason {reason}"), || {
             let degraded = self.condition("Degraded")?;
             let is_reported = degraded.is && degraded.reason == reason;

@@ -50,6 +50,7 @@ const TESTS: &[Test] = &[
     test!(first_steps::the_sample_cluster_prints_the_documented_log_lines),
     test!(executors::a_python_ledger_applies_each_transfer_once_under_kills),
     test!(majority::a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster),
+    test!(majority::a_pvc_that_cannot_be_read_is_given_up_only_with_discard),
     test!(deletion::kept_volumes_are_adopted_and_others_are_deleted_without_an_operator),
     test!(manifests::kubectl_apply_works_on_either_side),
     test!(archives::an_archive_in_s3_is_the_origin_of_a_new_cluster),

@@ -6,12 +6,26 @@ use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::requirements::Images;
 use kubernetes_tests::terminal::{Terminal, blocks};
 use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::{CLIENTS, Writer};
 use serde_json::json;
 
 const REPLICAS: u32 = 5;
+const LATE: &str = "late";
 
-/// The first three pods lose their volumes. One of the others is the survivor.
+fn recipe() -> [String; 2] {
+    let steps = blocks("docs/operating/recovery.md", "## Lost majority");
+    steps.try_into().expect("the recipe has two steps")
+}
+
+fn refuses(terminal: &Terminal, cluster: &RaftCluster<'_>, commands: &str, why: &str) {
+    let claims = cluster.claim_uids();
+    let said = terminal.run(commands).unwrap_err();
+    assert!(said.contains(why), "{said}");
+    assert_eq!(cluster.claim_uids(), claims, "{said}");
+}
+
+/// The first three pods lose their volumes. Of the others, the last has missed an operation.
 pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(images: &Images) {
     let installed = Installation::new("majority", images);
     let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
@@ -20,19 +34,33 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     let told = Writer::start(&toolbox, &cluster).check(&[], REPLICAS);
     let before = cluster.text("/status/clusterId").unwrap();
     let terminal = Terminal::open(&installed, &[]);
-    let [inspect, keep] = &blocks("docs/operating/recovery.md", "## Lost majority")[..] else {
-        panic!("the recipe has two steps");
-    };
-    let refuses = |commands: &str, why: &str| {
-        let claims = cluster.claim_uids();
-        let said = terminal.run(commands).unwrap_err();
-        assert!(said.contains(why), "{said}");
-        assert_eq!(cluster.claim_uids(), claims, "{said}");
-    };
+    let [inspect, keep] = &recipe();
+    let refuses = |commands: &str, why: &str| refuses(&terminal, &cluster, commands, why);
     refuses(inspect, "needs no recovery");
     refuses(&keep.replace("PVC", "data-demo-3"), "is not stopped");
 
-    let degraded = cluster.lose_volumes(1..=3, "QuorumLost");
+    // The pod returns only when there is no leader from which it could catch up.
+    cluster.patch(&json!({"paused": true}));
+    cluster.until("ReconciliationPaused", true);
+    installed.kubectl(&["scale", "statefulset/demo", "--replicas=4"]);
+    installed.kubectl(&["wait", "pod/demo-4", "--for=delete", "--timeout=2m"]);
+    let endpoints = cluster.endpoints(4);
+    toolbox.raftctl(&["--endpoints", &endpoints, "submit", LATE]).unwrap();
+    eventually("the survivor to hold the operation", || {
+        let held = toolbox.held(&cluster, 4);
+        held.iter().any(|(_, operation)| operation == LATE).then_some(()).ok_or_else(|| format!("it holds {}", held.len()))
+    });
+    let lost = installed.kubectl(&["get", "pods", "demo-0", "demo-1", "demo-2", "--output=jsonpath={.items[*].metadata.uid}"]);
+    cluster.delete_volumes(1..=3);
+    eventually("the majority to be gone", || {
+        let pods = installed.try_kubectl(&["get", "pods", "--output=jsonpath={.items[*].metadata.uid}"])?;
+        if lost.split_whitespace().any(|uid| pods.contains(uid)) {
+            return Err("an old pod runs".to_owned());
+        }
+        toolbox.leader(&cluster, 4).map_or(Ok(()), |leader| Err(format!("{leader} leads")))
+    });
+    cluster.patch(&json!({"paused": false}));
+    let degraded = cluster.until_degraded("QuorumLost");
     for part in [
         "node 1 has lost its data",
         "node 3 has lost its data",
@@ -45,31 +73,45 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     let said = terminal.run(inspect).unwrap();
     let counts = ["ends with entry", "cannot be recovered."].map(|part| said.matches(part).count());
     assert_eq!(counts, [2, 3], "{said}");
-    let survivor = said.split_whitespace().last().unwrap();
-    assert!(["data-demo-3", "data-demo-4"].contains(&survivor), "{said}");
+    assert!(said.contains("that were read, data-demo-3 hold most"), "{said}");
     refuses(keep, "PVC is no PVC of RaftCluster demo");
-    refuses(&keep.replace("PVC", "data-demo-0"), "does not hold most");
-    // No Kubernetes node can provide this volume.
-    let mut unreadable = installed.object("pvc", "data-demo-0").unwrap();
-    unreadable["metadata"] = json!({"name": "data-demo-5", "labels": unreadable["metadata"]["labels"]});
-    unreadable["spec"]["volumeName"] = json!("gone");
-    installed.apply(&unreadable).unwrap();
-    let keep_survivor = format!(
-        "export RECOVER_START_SECONDS=45; {}",
-        keep.replace("PVC", survivor)
-    );
-    refuses(
-        &keep_survivor,
-        "data-demo-5 cannot be read, and no PVC was deleted",
-    );
-    installed.kubectl(&["delete", "pvc", "data-demo-5"]);
-    terminal.run(&keep.replace("PVC", survivor)).unwrap();
+    for worse in ["data-demo-0", "data-demo-4"] {
+        refuses(&keep.replace("PVC", worse), "does not hold most, and no PVC was deleted: give data-demo-3");
+    }
+    terminal.run(&keep.replace("PVC", "data-demo-3")).unwrap();
 
     cluster.until_ready(REPLICAS);
     assert_ne!(cluster.text("/status/clusterId").unwrap(), before);
     toolbox.until_verified(&cluster, REPLICAS);
     for node in 1..=REPLICAS {
-        let wrong = faults(CLIENTS, &told, &toolbox.held(&cluster, node));
+        let mut held = toolbox.held(&cluster, node);
+        assert_eq!(held.pop().unwrap().1, LATE, "node {node}");
+        let wrong = faults(CLIENTS, &told, &held);
         assert!(wrong.is_empty(), "node {node}: {wrong:#?}");
     }
+}
+
+pub(crate) fn a_pvc_that_cannot_be_read_is_given_up_only_with_discard(images: &Images) {
+    let installed = Installation::new("discard", images);
+    let cluster = RaftCluster::create(&installed, "demo", &small(3));
+    cluster.until_ready(3);
+    let toolbox = Toolbox::new(&installed, None);
+    let told = Writer::start(&toolbox, &cluster).check(&[], 3);
+    cluster.lose_volumes(1..=2, "QuorumLost");
+    let terminal = Terminal::open(&installed, &[]);
+    let [inspect, keep] = recipe();
+    terminal.run(&inspect).unwrap();
+
+    // No Kubernetes node can provide this volume.
+    let mut unreadable = installed.object("pvc", "data-demo-0").unwrap();
+    unreadable["metadata"] = json!({"name": "data-demo-3", "labels": unreadable["metadata"]["labels"]});
+    unreadable["spec"]["volumeName"] = json!("gone");
+    installed.apply(&unreadable).unwrap();
+    let keep = |rest: &str| format!("export RECOVER_START_SECONDS=45; {}", keep.replace("PVC", rest));
+    refuses(&terminal, &cluster, &keep("data-demo-2"), "data-demo-3 cannot be read, and no PVC was deleted");
+    terminal.run(&keep("data-demo-2 --discard")).unwrap();
+
+    assert!(installed.object("pvc", "data-demo-3").is_err());
+    cluster.until_ready(3);
+    Writer::start(&toolbox, &cluster).check(&told, 3);
 }
