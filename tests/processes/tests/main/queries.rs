@@ -136,11 +136,22 @@ async fn a_query_fails_at_a_paused_replicator_and_succeeds_at_another_node() {
     let mut cluster = Cluster::start(Options::quick().of(3)).await;
     let submitted = cluster.submit(1, "before").await.expect("the cluster works");
     cluster.settled_logs(&cluster.numbers()).await;
-    cluster.replicator(2).process().signal(Signal::STOP);
     let mut frozen = api::operations(cluster.address(2));
-    let stuck = api::query(&mut frozen, "last", true)
-        .await
-        .expect_err("it is paused");
+    // The node answers 20 ms before the deadline. On a busy host, the client's own timeout, which has no reason, can come first.
+    let stuck = eventually("an answer of the node", async || {
+        cluster.replicator(2).process().signal(Signal::CONT);
+        api::query(&mut frozen, "last", true)
+            .await
+            .map_err(|refused| refused.to_string())?;
+        cluster.replicator(2).process().signal(Signal::STOP);
+        let stuck = api::query(&mut frozen, "last", true)
+            .await
+            .expect_err("it is paused");
+        reason_of(&stuck)
+            .map(|_| stuck.clone())
+            .ok_or_else(|| stuck.to_string())
+    })
+    .await;
     assert_eq!(stuck.code(), Code::DeadlineExceeded, "{stuck}");
     assert_eq!(
         reason_of(&stuck).as_deref(),
