@@ -60,7 +60,7 @@ pub fn command() -> clap::Command {
 }
 
 fn run(flags: Flags) -> Result<(), String> {
-    let logging = logging::init(flags.log_format).map_err(|error| error.to_string())?;
+    let logging = logging::init(flags.log_format, None).map_err(|error| error.to_string())?;
     own_namespace::init(flags.pod_namespace.as_deref());
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(WORKERS)

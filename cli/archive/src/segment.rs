@@ -7,6 +7,7 @@
 use bytes::{Buf as _, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
 use raftlog_proto::OPERATION_BYTES_MAX;
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 
 use crate::object::{ArchivePosition, HEAD_BYTES, Head, Kind, Times};
@@ -100,10 +101,10 @@ pub fn decode_any(head: &Head, body: Bytes) -> Result<Vec<Operation>, String> {
 
 /// The position after the next operation.
 pub fn next(before: ArchivePosition, term: u64, data: &[u8]) -> ArchivePosition {
-    let index = before.index.saturating_add(1);
+    let index = OperationIndex(before.index.saturating_add(1));
     ArchivePosition {
-        index,
-        running_hash: running_hash(before.running_hash, index, term, data),
+        index: index.0,
+        running_hash: running_hash(before.running_hash, index, Term(term), data),
     }
 }
 

@@ -59,7 +59,8 @@ impl Audit {
         let mut lines = self.lines.lock().unwrap_or_else(PoisonError::into_inner);
         if lines.take(clock::now()) {
             tracing::warn!(
-                "Audit: {method} from {} refused: {}",
+                method, from = address(from), code = ?status.code(),
+            "Audit: {method} from {} refused: {}",
                 address(from),
                 status.message()
             );
@@ -77,7 +78,7 @@ impl Audit {
 
     /// A call that administers the cluster.
     pub(crate) fn admitted(method: &str, from: Option<SocketAddr>, identity: &Identity) {
-        tracing::info!("Audit: {method} from {} by {identity}", address(from));
+        tracing::info!(method, from = address(from), %identity, "Audit: {method} from {} by {identity}", address(from));
     }
 }
 

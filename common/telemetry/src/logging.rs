@@ -87,8 +87,9 @@ impl Drop for Logging {
     }
 }
 
-/// Writes the events of `tracing` to stdout, from level info on unless `RUST_LOG` sets another filter. Can be called once per process.
-pub fn init(format: LogFormat) -> Result<Logging, LoggingError> {
+/// Writes the events of `tracing` to stdout, from level info on unless `RUST_LOG` sets another filter. Every JSON line gets
+/// `node` as a field, so that the lines of a cluster can be merged. Can be called once per process.
+pub fn init(format: LogFormat, node: Option<u32>) -> Result<Logging, LoggingError> {
     let lines = Lines::stdout()?;
     let filter = EnvFilter::builder()
         .with_default_directive(LevelFilter::INFO.into())
@@ -97,6 +98,7 @@ pub fn init(format: LogFormat) -> Result<Logging, LoggingError> {
         .with(filter)
         .with(LineLayer {
             format,
+            node,
             lines: lines.clone(),
         })
         .try_init()?;
@@ -105,12 +107,19 @@ pub fn init(format: LogFormat) -> Result<Logging, LoggingError> {
 
 struct LineLayer {
     format: LogFormat,
+    node: Option<u32>,
     lines: Lines,
 }
 
 impl<S: Subscriber> Layer<S> for LineLayer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
-        let mut parts = Parts::default();
+        let mut parts = Parts {
+            format: self.format,
+            ..Parts::default()
+        };
+        if let Some(node) = self.node {
+            parts.put("node", || node.into());
+        }
         event.record(&mut parts);
         let level = *event.metadata().level();
         self.lines.try_line(
@@ -122,13 +131,17 @@ impl<S: Subscriber> Layer<S> for LineLayer {
 
 #[derive(Default)]
 struct Parts {
+    format: LogFormat,
     message: String,
     fields: Map<String, Value>,
 }
 
 impl Parts {
-    fn put(&mut self, field: &Field, value: Value) {
-        self.fields.insert(field.name().to_owned(), value);
+    /// Plain lines have no fields, so they pay nothing for them.
+    fn put(&mut self, name: &str, value: impl FnOnce() -> Value) {
+        if self.format == LogFormat::Json {
+            self.fields.insert(name.to_owned(), value());
+        }
     }
 }
 
@@ -138,7 +151,7 @@ impl Visit for Parts {
             // Writing to a string cannot fail.
             let _ = write!(self.message, "{value:?}");
         } else {
-            self.put(field, format!("{value:?}").into());
+            self.put(field.name(), || format!("{value:?}").into());
         }
     }
 
@@ -146,24 +159,24 @@ impl Visit for Parts {
         if field.name() == "message" {
             self.message.push_str(value);
         } else {
-            self.put(field, value.into());
+            self.put(field.name(), || value.into());
         }
     }
 
     fn record_u64(&mut self, field: &Field, value: u64) {
-        self.put(field, value.into());
+        self.put(field.name(), || value.into());
     }
 
     fn record_i64(&mut self, field: &Field, value: i64) {
-        self.put(field, value.into());
+        self.put(field.name(), || value.into());
     }
 
     fn record_bool(&mut self, field: &Field, value: bool) {
-        self.put(field, value.into());
+        self.put(field.name(), || value.into());
     }
 
     fn record_f64(&mut self, field: &Field, value: f64) {
-        self.put(field, value.into());
+        self.put(field.name(), || value.into());
     }
 }
 
@@ -192,17 +205,11 @@ mod tests {
         let lines = Lines::to(seen.clone()).unwrap();
         let subscriber = tracing_subscriber::registry().with(LineLayer {
             format,
+            node: Some(1),
             lines: lines.clone(),
         });
         tracing::subscriber::with_default(subscriber, || {
-            tracing::info!(
-                node = 1_u64,
-                index = 7_u64,
-                "Node {} executes op={} at index={}",
-                1,
-                "a\"b",
-                7
-            );
+            tracing::info!(index = 7_u64, "Node {} executes op={} at index={}", 1, "a\"b", 7);
             tracing::warn!(why = "gone", "two\nlines");
         });
         lines.drain();
@@ -237,5 +244,6 @@ mod tests {
         );
         assert_eq!(second["message"], "two\nlines");
         assert_eq!(second["level"], "WARN");
+        assert_eq!(second["fields"], json!({"node": 1, "why": "gone"}));
     }
 }

@@ -16,6 +16,19 @@ const BURST: u32 = 20;
 /// Lines of a kind per second after a burst.
 const PER_SECOND: u32 = 10;
 
+/// A line, and its fields for the JSON format.
+pub trait StoryLine: Display {
+    /// The other node that it is about.
+    fn peer(&self) -> Option<u32> {
+        None
+    }
+
+    /// The operation that it is about.
+    fn index(&self) -> Option<u64> {
+        None
+    }
+}
+
 raftlog_metrics::declare! {
     /// Counts the lines that were never printed, for all kinds of lines that share it.
     pub struct Suppressed {
@@ -42,7 +55,7 @@ impl<T> Clone for Story<T> {
     }
 }
 
-impl<T: Display + Send + 'static> Story<T> {
+impl<T: StoryLine + Send + 'static> Story<T> {
     /// Creates a kind of line with its own bucket. Lines that are held back are printed from `runtime`.
     pub fn new(suppressed: &Suppressed, runtime: Handle) -> Self {
         let gate = Arc::new(Mutex::new(Gate::new(BURST, PER_SECOND)));
@@ -82,7 +95,7 @@ impl<T: Display + Send + 'static> Story<T> {
     }
 }
 
-async fn release_at<T: Display>(gate: Arc<Mutex<Gate<T>>>, mut wait: Duration) {
+async fn release_at<T: StoryLine>(gate: Arc<Mutex<Gate<T>>>, mut wait: Duration) {
     loop {
         tokio::time::sleep(wait).await;
         let now = clock::now();
@@ -95,9 +108,9 @@ async fn release_at<T: Display>(gate: Arc<Mutex<Gate<T>>>, mut wait: Duration) {
     }
 }
 
-fn log(line: Option<impl Display>) {
+fn log(line: Option<impl StoryLine>) {
     if let Some(line) = line {
-        tracing::info!("{line}");
+        tracing::info!(peer = line.peer(), index = line.index(), "{line}");
     }
 }
 
@@ -110,6 +123,8 @@ mod tests {
 
     /// A line that reports when it is printed.
     struct Line(u32, Sender<u32>);
+
+    impl StoryLine for Line {}
 
     impl fmt::Display for Line {
         fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

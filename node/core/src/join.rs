@@ -6,7 +6,7 @@
 use raftlog_raft::effect::RequestId;
 use raftlog_raft::entry::{Entry, HardState};
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_storage::{Append, WalEvent};
 use raftlog_time::Time;
@@ -200,7 +200,7 @@ impl Node {
             .into_iter()
             .map(|id| Output::Bootstrapped { id, result: Ok(()) });
         self.outputs.extend(responses);
-        let bootstrap = Configuration::new(0, members);
+        let bootstrap = Configuration::new(LogIndex(0), members);
         if forms {
             self.bootstrap_others(cluster, &bootstrap);
         }

@@ -42,7 +42,7 @@ pub use api::{
 };
 pub use force_new_cluster::{MemberIdentity, OfflineMember};
 pub use notice::Notice;
-pub use saved_snapshot::SavedSnapshot;
+pub use saved_snapshot::{SavedSnapshot, SavedSnapshotError};
 
 use cluster_member::ClusterMember;
 use joining::Joining;
@@ -206,7 +206,7 @@ impl Node {
         if let State::Member(member) = &mut self.state
             && let Some(removed_by) = member.removal_to_store(now)
         {
-            self.identity.removed_by = Some(removed_by).filter(|version| *version > 0);
+            self.identity.removed_by = Some(removed_by).filter(|version| *version > LogIndex(0));
             self.store_identity();
         }
     }

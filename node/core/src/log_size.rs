@@ -48,7 +48,7 @@ impl LogSize {
 
     /// Scales the size up to that of the batches found on disk when the log was opened.
     pub(super) fn scale_to(&mut self, bytes: u64) {
-        let first = self.through(0);
+        let first = self.through(LogIndex(0));
         let weight = self.total - first;
         if bytes <= weight || weight == 0 {
             return;
@@ -100,21 +100,22 @@ impl LogSize {
 
     /// The size of the whole log.
     pub(super) fn total(&self) -> u64 {
-        self.total - self.through(0)
+        self.total - self.through(LogIndex(0))
     }
 }
 
 #[cfg(test)]
 mod tests {
     use raftlog_raft::entry::Payload;
+    use raftlog_raft::ids::{OperationIndex, Term};
 
     use super::*;
 
     fn entry(log_index: LogIndex) -> Entry {
         Entry {
             log_index,
-            term: 1,
-            operation_index: 0,
+            term: Term(1),
+            operation_index: OperationIndex(0),
             running_hash: 0,
             payload: Payload::Noop,
         }
@@ -122,60 +123,64 @@ mod tests {
 
     #[test]
     fn size_follows_append_compact_truncate_and_reset() {
-        let weight = entry(1).weight() as u64;
-        let mut size = LogSize::new(10, 2 * weight);
+        let weight = entry(LogIndex(1)).weight() as u64;
+        let mut size = LogSize::new(LogIndex(10), 2 * weight);
         for index in 11..=30 {
-            size.push(&entry(index));
+            size.push(&entry(LogIndex(index)));
         }
         assert_eq!(size.total(), 20 * weight);
-        assert_eq!(size.between(10, 20), 10 * weight);
-        assert_eq!(size.between(11, 19), 8 * weight, "accurate to one stride");
-        size.compact(20);
+        assert_eq!(size.between(LogIndex(10), LogIndex(20)), 10 * weight);
+        assert_eq!(
+            size.between(LogIndex(11), LogIndex(19)),
+            8 * weight,
+            "accurate to one stride"
+        );
+        size.compact(LogIndex(20));
         assert_eq!(size.total(), 10 * weight);
-        assert_eq!(size.between(20, 30), 10 * weight);
-        size.truncate(25);
+        assert_eq!(size.between(LogIndex(20), LogIndex(30)), 10 * weight);
+        size.truncate(LogIndex(25));
         assert_eq!(size.total(), 4 * weight);
-        size.truncate(21);
+        size.truncate(LogIndex(21));
         assert_eq!(size.total(), 0);
-        size.push(&entry(21));
+        size.push(&entry(LogIndex(21)));
         assert_eq!(size.total(), weight);
-        size.reset(40);
+        size.reset(LogIndex(40));
         assert_eq!(size.total(), 0);
-        size.push(&entry(41));
+        size.push(&entry(LogIndex(41)));
         assert_eq!(size.total(), weight);
     }
 
     #[test]
     fn batch_overhead_counts_once() {
-        let weight = entry(1).weight() as u64;
-        let mut size = LogSize::new(10, weight);
+        let weight = entry(LogIndex(1)).weight() as u64;
+        let mut size = LogSize::new(LogIndex(10), weight);
         for index in 11..=20 {
-            size.push(&entry(index));
+            size.push(&entry(LogIndex(index)));
             size.set_overhead((index - 10) * 500);
         }
         assert_eq!(size.total(), 10 * (weight + 500));
         size.set_overhead(5_000);
         assert_eq!(size.total(), 10 * (weight + 500));
-        size.compact(15);
+        size.compact(LogIndex(15));
         let left = size.total();
         assert!((5 * (weight + 500)..6 * (weight + 500)).contains(&left), "{left}");
     }
 
     #[test]
     fn size_found_on_disk_is_spread_evenly_over_the_entries() {
-        let weight = entry(1).weight() as u64;
-        let mut size = LogSize::new(10, 2 * weight);
+        let weight = entry(LogIndex(1)).weight() as u64;
+        let mut size = LogSize::new(LogIndex(10), 2 * weight);
         for index in 11..=30 {
-            size.push(&entry(index));
+            size.push(&entry(LogIndex(index)));
         }
         size.scale_to(19 * weight);
         assert_eq!(size.total(), 20 * weight, "never less than the entries weigh");
         size.scale_to(200 * weight);
         assert_eq!(size.total(), 200 * weight);
-        assert_eq!(size.between(10, 20), 100 * weight);
-        size.compact(20);
+        assert_eq!(size.between(LogIndex(10), LogIndex(20)), 100 * weight);
+        size.compact(LogIndex(20));
         assert_eq!(size.total(), 100 * weight);
-        let mut empty = LogSize::new(10, weight);
+        let mut empty = LogSize::new(LogIndex(10), weight);
         empty.scale_to(500);
         assert_eq!(empty.total(), 0, "an empty log stays empty");
     }

@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_raft::effect::Notice as Consensus;
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 
 /// One event. Its `Display` is the whole line.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,7 +36,7 @@ pub enum Notice {
         took: Duration,
     },
     /// An event of the consensus core.
-    Consensus(raftlog_raft::effect::Notice),
+    Consensus(Consensus),
     /// Any other event.
     Plain {
         /// The reporting node.
@@ -43,6 +44,42 @@ pub enum Notice {
         /// The line without its beginning, "Node N".
         what: String,
     },
+}
+
+impl Notice {
+    /// The term that the event is about. It can differ from the node's term by the time that the event is logged.
+    pub fn term(&self) -> Option<Term> {
+        match self {
+            Self::Consensus(
+                Consensus::BecameLeader { term, .. }
+                | Consensus::SteppedDown { term, .. }
+                | Consensus::FollowsLeader { term, .. }
+                | Consensus::CampaignStarted { term, .. },
+            ) => Some(*term),
+            _ => None,
+        }
+    }
+
+    /// The other node that the event is about, if its number is known.
+    pub fn peer(&self) -> Option<NodeNumber> {
+        match self {
+            Self::Consensus(
+                Consensus::FollowsLeader { leader: peer, .. }
+                | Consensus::EntriesRejected { leader: peer, .. }
+                | Consensus::TransferStarted { target: peer, .. }
+                | Consensus::MemberMoved { member: peer, .. },
+            ) => Some(*peer).filter(|&peer| peer != 0),
+            _ => None,
+        }
+    }
+
+    /// The operation that the event is about.
+    pub fn index(&self) -> Option<OperationIndex> {
+        match self {
+            Self::SnapshotTaken { index, .. } => Some(*index),
+            _ => None,
+        }
+    }
 }
 
 impl fmt::Display for Notice {

@@ -1,7 +1,7 @@
 //! Opens a node's data directory and starts the node in the state that the directory holds.
 
 use raftlog_raft::Raft;
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::planted::Bug;
 use raftlog_storage::identity::{Identity, Program};
@@ -113,7 +113,7 @@ pub(super) fn start_member(
     };
     let parts = Parts {
         cluster,
-        bootstrap: Configuration::new(0, identity.bootstrap.clone()),
+        bootstrap: Configuration::new(LogIndex(0), identity.bootstrap.clone()),
         was_listed,
         removal: Removal::new(identity.removed_by),
         earlier_appends: appends,

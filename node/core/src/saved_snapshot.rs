@@ -14,7 +14,7 @@ use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::replicated_state::{Decoder, Parent, ReplicatedState};
 use raftlog_storage::identity::{Identity, Program, RecoveredFrom};
-use raftlog_storage::snapshots::{SnapshotFile, Snapshots};
+use raftlog_storage::snapshots::{FileError, Refused, SnapshotFile, Snapshots};
 use raftlog_storage::{Append, Disk, OpenError, Wal, WalOptions};
 
 use super::api::OperationPosition;
@@ -22,6 +22,25 @@ use super::force_new_cluster::{self, MemberIdentity};
 use super::snapshot::contents::{self, Contents};
 use super::snapshot::replicated_state::{self, ReplicatedStateError};
 use super::store::Store;
+
+/// A saved snapshot cannot be read or restored.
+#[derive(Debug, thiserror::Error)]
+pub enum SavedSnapshotError {
+    /// The file cannot be read, or fails its checksums.
+    #[error(transparent)]
+    File(#[from] FileError),
+    /// The file is whole, and has content that this version cannot use.
+    #[error("cannot use {file}: {why}")]
+    Content {
+        /// The file.
+        file: String,
+        /// What is wrong with its content.
+        why: String,
+    },
+    /// The data directory cannot be written. The file may be fine.
+    #[error(transparent)]
+    Directory(#[from] OpenError),
+}
 
 /// A snapshot file that was read and checked.
 #[derive(Debug)]
@@ -50,12 +69,12 @@ pub struct SavedSnapshot {
 }
 
 impl SavedSnapshot {
-    /// Reads the whole file. `seen` is called with the number of bytes read so far. The error is one line.
-    pub fn open(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<Self, String> {
+    /// Reads the whole file. `seen` is called with the number of bytes read so far.
+    pub fn open(path: &Path, seen: &mut dyn FnMut(u64)) -> Result<Self, SavedSnapshotError> {
         let file = SnapshotFile::open(path)?;
         file.check(seen)?;
         let manifest = file.manifest().clone();
-        let unusable = |why: String| format!("cannot use {}: {why}", file.name());
+        let unusable = |why| unusable(&file, why);
         let contents = Contents::of(&manifest).map_err(unusable)?;
         let decoder = read_replicated_state(&file, contents)?;
         let replicated_state = replicated_state::decoded(&manifest, decoder, Supports::default()).map_err(
@@ -95,7 +114,7 @@ impl SavedSnapshot {
         disk: &mut dyn Disk,
         node: Member,
         random: &mut dyn rand::Rng,
-    ) -> Result<MemberIdentity, OpenError> {
+    ) -> Result<MemberIdentity, SavedSnapshotError> {
         let voter = MemberIdentity {
             cluster: ClusterId::random(random),
             member: MemberId::random(random),
@@ -119,31 +138,38 @@ impl SavedSnapshot {
             bootstrap: vec![member.clone()],
             ..Identity::new(Program::Node, member.node, member.id)
         };
-        disk.execute(&identity.store())?;
+        disk.execute(&identity.store()).map_err(OpenError::Disk)?;
         force_new_cluster::complete(disk, &identity)?;
         Ok(voter)
     }
 
-    fn copy_to(&self, disk: &mut dyn Disk) -> Result<(), OpenError> {
-        let failed = |why: String| OpenError::Identity(format!("{}: {why}", self.file.name()));
+    fn copy_to(&self, disk: &mut dyn Disk) -> Result<(), SavedSnapshotError> {
+        let failed = |refused: Refused| unusable(&self.file, refused.to_string());
         let manifest = self.file.manifest();
         let (mut snapshots, _) = Snapshots::open(disk)?;
         let begun = snapshots.begin(manifest.clone(), true);
-        let mut offset = begun.map_err(|refused| failed(refused.to_string()))?;
+        let mut offset = begun.map_err(failed)?;
         while offset < manifest.whole.bytes {
-            let data = self.file.read(offset).map_err(OpenError::Identity)?;
+            let data = self.file.read(offset)?;
             let received = snapshots.receive(offset, &data);
-            received.map_err(|refused| failed(refused.to_string()))?;
+            received.map_err(failed)?;
             offset += data.len() as u64;
             snapshots.write_now(disk)?;
         }
         let finished = snapshots.finish();
-        finished.map_err(|refused| failed(refused.to_string()))?;
-        snapshots.write_now(disk)
+        finished.map_err(failed)?;
+        Ok(snapshots.write_now(disk)?)
     }
 }
 
-fn read_replicated_state(file: &SnapshotFile, contents: Contents) -> Result<Decoder, String> {
+fn unusable(file: &SnapshotFile, why: String) -> SavedSnapshotError {
+    SavedSnapshotError::Content {
+        file: file.name().to_owned(),
+        why,
+    }
+}
+
+fn read_replicated_state(file: &SnapshotFile, contents: Contents) -> Result<Decoder, FileError> {
     let mut decoder = Decoder::new(file.manifest().index);
     let (mut offset, end) = (contents.state_bytes, file.manifest().whole.bytes);
     while offset < end {

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_time::Time;
 
 use super::api::{Disks, ReadCounts, ReplicatorView, RetainedLog, Role, SessionUse, Status};
@@ -28,15 +29,15 @@ impl Node {
             member_id: self.identity.member,
             node: self.config.node,
             role: Role::Unformed,
-            term: 0,
+            term: Term(0),
             leader: None,
             leader_is_live: false,
-            commit_index: 0,
-            execution_mark: 0,
-            last_index: 0,
-            persisted_index: 0,
-            commit_log_index: 0,
-            last_log_index: 0,
+            commit_index: OperationIndex(0),
+            execution_mark: OperationIndex(0),
+            last_index: OperationIndex(0),
+            persisted_index: OperationIndex(0),
+            commit_log_index: LogIndex(0),
+            last_log_index: LogIndex(0),
             running_hash: 0,
             commit_hash: None,
             feature_level: None,

@@ -49,8 +49,7 @@ impl Store {
     pub(super) fn write_now(&mut self, disk: &mut dyn Disk) -> Result<(), OpenError> {
         while let Some((id, op)) = self.next_op() {
             let result = disk.execute(&op);
-            self.complete(id, result)
-                .map_err(|fatal| OpenError::Identity(fatal.0))?;
+            self.complete(id, result)?;
         }
         if self.wal.is_pending() {
             return Err(OpenError::Identity(format!(

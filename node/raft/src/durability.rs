@@ -123,35 +123,35 @@ mod tests {
 
     #[test]
     fn truncated_entries_of_a_pending_write_do_not_count() {
-        let mut disk = Durability::new(0);
-        let first = disk.issue(5, Time(1));
-        disk.truncate(3);
-        let second = disk.issue(4, Time(2));
+        let mut disk = Durability::new(LogIndex(0));
+        let first = disk.issue(LogIndex(5), Time(1));
+        disk.truncate(LogIndex(3));
+        let second = disk.issue(LogIndex(4), Time(2));
         disk.complete(first, Time(3));
-        assert_eq!(disk.persisted(), 2, "entries 3..=5 were truncated");
+        assert_eq!(disk.persisted(), LogIndex(2), "entries 3..=5 were truncated");
         assert_eq!(
             disk.waiting_since(),
             Some(Time(3)),
             "it has just completed a write"
         );
         disk.complete(second, Time(4));
-        assert_eq!((disk.persisted(), disk.waiting_since()), (4, None));
+        assert_eq!((disk.persisted(), disk.waiting_since()), (LogIndex(4), None));
     }
 
     #[test]
     fn pending_write_records_when_its_entries_were_committed() {
-        let mut disk = Durability::new(0);
-        let first = disk.issue(2, Time(1));
-        let second = disk.issue(4, Time(2));
-        disk.issue(5, Time(3));
-        disk.committed(1, Time(4));
+        let mut disk = Durability::new(LogIndex(0));
+        let first = disk.issue(LogIndex(2), Time(1));
+        let second = disk.issue(LogIndex(4), Time(2));
+        disk.issue(LogIndex(5), Time(3));
+        disk.committed(LogIndex(1), Time(4));
         assert_eq!(
             disk.committed_unwritten_since(),
             None,
             "only part of the oldest write"
         );
-        disk.committed(2, Time(5));
-        disk.committed(4, Time(6));
+        disk.committed(LogIndex(2), Time(5));
+        disk.committed(LogIndex(4), Time(6));
         assert_eq!(disk.committed_unwritten_since(), Some(Time(5)));
         disk.complete(first, Time(7));
         assert_eq!(disk.committed_unwritten_since(), Some(Time(6)));

@@ -2,16 +2,140 @@
 
 use std::fmt;
 use std::num::NonZeroU64;
+use std::ops::{Add, AddAssign, Sub};
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Raft's index of an entry: 1, 2, 3, ... over entries of all kinds. 0 is the position before the first entry.
-pub type LogIndex = u64;
-/// Index over operations only, without gaps: the index that users see. 0 is the position before the first operation.
-pub type OperationIndex = u64;
-/// Raft term; 0 before the first election.
-pub type Term = u64;
+macro_rules! ordinal {
+    ($(#[$doc:meta])* $name:ident) => {
+        $(#[$doc])*
+        ///
+        /// A count can be added to it or subtracted from it, and the difference of two is a count.
+        #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
+        #[serde(transparent)]
+        pub struct $name(pub u64);
+
+        impl $name {
+            /// After all others.
+            pub const MAX: Self = Self(u64::MAX);
+
+            /// `count` later, or [`Self::MAX`].
+            #[must_use]
+            pub const fn saturating_add(self, count: u64) -> Self {
+                Self(self.0.saturating_add(count))
+            }
+
+            /// `count` earlier, or 0.
+            #[must_use]
+            pub const fn saturating_sub(self, count: u64) -> Self {
+                Self(self.0.saturating_sub(count))
+            }
+
+            /// `count` later; `None` after [`Self::MAX`].
+            pub fn checked_add(self, count: u64) -> Option<Self> {
+                self.0.checked_add(count).map(Self)
+            }
+
+            /// `count` earlier; `None` before 0.
+            pub fn checked_sub(self, count: u64) -> Option<Self> {
+                self.0.checked_sub(count).map(Self)
+            }
+
+            /// How far this is after `earlier`; 0 if it is before it.
+            pub const fn since(self, earlier: Self) -> u64 {
+                self.0.saturating_sub(earlier.0)
+            }
+
+            /// How far this is after `earlier`; `None` if it is before it.
+            pub const fn checked_since(self, earlier: Self) -> Option<u64> {
+                self.0.checked_sub(earlier.0)
+            }
+
+            /// This and all that follow, up to and including `last`.
+            pub fn through(self, last: Self) -> impl DoubleEndedIterator<Item = Self> + Clone {
+                (self.0..=last.0).map(Self)
+            }
+        }
+
+        impl Add<u64> for $name {
+            type Output = Self;
+
+            fn add(self, count: u64) -> Self {
+                Self(self.0 + count)
+            }
+        }
+
+        impl AddAssign<u64> for $name {
+            fn add_assign(&mut self, count: u64) {
+                self.0 += count;
+            }
+        }
+
+        impl Sub<u64> for $name {
+            type Output = Self;
+
+            fn sub(self, count: u64) -> Self {
+                Self(self.0 - count)
+            }
+        }
+
+        impl Sub for $name {
+            type Output = u64;
+
+            fn sub(self, earlier: Self) -> u64 {
+                self.0 - earlier.0
+            }
+        }
+
+        impl From<u64> for $name {
+            fn from(raw: u64) -> Self {
+                Self(raw)
+            }
+        }
+
+        impl From<$name> for u64 {
+            fn from(ordinal: $name) -> Self {
+                ordinal.0
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                fmt::Display::fmt(&self.0, f)
+            }
+        }
+
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                fmt::Display::fmt(&self.0, f)
+            }
+        }
+    };
+}
+
+ordinal! {
+    /// Raft's index of an entry: 1, 2, 3, ... over entries of all kinds. 0 is the position before the first entry.
+    ///
+    /// Only the log can tell which operation belongs to an entry, so the compiler refuses to take one index for the other:
+    ///
+    /// ```compile_fail,E0308
+    /// use raftlog_raft::ids::{LogIndex, OperationIndex};
+    ///
+    /// let may_compact = LogIndex(7) <= OperationIndex(7);
+    /// ```
+    LogIndex
+}
+ordinal! {
+    /// Index over operations only, without gaps: the index that users see. 0 is the position before the first operation.
+    OperationIndex
+}
+ordinal! {
+    /// Raft term; 0 before the first election.
+    Term
+}
+
 /// 1-based number of a node: the N of "Node N".
 pub type NodeNumber = u32;
 

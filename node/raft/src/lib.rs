@@ -36,7 +36,7 @@
 //! ```
 //! use std::time::Duration;
 //! use raftlog_raft::{Config, Effect, Raft};
-//! use raftlog_raft::{entry::HardState, replicated_state::ReplicatedState, ids::MemberId, log::Log};
+//! use raftlog_raft::{entry::HardState, replicated_state::ReplicatedState, ids::{LogIndex, MemberId}, log::Log};
 //! use raftlog_raft::membership::{Configuration, Member};
 //! use raftlog_time::Time;
 //! use rand::SeedableRng;
@@ -44,7 +44,7 @@
 //! let id = MemberId::new(1).unwrap();
 //! let address = "node1:5001".to_owned();
 //! let member = Member { id, node: 1, peer_address: address.clone(), client_address: address, voter: true };
-//! let replicated_state = ReplicatedState::new(Configuration::new(0, vec![member]));
+//! let replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member]));
 //! let log = Log::new(replicated_state, 1 << 20);
 //! let random = rand_chacha::ChaCha8Rng::seed_from_u64(1);
 //! let mut raft = Raft::new(Config::new(id), HardState::default(), log, random, Time(0));

@@ -48,24 +48,29 @@ impl Base {
 /// The in-memory part of the Raft log.
 #[derive(Debug)]
 pub struct Log {
+    /// Only committed entries are compacted, so `base <= committed`.
     base: Base,
-    /// Spans of the entries after the base.
+    /// Spans of the entries after the base, so empty exactly if `base == last`. Their terms never go back.
     spans: Vec<Span>,
+    /// The last entry, or the base if there is none. `committed <= last`.
     last: LogPosition,
-    /// Cached entries, which end at `last`: all uncommitted entries, and as many committed entries as fit.
+    /// Cached entries, which end at `last`: all uncommitted entries, because a truncation needs them, and as many committed entries as
+    /// fit.
     recent: VecDeque<Entry>,
     recent_bytes: usize,
     recent_bytes_max: usize,
+    /// The state after `last`. Its operation index is the one that the last span gives for `last`.
     replicated_state: ReplicatedState,
-    /// Undo records, one for each uncommitted entry.
+    /// Undo records, one for each uncommitted entry: `undo.len() == last - committed`.
     undo: VecDeque<Undo>,
     older_answers: OlderAnswers,
     /// Number of sessions that entries have evicted.
     sessions_evicted: u64,
     /// Number of times that a session has forgotten answers for lack of memory.
     session_answers_forgotten: u64,
-    /// The commit index: entries up to here are never truncated.
+    /// The commit index: entries up to here are never truncated. It never goes back.
     committed: LogIndex,
+    /// The part of `recent_bytes` that is after `committed`.
     uncommitted_bytes: usize,
     planted: Planted,
 }
@@ -98,6 +103,48 @@ impl Log {
             uncommitted_bytes: 0,
             planted: Planted::default(),
         }
+    }
+
+    /// Checks what the comments of the fields state, in a time that does not grow with the number of entries.
+    pub(crate) fn assert_invariants(&self) {
+        let (base, committed, last) = (self.base.position.index, self.committed, self.last.index);
+        assert!(
+            base <= committed && committed <= last,
+            "base {base}, commit index {committed} and last index {last} ascend"
+        );
+        assert_eq!(
+            self.spans.is_empty(),
+            base == last,
+            "spans cover the entries after the base"
+        );
+        assert_eq!(
+            self.term_at(last),
+            Some(self.last.term),
+            "the last span has the last term"
+        );
+        assert_eq!(
+            self.operation_index_at(last),
+            self.replicated_state.operation_index,
+            "spans and state count the same operations"
+        );
+        assert_eq!(
+            self.undo.len() as u64,
+            last - committed,
+            "each uncommitted entry can be undone"
+        );
+        assert!(
+            self.recent.len() >= self.undo.len(),
+            "uncommitted entries are in memory"
+        );
+        assert!(
+            self.recent.back().is_none_or(|entry| entry.log_index == last),
+            "the cache ends with the log"
+        );
+        assert!(
+            self.uncommitted_bytes <= self.recent_bytes,
+            "uncommitted bytes are cached bytes"
+        );
+        self.replicated_state.sessions.assert_invariants(last);
     }
 
     pub(crate) fn plant(&mut self, planted: Planted) {
@@ -436,7 +483,7 @@ impl Log {
         let base = self.base.position;
         if index < base.index || term < base.term {
             let index = index.min(base.index.saturating_sub(1));
-            return LogPosition { index, term: 0 };
+            return LogPosition { index, term: Term(0) };
         }
         let spans = self
             .spans
@@ -447,13 +494,14 @@ impl Log {
             .map_or(index, |next| index.min(next.first - 1));
         LogPosition {
             index: end,
-            term: self.term_at(end).unwrap_or(0),
+            term: self.term_at(end).unwrap_or(Term(0)),
         }
     }
 
     fn recent_at(&self, index: LogIndex) -> Option<&Entry> {
         let first = self.recent.front()?.log_index;
-        self.recent.get(usize::try_from(index.checked_sub(first)?).ok()?)
+        self.recent
+            .get(usize::try_from(index.checked_since(first)?).ok()?)
     }
 
     /// The entry at that index, if it is in memory.
@@ -474,7 +522,7 @@ impl Log {
         last: LogIndex,
         bytes_max: usize,
     ) -> Option<impl ExactSizeIterator<Item = &Entry>> {
-        let from = usize::try_from(first.checked_sub(self.recent.front()?.log_index)?).ok()?;
+        let from = usize::try_from(first.checked_since(self.recent.front()?.log_index)?).ok()?;
         let mut bytes = 0;
         let fitting = self
             .recent
@@ -566,7 +614,7 @@ mod tests {
                 .into_iter()
                 .map(|(step, kind)| {
                     term += step;
-                    (term, kind)
+                    (Term(term), kind)
                 })
                 .collect()
         })
@@ -595,18 +643,18 @@ mod tests {
         #[test]
         fn terms_and_operation_indexes_match_the_entries(kinds in kinds(), cut in 1..40u64) {
             let mut log = log_of(&kinds);
-            if cut <= log.last().index {
-                log.truncate(cut);
+            if cut <= log.last().index.0 {
+                log.truncate(LogIndex(cut));
             }
-            let kept = usize::try_from(log.last().index).unwrap();
+            let kept = usize::try_from(log.last().index.0).unwrap();
             prop_assert_eq!(kept, kinds.len().min(usize::try_from(cut).unwrap() - 1));
-            let mut operations = 0;
+            let mut operations = OperationIndex(0);
             for (at, &(term, kind)) in (1..).zip(&kinds[..kept]) {
                 operations += u64::from(kind > 1);
-                prop_assert_eq!(log.term_at(at), Some(term));
-                prop_assert_eq!(log.operation_index_at(at), operations);
+                prop_assert_eq!(log.term_at(LogIndex(at)), Some(term));
+                prop_assert_eq!(log.operation_index_at(LogIndex(at)), operations);
                 if kind > 1 {
-                    prop_assert_eq!(log.log_index_of(operations), Some(at));
+                    prop_assert_eq!(log.log_index_of(operations), Some(LogIndex(at)));
                 }
             }
             prop_assert_eq!(log.log_index_of(operations + 1), None);
@@ -618,54 +666,54 @@ mod tests {
         fn compaction_changes_no_lookup_after_the_base(
             kinds in kinds(), at in 0..40u64, more in kinds(), cut in 1..40u64,
         ) {
-            let (mut whole, mut log) = compacted(&kinds, at);
+            let (mut whole, mut log) = compacted(&kinds, LogIndex(at));
             let base = *log.base();
-            if cut <= whole.last().index && cut > whole.committed() {
-                whole.truncate(cut);
-                log.truncate(cut);
+            if cut <= whole.last().index.0 && cut > whole.committed().0 {
+                whole.truncate(LogIndex(cut));
+                log.truncate(LogIndex(cut));
             }
             let term = whole.last().term;
             for (step, kind) in more {
                 for log in [&mut whole, &mut log] {
-                    let next = log.replicated_state().next_entry(log.last().index + 1, term + step, payload(kind));
+                    let next = log.replicated_state().next_entry(log.last().index + 1, term + step.0, payload(kind));
                     log.push(next);
                 }
             }
             prop_assert_eq!((log.last(), log.replicated_state()), (whole.last(), whole.replicated_state()));
             prop_assert_eq!(log.recent_bytes(), log.recent.iter().map(Entry::weight).sum::<usize>());
-            for index in 0..whole.last().index + 2 {
-                let inside = index >= base.position.index;
-                prop_assert_eq!(log.term_at(index), whole.term_at(index).filter(|_| inside), "{}", index);
-                prop_assert_eq!(log.entry(index), whole.entry(index).filter(|_| index > base.position.index));
-                if inside && index <= whole.last().index {
-                    prop_assert_eq!(log.operation_index_at(index), whole.operation_index_at(index));
+            for index in 0..(whole.last().index + 2).0 {
+                let inside = index >= base.position.index.0;
+                prop_assert_eq!(log.term_at(LogIndex(index)), whole.term_at(LogIndex(index)).filter(|_| inside), "{}", index);
+                prop_assert_eq!(log.entry(LogIndex(index)), whole.entry(LogIndex(index)).filter(|_| index > base.position.index.0));
+                if inside && index <= whole.last().index.0 {
+                    prop_assert_eq!(log.operation_index_at(LogIndex(index)), whole.operation_index_at(LogIndex(index)));
                 }
-                for term in 0..whole.last().term + 2 {
-                    let (hint, best) = (log.agreement_hint(index, term), whole.agreement_hint(index, term));
+                for term in 0..(whole.last().term + 2).0 {
+                    let (hint, best) = (log.agreement_hint(LogIndex(index), Term(term)), whole.agreement_hint(LogIndex(index), Term(term)));
                     if best.index >= base.position.index {
                         prop_assert_eq!(hint, best);
                     } else {
-                        prop_assert!(hint.index >= best.index && hint.index < base.position.index && hint.term == 0);
+                        prop_assert!(hint.index >= best.index && hint.index < base.position.index && hint.term == Term(0));
                     }
                 }
             }
-            for operation in 0..whole.replicated_state().operation_index + 2 {
-                let beyond = operation > base.operation_index;
-                prop_assert_eq!(log.log_index_of(operation), whole.log_index_of(operation).filter(|_| beyond));
+            for operation in 0..(whole.replicated_state().operation_index + 2).0 {
+                let beyond = operation > base.operation_index.0;
+                prop_assert_eq!(log.log_index_of(OperationIndex(operation)), whole.log_index_of(OperationIndex(operation)).filter(|_| beyond));
             }
         }
 
         #[test]
         fn log_after_a_snapshot_equals_a_compacted_log(kinds in kinds(), at in 0..40u64) {
-            let (whole, compacted) = compacted(&kinds, at);
+            let (whole, compacted) = compacted(&kinds, LogIndex(at));
             let base = *compacted.base();
             let mut replicated_state = ReplicatedState::default();
-            for index in 1..=base.position.index {
-                replicated_state.apply(whole.entry(index).unwrap());
+            for index in 1..=base.position.index.0 {
+                replicated_state.apply(whole.entry(LogIndex(index)).unwrap());
             }
             let mut log = Log::after_snapshot(base.position, replicated_state, 1 << 20);
             prop_assert_eq!(*log.base(), base);
-            for index in base.position.index + 1..=whole.last().index {
+            for index in (base.position.index + 1).through(whole.last().index) {
                 prop_assert_eq!(log.append(whole.entry(index).unwrap().clone()), Ok(()));
             }
             prop_assert_eq!((&log.spans, log.last(), log.committed()), (&compacted.spans, whole.last(), base.position.index));
@@ -679,8 +727,8 @@ mod tests {
         #[test]
         fn agreement_hint_is_the_last_position_with_at_most_that_term(kinds in kinds(), index in 0..45u64, term in 0..20u64) {
             let log = log_of(&kinds);
-            let hint = log.agreement_hint(index, term);
-            let best = (0..=index.min(log.last().index)).rev().find(|&at| log.term_at(at).unwrap() <= term).unwrap();
+            let hint = log.agreement_hint(LogIndex(index), Term(term));
+            let best = LogIndex((0..=index.min(log.last().index.0)).rev().find(|&at| log.term_at(LogIndex(at)).unwrap() <= Term(term)).unwrap());
             prop_assert_eq!(hint, LogPosition { index: best, term: log.term_at(best).unwrap() });
         }
     }
@@ -691,44 +739,62 @@ mod tests {
         for _ in 0..10 {
             log.push(
                 log.replicated_state()
-                    .next_entry(log.last().index + 1, 1, payload(2)),
+                    .next_entry(log.last().index + 1, Term(1), payload(2)),
             );
         }
-        log.evict(10);
-        assert!(log.entries(1, 10, usize::MAX).is_some(), "no entry is committed");
-        log.commit_to(9);
-        log.evict(8);
+        log.evict(LogIndex(10));
+        assert!(
+            log.entries(LogIndex(1), LogIndex(10), usize::MAX).is_some(),
+            "no entry is committed"
+        );
+        log.commit_to(LogIndex(9));
+        log.evict(LogIndex(8));
         assert!(log.recent_bytes() <= 300);
-        assert!(log.entries(1, 10, usize::MAX).is_none());
-        assert_eq!(log.entries(9, 10, usize::MAX).unwrap().len(), 2);
-        assert_eq!(log.entries(9, 10, 1).unwrap().len(), 1, "at least one");
-        assert_eq!(log.uncommitted_bytes(), log.entry(10).unwrap().weight());
+        assert!(log.entries(LogIndex(1), LogIndex(10), usize::MAX).is_none());
+        assert_eq!(
+            log.entries(LogIndex(9), LogIndex(10), usize::MAX).unwrap().len(),
+            2
+        );
+        assert_eq!(
+            log.entries(LogIndex(9), LogIndex(10), 1).unwrap().len(),
+            1,
+            "at least one"
+        );
+        assert_eq!(log.uncommitted_bytes(), log.entry(LogIndex(10)).unwrap().weight());
     }
 
     #[test]
     #[should_panic(expected = "committed entries are never truncated")]
     fn committed_entries_are_not_truncated() {
-        let mut log = log_of(&[(1, 2), (1, 2)]);
-        log.commit_to(2);
-        log.truncate(2);
+        let mut log = log_of(&[(Term(1), 2), (Term(1), 2)]);
+        log.commit_to(LogIndex(2));
+        log.truncate(LogIndex(2));
     }
 
     #[test]
     fn compaction_releases_the_memory_of_spans() {
-        let kinds: Vec<(Term, u8)> = (1..=1_000).map(|term| (term, 1)).collect();
-        let (whole, log) = compacted(&kinds, 990);
+        let kinds: Vec<(Term, u8)> = (1..=1_000).map(|term| (Term(term), 1)).collect();
+        let (whole, log) = compacted(&kinds, LogIndex(990));
         assert_eq!((whole.spans.len(), log.spans.len()), (1_000, 10));
         assert!(log.spans.capacity() < 100);
-        assert_eq!(log.entries(991, 1_000, usize::MAX).unwrap().len(), 10);
-        assert_eq!(log.entries(990, 1_000, usize::MAX), None);
+        assert_eq!(
+            log.entries(LogIndex(991), LogIndex(1_000), usize::MAX)
+                .unwrap()
+                .len(),
+            10
+        );
+        assert_eq!(log.entries(LogIndex(990), LogIndex(1_000), usize::MAX), None);
     }
 
     #[test]
     #[should_panic(expected = "only committed entries are compacted")]
     fn uncommitted_entries_are_not_compacted() {
-        let mut log = log_of(&[(1, 2), (1, 2)]);
-        log.commit_to(1);
-        let position = LogPosition { index: 2, term: 1 };
+        let mut log = log_of(&[(Term(1), 2), (Term(1), 2)]);
+        log.commit_to(LogIndex(1));
+        let position = LogPosition {
+            index: LogIndex(2),
+            term: Term(1),
+        };
         log.compact_to(Base::new(position, &log.replicated_state().clone()));
     }
 }

@@ -16,7 +16,7 @@ const SESSION: &str = owner::SEPARATOR;
 pub fn stamp(last: OperationIndex) -> SessionStamp {
     SessionStamp {
         client_id: SESSION.into(),
-        sequence: last,
+        sequence: last.0,
         acknowledged_through: 0,
     }
 }
@@ -26,7 +26,7 @@ impl ReplicatedState {
     pub fn executed_by_parent(&self) -> OperationIndex {
         match self.parent {
             Some(parent) => self.executed_through.min(parent.operation_index),
-            None => self.sessions.lowest_sequence(SESSION).unwrap_or(0),
+            None => OperationIndex(self.sessions.lowest_sequence(SESSION).unwrap_or(0)),
         }
     }
 }
@@ -35,7 +35,7 @@ impl ReplicatedState {
 mod tests {
     use super::*;
     use crate::entry::{Operation, Payload};
-    use crate::ids::ClusterId;
+    use crate::ids::{ClusterId, LogIndex, Term};
     use crate::membership::Configuration;
 
     #[test]
@@ -52,18 +52,18 @@ mod tests {
             configuration: Configuration::default(),
         };
         let log = [
-            operation(Some(stamp(2))),
+            operation(Some(stamp(OperationIndex(2)))),
             operation(None),
-            mark(2),
+            mark(OperationIndex(2)),
             recovered,
             operation(None),
-            mark(3),
+            mark(OperationIndex(3)),
         ];
         let mut state = ReplicatedState::default();
-        assert_eq!(state.executed_by_parent(), 0);
+        assert_eq!(state.executed_by_parent(), OperationIndex(0));
         for (at, payload) in (1..).zip(log) {
-            state.apply(&state.next_entry(at, 1, payload));
-            assert_eq!(state.executed_by_parent(), 2, "entry {at}");
+            state.apply(&state.next_entry(LogIndex(at), Term(1), payload));
+            assert_eq!(state.executed_by_parent(), OperationIndex(2), "entry {at}");
         }
     }
 }

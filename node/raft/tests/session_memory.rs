@@ -3,6 +3,7 @@
 mod resident;
 
 use raftlog_raft::entry::SessionStamp;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::session::{ANSWERS_PER_SESSION_MAX, Sessions};
 use resident::resident_bytes;
 
@@ -16,7 +17,7 @@ const BYTES_MAX: usize = 3 << 10;
 fn finished_clients_take_little_memory() {
     let before = resident_bytes();
     let mut sessions = Sessions::default();
-    let mut index = 0;
+    let mut index = OperationIndex(0);
     for first in (0..FINISHED).step_by(usize::try_from(AT_ONCE).unwrap()) {
         let clients: Vec<_> = (first..first + AT_ONCE)
             .map(|client| format!("job-{client}").into())
@@ -29,7 +30,7 @@ fn finished_clients_take_little_memory() {
                     sequence,
                     acknowledged_through: 0,
                 };
-                sessions.append(&stamp, index, index);
+                sessions.append(&stamp, LogIndex(index.0), index);
             }
         }
     }

@@ -5,6 +5,7 @@ mod resident;
 use std::sync::Arc;
 
 use raftlog_raft::entry::{Operation, Payload, SessionStamp};
+use raftlog_raft::ids::Term;
 use raftlog_raft::log::Log;
 use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_raft::session::{ANSWERS_PER_SESSION_MAX, Sessions};
@@ -41,7 +42,7 @@ fn finished_clients_reach_a_memory_limit() {
                 let at = log.last().index + 1;
                 let entry = log
                     .replicated_state()
-                    .next_entry(at, 1, Payload::Operation(operation));
+                    .next_entry(at, Term(1), Payload::Operation(operation));
                 log.push(entry);
             }
             log.commit_to(log.last().index);

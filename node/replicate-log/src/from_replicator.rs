@@ -146,11 +146,11 @@ impl FromReplicator {
         let message = match self {
             Self::Position(position) => Message::Position(position.encode()),
             Self::Progress(progress) => Message::Progress(v1::Progress {
-                last_index: progress.last_index,
-                commit_index: progress.commit_index,
-                executed_index: progress.executed_index,
-                durable_executed_index: progress.durable_executed_index,
-                leading_term: progress.leading_term.unwrap_or(0),
+                last_index: progress.last_index.0,
+                commit_index: progress.commit_index.0,
+                executed_index: progress.executed_index.0,
+                durable_executed_index: progress.durable_executed_index.0,
+                leading_term: progress.leading_term.unwrap_or(Term(0)).0,
             }),
             Self::Executor(status) => Message::Executor(status),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
@@ -166,8 +166,8 @@ impl FromReplicator {
                 };
                 Message::Query(v1::QueryAnswer {
                     id,
-                    index,
-                    term,
+                    index: index.0,
+                    term: term.0,
                     result,
                     refused,
                 })
@@ -196,11 +196,11 @@ impl FromReplicator {
             {
                 Message::Position(position) => Self::Position(Position::decode(&position)),
                 Message::Progress(progress) => Self::Progress(Progress {
-                    last_index: progress.last_index,
-                    commit_index: progress.commit_index,
-                    executed_index: progress.executed_index,
-                    durable_executed_index: progress.durable_executed_index,
-                    leading_term: Some(progress.leading_term).filter(|term| *term > 0),
+                    last_index: OperationIndex(progress.last_index),
+                    commit_index: OperationIndex(progress.commit_index),
+                    executed_index: OperationIndex(progress.executed_index),
+                    durable_executed_index: OperationIndex(progress.durable_executed_index),
+                    leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
                 Message::Executor(status) => Self::Executor(with_short_texts(status)),
                 Message::ReadIndex(request) => Self::ReadIndex { id: request.id },
@@ -209,8 +209,8 @@ impl FromReplicator {
                 }
                 Message::Query(answer) => Self::QueryAnswer {
                     id: answer.id,
-                    index: answer.index,
-                    term: answer.term,
+                    index: OperationIndex(answer.index),
+                    term: Term(answer.term),
                     result: match answer.refused {
                         None => Ok(answer.result),
                         Some(refused) => Err(QueryRefused::decode(refused)),
@@ -241,7 +241,7 @@ impl Position {
         v1::Position {
             cluster_id: self.cluster_id.map_or(0, ClusterId::get),
             member_id: self.member_id.map_or(0, MemberId::get),
-            first_index: self.first_index,
+            first_index: self.first_index.0,
             last: Some(self.last.into()),
             commit: Some(self.commit.into()),
             executed: Some(self.executed.into()),
@@ -255,7 +255,7 @@ impl Position {
         Self {
             cluster_id: ClusterId::new(position.cluster_id),
             member_id: MemberId::new(position.member_id),
-            first_index: position.first_index,
+            first_index: OperationIndex(position.first_index),
             last: place(position.last),
             commit: place(position.commit),
             executed: place(position.executed),
@@ -269,7 +269,7 @@ impl Position {
 impl OperationResult {
     fn encode(self) -> v1::OperationResult {
         v1::OperationResult {
-            index: self.index,
+            index: self.index.0,
             available: self.result.is_some(),
             result: self.result.unwrap_or_default(),
         }
@@ -279,7 +279,7 @@ impl OperationResult {
     fn decode(result: v1::OperationResult) -> Self {
         let is_available = result.available && result.result.len() <= RESULT_BYTES_MAX;
         Self {
-            index: result.index,
+            index: OperationIndex(result.index),
             result: is_available.then_some(result.result),
         }
     }
@@ -338,16 +338,16 @@ mod tests {
     use super::*;
 
     const PLACE: OperationPosition = OperationPosition {
-        index: 7,
-        term: 3,
+        index: OperationIndex(7),
+        term: Term(3),
         running_hash: 99,
     };
 
     fn answer(result: Result<Bytes, QueryRefused>) -> FromReplicator {
         FromReplicator::QueryAnswer {
             id: 1,
-            index: 7,
-            term: 2,
+            index: OperationIndex(7),
+            term: Term(2),
             result,
         }
     }
@@ -363,16 +363,19 @@ mod tests {
 
     fn results(bytes: usize) -> FromReplicator {
         let result = |index, result| OperationResult { index, result };
-        FromReplicator::Results(vec![result(1, None), result(2, Some(vec![b'r'; bytes].into()))])
+        FromReplicator::Results(vec![
+            result(OperationIndex(1), None),
+            result(OperationIndex(2), Some(vec![b'r'; bytes].into())),
+        ])
     }
 
     #[test]
     fn every_message_survives_a_round_trip() {
         let progress = Progress {
-            last_index: 9,
-            commit_index: 8,
-            executed_index: 7,
-            durable_executed_index: 6,
+            last_index: OperationIndex(9),
+            commit_index: OperationIndex(8),
+            executed_index: OperationIndex(7),
+            durable_executed_index: OperationIndex(6),
             leading_term: None,
         };
         let mut messages = vec![
@@ -380,7 +383,7 @@ mod tests {
             FromReplicator::Position(Position {
                 cluster_id: ClusterId::new(1),
                 member_id: MemberId::new(11),
-                first_index: 2,
+                first_index: OperationIndex(2),
                 last: PLACE,
                 commit: PLACE,
                 executed: OperationPosition::default(),
@@ -390,7 +393,7 @@ mod tests {
             }),
             FromReplicator::Progress(progress),
             FromReplicator::Progress(Progress {
-                leading_term: Some(3),
+                leading_term: Some(Term(3)),
                 ..progress
             }),
             FromReplicator::Executor(ExecutorStatus {
@@ -448,7 +451,13 @@ mod tests {
     fn too_long_operation_results_count_as_absent() {
         let decoded = FromReplicator::decode(results(RESULT_BYTES_MAX + 1).encode());
         let absent = |index| OperationResult { index, result: None };
-        assert_eq!(decoded, Ok(FromReplicator::Results(vec![absent(1), absent(2)])));
+        assert_eq!(
+            decoded,
+            Ok(FromReplicator::Results(vec![
+                absent(OperationIndex(1)),
+                absent(OperationIndex(2))
+            ]))
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest};
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::replicated_state::Parent;
 
 use crate::Malformed;
@@ -44,7 +44,7 @@ impl Hello {
             node: self.node,
             parent: self.parent.map(|parent| v1::Parent {
                 cluster_id: parent.cluster.get(),
-                index: parent.operation_index,
+                index: parent.operation_index.0,
                 running_hash: parent.running_hash,
             }),
             protocol_version: self.protocol_version,
@@ -67,7 +67,7 @@ impl Hello {
                 parent: hello.parent.and_then(|parent| {
                     Some(Parent {
                         cluster: ClusterId::new(parent.cluster_id)?,
-                        operation_index: parent.index,
+                        operation_index: OperationIndex(parent.index),
                         running_hash: parent.running_hash,
                     })
                 }),
@@ -99,7 +99,7 @@ mod tests {
     fn hello_survives_a_round_trip() {
         let parent = Parent {
             cluster: ClusterId::new(2).unwrap(),
-            operation_index: 7,
+            operation_index: OperationIndex(7),
             running_hash: 9,
         };
         for hello in [hello(None), hello(Some(parent))] {

@@ -63,8 +63,8 @@ impl Operation {
 impl From<Operation> for v1::ReplicatedOperation {
     fn from(operation: Operation) -> Self {
         Self {
-            index: operation.index,
-            term: operation.term,
+            index: operation.index.0,
+            term: operation.term.0,
             running_hash: operation.running_hash,
             data: operation.data,
         }
@@ -74,8 +74,8 @@ impl From<Operation> for v1::ReplicatedOperation {
 impl From<v1::ReplicatedOperation> for Operation {
     fn from(operation: v1::ReplicatedOperation) -> Self {
         Self {
-            index: operation.index,
-            term: operation.term,
+            index: OperationIndex(operation.index),
+            term: Term(operation.term),
             running_hash: operation.running_hash,
             data: operation.data,
         }
@@ -85,8 +85,8 @@ impl From<v1::ReplicatedOperation> for Operation {
 impl From<OperationPosition> for v1::Place {
     fn from(place: OperationPosition) -> Self {
         Self {
-            index: place.index,
-            term: place.term,
+            index: place.index.0,
+            term: place.term.0,
             running_hash: place.running_hash,
         }
     }
@@ -95,8 +95,8 @@ impl From<OperationPosition> for v1::Place {
 impl From<v1::Place> for OperationPosition {
     fn from(place: v1::Place) -> Self {
         Self {
-            index: place.index,
-            term: place.term,
+            index: OperationIndex(place.index),
+            term: Term(place.term),
             running_hash: place.running_hash,
         }
     }

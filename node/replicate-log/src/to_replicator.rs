@@ -100,25 +100,27 @@ impl ToReplicator {
         let message = match self {
             Self::Start { action, commit } => Message::Start(v1::Start {
                 action: Some(action.encode()),
-                commit_index: commit,
+                commit_index: commit.0,
             }),
             Self::Feed { operations, commit } => Message::Feed(v1::Feed {
                 operations: operations.into_iter().map(Into::into).collect(),
-                commit_index: commit,
+                commit_index: commit.0,
                 traces: Vec::new(),
             }),
             Self::Leading(Leading { leads, execute_after }) => Message::Leading(v1::Leading {
                 leads: leads.is_some(),
-                term: leads.unwrap_or(0),
-                execute_after,
+                term: leads.unwrap_or(Term(0)).0,
+                execute_after: execute_after.0,
             }),
             Self::ReadAnswer { id, index } => Message::ReadIndex(v1::ReadIndexAnswer {
                 id,
-                index: index.unwrap_or(0),
+                index: index.unwrap_or(OperationIndex(0)).0,
                 refused: index.is_none(),
             }),
             Self::Query { id, query } => Message::Query(v1::Query { id, query }),
-            Self::ResultsWanted { indexes } => Message::ResultsWanted(v1::ResultsWanted { indexes }),
+            Self::ResultsWanted { indexes } => Message::ResultsWanted(v1::ResultsWanted {
+                indexes: indexes.into_iter().map(u64::from).collect(),
+            }),
             Self::TakeSnapshot { id } => Message::TakeSnapshot(v1::TakeSnapshot { id }),
             Self::Restore { offset, data } => Message::Restore(v1::SnapshotChunk {
                 id: 0,
@@ -126,7 +128,7 @@ impl ToReplicator {
                 offset,
                 data,
             }),
-            Self::SnapshotKept { index } => Message::SnapshotKept(v1::SnapshotKept { index }),
+            Self::SnapshotKept { index } => Message::SnapshotKept(v1::SnapshotKept { index: index.0 }),
         };
         ReplicateLogRequest {
             message: Some(message),
@@ -142,25 +144,27 @@ impl ToReplicator {
             Message::Hello(_) => return Err(Malformed("hello is the first message of ReplicateLog only")),
             Message::Start(start) => Self::Start {
                 action: StartAction::decode(start.action)?,
-                commit: start.commit_index,
+                commit: OperationIndex(start.commit_index),
             },
             Message::Feed(feed) => Self::Feed {
                 operations: feed.operations.into_iter().map(Into::into).collect(),
-                commit: feed.commit_index,
+                commit: OperationIndex(feed.commit_index),
             },
             Message::Leading(leading) => Self::Leading(Leading {
-                leads: leading.leads.then_some(leading.term),
-                execute_after: leading.execute_after,
+                leads: leading.leads.then_some(Term(leading.term)),
+                execute_after: OperationIndex(leading.execute_after),
             }),
             Message::ReadIndex(answer) => Self::ReadAnswer {
                 id: answer.id,
-                index: (!answer.refused).then_some(answer.index),
+                index: (!answer.refused).then_some(OperationIndex(answer.index)),
             },
             Message::Query(query) if query.query.len() > QUERY_BYTES_MAX => {
                 return Err(Malformed("a query is too long"));
             }
             Message::Query(v1::Query { id, query }) => Self::Query { id, query },
-            Message::ResultsWanted(v1::ResultsWanted { indexes }) => Self::ResultsWanted { indexes },
+            Message::ResultsWanted(v1::ResultsWanted { indexes }) => Self::ResultsWanted {
+                indexes: indexes.into_iter().map(OperationIndex).collect(),
+            },
             Message::TakeSnapshot(order) => Self::TakeSnapshot { id: order.id },
             Message::Restore(chunk) if chunk.id != 0 || chunk.snapshot.is_some() => {
                 return Err(Malformed(
@@ -171,7 +175,9 @@ impl ToReplicator {
                 offset: chunk.offset,
                 data: chunk.data,
             },
-            Message::SnapshotKept(kept) => Self::SnapshotKept { index: kept.index },
+            Message::SnapshotKept(kept) => Self::SnapshotKept {
+                index: OperationIndex(kept.index),
+            },
         })
     }
 }
@@ -179,18 +185,18 @@ impl ToReplicator {
 impl StartAction {
     fn encode(self) -> start::Action {
         match self {
-            Self::ResumeFrom(index) => start::Action::ResumeFrom(index),
-            Self::CutTo(index) => start::Action::CutTo(index),
-            Self::WaitUntil(index) => start::Action::WaitUntil(index),
+            Self::ResumeFrom(index) => start::Action::ResumeFrom(index.0),
+            Self::CutTo(index) => start::Action::CutTo(index.0),
+            Self::WaitUntil(index) => start::Action::WaitUntil(index.0),
             Self::Restore(snapshot) => start::Action::Restore(snapshot.into()),
         }
     }
 
     fn decode(action: Option<start::Action>) -> Result<Self, Malformed> {
         Ok(match action {
-            Some(start::Action::ResumeFrom(index)) => Self::ResumeFrom(index),
-            Some(start::Action::CutTo(index)) => Self::CutTo(index),
-            Some(start::Action::WaitUntil(index)) => Self::WaitUntil(index),
+            Some(start::Action::ResumeFrom(index)) => Self::ResumeFrom(OperationIndex(index)),
+            Some(start::Action::CutTo(index)) => Self::CutTo(OperationIndex(index)),
+            Some(start::Action::WaitUntil(index)) => Self::WaitUntil(OperationIndex(index)),
             Some(start::Action::Restore(v1::Snapshot { place, size })) => {
                 let place = place
                     .ok_or(Malformed("a snapshot to restore has no log position"))?
@@ -208,60 +214,67 @@ mod tests {
     use crate::OperationPosition;
 
     const PLACE: OperationPosition = OperationPosition {
-        index: 7,
-        term: 3,
+        index: OperationIndex(7),
+        term: Term(3),
         running_hash: 99,
     };
 
     #[test]
     fn every_message_survives_a_round_trip() {
-        let start = |action| ToReplicator::Start { action, commit: 5 };
+        let start = |action| ToReplicator::Start {
+            action,
+            commit: OperationIndex(5),
+        };
         let operation = Operation {
-            index: 7,
-            term: 3,
+            index: OperationIndex(7),
+            term: Term(3),
             running_hash: 99,
             data: "op".into(),
         };
         let leading = |leads| {
             ToReplicator::Leading(Leading {
                 leads,
-                execute_after: 5,
+                execute_after: OperationIndex(5),
             })
         };
         for message in [
-            start(StartAction::ResumeFrom(8)),
-            start(StartAction::CutTo(7)),
-            start(StartAction::WaitUntil(9)),
+            start(StartAction::ResumeFrom(OperationIndex(8))),
+            start(StartAction::CutTo(OperationIndex(7))),
+            start(StartAction::WaitUntil(OperationIndex(9))),
             start(StartAction::Restore(StateSnapshot {
                 place: PLACE,
                 size: 100,
             })),
             ToReplicator::Feed {
                 operations: vec![operation],
-                commit: 6,
+                commit: OperationIndex(6),
             },
             ToReplicator::Feed {
                 operations: vec![],
-                commit: 7,
+                commit: OperationIndex(7),
             },
             leading(None),
-            leading(Some(3)),
+            leading(Some(Term(3))),
             ToReplicator::ReadAnswer {
                 id: 2,
-                index: Some(7),
+                index: Some(OperationIndex(7)),
             },
             ToReplicator::ReadAnswer { id: 2, index: None },
             ToReplicator::Query {
                 id: 3,
                 query: vec![b'?'; QUERY_BYTES_MAX].into(),
             },
-            ToReplicator::ResultsWanted { indexes: vec![4, 5] },
+            ToReplicator::ResultsWanted {
+                indexes: vec![OperationIndex(4), OperationIndex(5)],
+            },
             ToReplicator::TakeSnapshot { id: 4 },
             ToReplicator::Restore {
                 offset: 10,
                 data: "state".into(),
             },
-            ToReplicator::SnapshotKept { index: 7 },
+            ToReplicator::SnapshotKept {
+                index: OperationIndex(7),
+            },
         ] {
             assert_eq!(ToReplicator::decode(message.clone().encode()), Ok(message));
         }

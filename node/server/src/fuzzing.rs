@@ -6,7 +6,7 @@ use prost::Message as _;
 use raftlog_proto::v1;
 use raftlog_raft::entry::Operation;
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, MemberId, Term};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Member;
 use raftlog_raft::message::AppendEntries;
 
@@ -208,9 +208,9 @@ impl Stream {
     /// The operation at `position` is committed at this index. Returns the runs that the client receives now: first index and count.
     pub fn committed(&mut self, position: u64, operation_index: u64) -> Vec<(u64, u64)> {
         let result = Ok(Committed {
-            operation_index,
-            log_index: operation_index,
-            term: 1,
+            operation_index: OperationIndex(operation_index),
+            log_index: LogIndex(operation_index),
+            term: Term(1),
         });
         self.reorder.take(StreamResult { position, result });
         let runs = self.reorder.take_ready().runs.into_iter();

@@ -83,7 +83,7 @@ pub fn command() -> clap::Command {
 
 /// Sets up logging and threads, and runs the node on them.
 fn start(config: Config) -> Result<(), String> {
-    let logging = logging::init(config.log_format).map_err(|error| error.to_string())?;
+    let logging = logging::init(config.log_format, Some(config.node)).map_err(|error| error.to_string())?;
     let service = raftlog_trace::Service {
         name: PROGRAM,
         node: Some(config.node),

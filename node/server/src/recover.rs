@@ -161,7 +161,7 @@ fn report(directory: &Path, member: &OfflineMember) -> String {
         text += "May be lost, too: the last operations that this node acknowledged, as the end of its log was corrupt.\n";
     }
     if operations > committed {
-        let first = committed + 1;
+        let first = *committed + 1;
         let _ = writeln!(
             text,
             "Kept: operations {first} to {operations}, which may or may not have been acknowledged; they become committed."
@@ -179,7 +179,7 @@ fn report(directory: &Path, member: &OfflineMember) -> String {
         } else {
             others.join(", ")
         },
-        operations + 1,
+        *operations + 1,
     );
     text
 }

@@ -261,7 +261,7 @@ fn start(
         metrics,
         stories: Stories::new(&suppressed, &Runtime::current()),
     };
-    let (executed, executed_watch) = watch::channel(0);
+    let (executed, executed_watch) = watch::channel(OperationIndex(0));
     let health = Health::new(config.peer_listen.is_some());
     let results = Results::new(shared.metrics.results_waiting.clone());
     let services = services(&shared, executed_watch, results.clone(), health.clone());
@@ -473,6 +473,8 @@ impl Running {
             );
             match bounded.await {
                 Ok(Ok(transferred)) => tracing::info!(
+                    peer = transferred.leader.node,
+                    term = transferred.term.0,
                     "Node {} handed leadership over to Node {}",
                     self.shared.config.node,
                     transferred.leader.node

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftlog_raft::entry::{Entry, Operation, Payload};
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::{Append, Disk, FileDisk, Visit, Wal, WalOptions};
 
 const ROUNDS: u64 = 2000;
@@ -66,9 +67,9 @@ fn entry(log_index: u64, bytes: usize) -> Entry {
         session: None,
     });
     Entry {
-        log_index,
-        term: 1,
-        operation_index: log_index,
+        log_index: LogIndex(log_index),
+        term: Term(1),
+        operation_index: OperationIndex(log_index),
         running_hash: 0,
         payload,
     }
@@ -98,10 +99,10 @@ fn appends(directory: &Path) -> Result<Vec<Duration>, Box<dyn Error>> {
 
 fn opening(directory: &Path, bytes: u64) -> Result<(), Box<dyn Error>> {
     let mut disk = FileDisk::open(directory)?;
-    let (mut wal, _) = Wal::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
+    let (mut wal, _) = Wal::<Entry>::open(&mut disk, WalOptions::new(1), &mut |_| Ok(()))?;
     let start = Instant::now();
     while wal.disk_bytes() < bytes {
-        let next = wal.last_index() + 1;
+        let next = wal.last_index().0 + 1;
         let records = (next..next + 256).map(|index| entry(index, 1000)).collect();
         wal.append(Append {
             records,

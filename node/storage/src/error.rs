@@ -73,5 +73,35 @@ pub enum OpenError {
 /// The log can no longer be used: report the error and exit. After a failed write or sync, the content of the disk is
 /// unknown until the next start has checked it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error("{0}")]
-pub struct Fatal(pub String);
+pub enum Fatal {
+    /// A read, a write or an fsync failed.
+    #[error("{0}: the content of the disk is unknown until the next start; check the disk and start again")]
+    Disk(#[source] DiskError),
+    /// A read returned other data than were written.
+    #[error("{file} is corrupt at offset {offset}: {problem}: check the disk and start again")]
+    Corrupt {
+        /// The file, including its directory.
+        file: String,
+        /// The offset in bytes.
+        offset: u64,
+        /// The problem at that offset.
+        problem: String,
+    },
+}
+
+impl From<Fatal> for OpenError {
+    fn from(fatal: Fatal) -> Self {
+        match fatal {
+            Fatal::Disk(error) => Self::Disk(error),
+            Fatal::Corrupt {
+                file,
+                offset,
+                problem,
+            } => Self::Corrupt {
+                file,
+                offset,
+                problem,
+            },
+        }
+    }
+}

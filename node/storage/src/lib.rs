@@ -3,6 +3,7 @@
 //!
 //! ```
 //! use raftlog_raft::entry::{Entry, Payload};
+//! use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 //! use raftlog_storage::{Append, Disk, FileDisk, Visit, Wal, WalEvent, WalOptions};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -10,7 +11,7 @@
 //! let mut disk = FileDisk::open(directory.path())?;
 //! let (mut wal, _) = Wal::<Entry>::open(&mut disk, WalOptions::new(7), &mut |_| Ok(()))?;
 //!
-//! let entry = Entry { log_index: 1, term: 1, operation_index: 0, running_hash: 0, payload: Payload::Noop };
+//! let entry = Entry { log_index: LogIndex(1), term: Term(1), operation_index: OperationIndex(0), running_hash: 0, payload: Payload::Noop };
 //! let ticket = wal.append(Append { records: vec![entry.clone()], ..Append::default() });
 //! let mut events = Vec::new();
 //! while let Some((id, op)) = wal.next_op() {

@@ -1,12 +1,18 @@
 //! The records of a log.
 
+use std::fmt::Debug;
+
 use bytes::Bytes;
 use raftlog_raft::entry::Entry;
+use raftlog_raft::ids::LogIndex;
 
 /// A record with a consecutive index and an encoding for the disk.
 pub trait Record: Clone {
+    /// What its index counts. A node numbers entries and a replicator operations, and a log takes only its own kind.
+    type Index: Copy + Debug + Ord + From<u64> + Into<u64>;
+
     /// Its index: the index of the previous record plus 1.
-    fn index(&self) -> u64;
+    fn index(&self) -> Self::Index;
     /// Appends its encoding, which has at most [`crate::RECORD_BYTES_MAX`] bytes.
     fn encode(&self, out: &mut Vec<u8>);
     /// An estimate of the length of its encoding, for which space is reserved.
@@ -19,7 +25,9 @@ pub trait Record: Clone {
 }
 
 impl Record for Entry {
-    fn index(&self) -> u64 {
+    type Index = LogIndex;
+
+    fn index(&self) -> LogIndex {
         self.log_index
     }
 

@@ -77,7 +77,8 @@ async fn supervise<W: Work>(work: &W, key: &Key, wake: &Arc<Notify>, state: &Mut
         if let Err(panic) = AssertUnwindSafe(run).catch_unwind().await {
             let Key { namespace, name } = key;
             tracing::error!(
-                "RaftCluster {namespace}/{name}: its task ended by a bug, and begins again in {} s: {}",
+                %namespace, raftcluster = %name,
+            "RaftCluster {namespace}/{name}: its task ended by a bug, and begins again in {} s: {}",
                 AFTER_PANIC.as_secs(),
                 message(&*panic)
             );

@@ -49,13 +49,15 @@ impl ForAll {
     }
 
     pub(crate) fn mark(&self) -> OperationIndex {
-        self.marks.last().map_or(0, |(_, through)| *through)
+        self.marks
+            .last()
+            .map_or(OperationIndex(0), |(_, through)| *through)
     }
 
     fn mark_before(&self, term: Term) -> OperationIndex {
         let earlier = self.marks.partition_point(|(of, _)| *of < term);
         let last = earlier.checked_sub(1).and_then(|at| self.marks.get(at));
-        last.map_or(0, |(_, through)| *through)
+        last.map_or(OperationIndex(0), |(_, through)| *through)
     }
 
     /// A new leader knows all marks of earlier terms, and replicators learn only committed marks.
@@ -138,7 +140,10 @@ impl ForAll {
     pub(crate) fn executed(&mut self, node: NodeNumber, term: Term, index: OperationIndex) -> Verdict {
         let executed = self.executed.entry(term).or_default();
         *executed = index.max(*executed);
-        let given = self.given.get(&node).map_or(0, |given| given.last);
+        let given = self
+            .given
+            .get(&node)
+            .map_or(OperationIndex(0), |given| given.last);
         demand(index <= given, "executed in order", || {
             format!("replicator {node} executes index {index}, but received operations up to {given}")
         })
@@ -169,7 +174,9 @@ impl ForAll {
 
     /// A mark covers only operations that were durably executed in the term of its leader.
     pub(crate) fn marks(&self, leader: MemberId, term: Term, through: OperationIndex) -> Verdict {
-        let of = |indexes: &BTreeMap<Term, OperationIndex>| indexes.get(&term).copied().unwrap_or(0);
+        let of = |indexes: &BTreeMap<Term, OperationIndex>| {
+            indexes.get(&term).copied().unwrap_or(OperationIndex(0))
+        };
         let (executed, durable) = (of(&self.executed), of(&self.durable));
         demand(
             through <= executed && through <= durable,
@@ -194,12 +201,18 @@ mod tests {
     /// Node 1 leads term 3, its replicator has executed operations up to 6, and the last mark is 4.
     fn seen() -> ForAll {
         let mut seen = ForAll::default();
-        seen.hears(1, 1, Some(3), 0).unwrap();
-        seen.given(1, Some(3), 1, 6).unwrap();
-        seen.executed(1, 3, 6).unwrap();
-        seen.progressed(1, (6, 6), (Some(3), 4)).unwrap();
-        seen.marks(leader(), 3, 4).unwrap();
-        seen.committed(3, 4);
+        seen.hears(1, 1, Some(Term(3)), OperationIndex(0)).unwrap();
+        seen.given(1, Some(Term(3)), OperationIndex(1), OperationIndex(6))
+            .unwrap();
+        seen.executed(1, Term(3), OperationIndex(6)).unwrap();
+        seen.progressed(
+            1,
+            (OperationIndex(6), OperationIndex(6)),
+            (Some(Term(3)), OperationIndex(4)),
+        )
+        .unwrap();
+        seen.marks(leader(), Term(3), OperationIndex(4)).unwrap();
+        seen.committed(Term(3), OperationIndex(4));
         seen
     }
 
@@ -207,8 +220,13 @@ mod tests {
     fn next_leader_continues_after_the_mark() {
         for (first, is_valid) in [(4, false), (5, true), (6, false), (7, false)] {
             let mut seen = seen();
-            seen.hears(2, 1, Some(5), 4).unwrap();
-            assert_eq!(seen.given(2, Some(5), first, 9).is_ok(), is_valid, "{first}");
+            seen.hears(2, 1, Some(Term(5)), OperationIndex(4)).unwrap();
+            assert_eq!(
+                seen.given(2, Some(Term(5)), OperationIndex(first), OperationIndex(9))
+                    .is_ok(),
+                is_valid,
+                "{first}"
+            );
         }
         // The same applies to the same node, except for the same process in the same term.
         for (term, life, first, is_valid) in [
@@ -220,36 +238,76 @@ mod tests {
         ] {
             let mut seen = seen();
             seen.leads_no_more(1);
-            seen.hears(1, life, Some(term), 4).unwrap();
+            seen.hears(1, life, Some(Term(term)), OperationIndex(4)).unwrap();
             assert_eq!(
-                seen.given(1, Some(term), first, 9).is_ok(),
+                seen.given(1, Some(Term(term)), OperationIndex(first), OperationIndex(9))
+                    .is_ok(),
                 is_valid,
                 "{term} {life} {first}"
             );
         }
         let mut seen = seen();
-        assert!(seen.hears(2, 1, Some(5), 3).is_err(), "the mark is 4");
-        assert!(seen.hears(2, 1, None, 5).is_err(), "the mark is 4");
+        assert!(
+            seen.hears(2, 1, Some(Term(5)), OperationIndex(3)).is_err(),
+            "the mark is 4"
+        );
+        assert!(
+            seen.hears(2, 1, None, OperationIndex(5)).is_err(),
+            "the mark is 4"
+        );
     }
 
     #[test]
     fn replicator_of_a_follower_must_not_execute() {
         let mut seen = seen();
-        assert!(seen.given(1, Some(3), 7, 8).is_ok());
-        assert!(seen.given(1, Some(3), 10, 10).is_err(), "there is a gap");
-        assert!(seen.given(2, Some(3), 5, 5).is_err());
-        assert!(seen.given(1, None, 9, 9).is_err());
-        seen.hears(1, 1, None, 4).unwrap();
-        assert!(seen.given(1, Some(3), 9, 9).is_err());
+        assert!(
+            seen.given(1, Some(Term(3)), OperationIndex(7), OperationIndex(8))
+                .is_ok()
+        );
+        assert!(
+            seen.given(1, Some(Term(3)), OperationIndex(10), OperationIndex(10))
+                .is_err(),
+            "there is a gap"
+        );
+        assert!(
+            seen.given(2, Some(Term(3)), OperationIndex(5), OperationIndex(5))
+                .is_err()
+        );
+        assert!(seen.given(1, None, OperationIndex(9), OperationIndex(9)).is_err());
+        seen.hears(1, 1, None, OperationIndex(4)).unwrap();
+        assert!(
+            seen.given(1, Some(Term(3)), OperationIndex(9), OperationIndex(9))
+                .is_err()
+        );
     }
 
     #[test]
     fn marks_cover_only_durable_executions_of_their_term() {
         let seen = seen();
-        assert!(seen.marks(leader(), 3, 5).is_err(), "not durable");
-        assert!(seen.marks(leader(), 4, 4).is_err(), "executed in another term");
+        assert!(
+            seen.marks(leader(), Term(3), OperationIndex(5)).is_err(),
+            "not durable"
+        );
+        assert!(
+            seen.marks(leader(), Term(4), OperationIndex(4)).is_err(),
+            "executed in another term"
+        );
         let mut seen = seen;
-        assert!(seen.progressed(2, (4, 0), (None, 0)).is_ok());
-        assert!(seen.progressed(2, (5, 0), (None, 0)).is_err());
+        assert!(
+            seen.progressed(
+                2,
+                (OperationIndex(4), OperationIndex(0)),
+                (None, OperationIndex(0))
+            )
+            .is_ok()
+        );
+        assert!(
+            seen.progressed(
+                2,
+                (OperationIndex(5), OperationIndex(0)),
+                (None, OperationIndex(0))
+            )
+            .is_err()
+        );
     }
 }

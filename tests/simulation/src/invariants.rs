@@ -94,12 +94,12 @@ struct SeenLog {
 
 impl SeenLog {
     fn last(&self) -> LogIndex {
-        self.terms.len() as u64
+        LogIndex(self.terms.len() as u64)
     }
 
     /// The position that elections compare (Raft 5.4.1).
     fn position(&self, index: LogIndex) -> (Term, LogIndex) {
-        (self.term_at(index).unwrap_or(0), index)
+        (self.term_at(index).unwrap_or(Term(0)), index)
     }
 
     fn term_at(&self, index: LogIndex) -> Option<Term> {
@@ -108,9 +108,9 @@ impl SeenLog {
 
     /// The last entry that the member has acknowledged.
     fn acknowledged(&self) -> (Term, LogIndex) {
-        let lost = self.corrupt.len() as u64;
+        let lost = LogIndex(self.corrupt.len() as u64);
         self.position(self.persisted)
-            .max((term_at(&self.corrupt, lost).unwrap_or(0), lost))
+            .max((term_at(&self.corrupt, lost).unwrap_or(Term(0)), lost))
     }
 
     /// Whether the member has acknowledged an entry.
@@ -121,7 +121,7 @@ impl SeenLog {
 }
 
 fn term_at(terms: &[Term], index: LogIndex) -> Option<Term> {
-    let at = usize::try_from(index.checked_sub(1)?).ok()?;
+    let at = usize::try_from(index.0.checked_sub(1)?).ok()?;
     terms.get(at).copied()
 }
 
@@ -293,7 +293,9 @@ impl Invariants {
     /// The index and term of the last observed entry of a member.
     pub fn known(&self, member: MemberId) -> (LogIndex, Term) {
         let log = self.logs.get(&member);
-        log.map_or((0, 0), |log| (log.last(), log.terms.last().copied().unwrap_or(0)))
+        log.map_or((LogIndex(0), Term(0)), |log| {
+            (log.last(), log.terms.last().copied().unwrap_or(Term(0)))
+        })
     }
 
     /// The observed term of an entry of a member.
@@ -303,12 +305,13 @@ impl Invariants {
 
     /// Number of committed operations.
     pub fn operations(&self) -> OperationIndex {
-        self.operations.len() as u64
+        OperationIndex(self.operations.len() as u64)
     }
 
     /// A committed operation.
     pub fn operation(&self, index: OperationIndex) -> Option<&SeenOperation> {
-        self.operations.get(usize::try_from(index.checked_sub(1)?).ok()?)
+        self.operations
+            .get(usize::try_from(index.0.checked_sub(1)?).ok()?)
     }
 
     /// Election safety: at most one leader can be elected in a given term (Raft 5.2). Leader completeness: a committed entry is present in
@@ -344,7 +347,7 @@ impl Invariants {
             return Ok(());
         };
         // By log matching, a log with the last committed entry contains all of them.
-        let holds = log.term_at(earlier as u64) == Some(last.term);
+        let holds = log.term_at(LogIndex(earlier as u64)) == Some(last.term);
         demand(holds, "leader completeness", || {
             format!(
                 "{member} leads in term {term} without entry {earlier} of term {}, which was committed in term {}",
@@ -357,7 +360,7 @@ impl Invariants {
     pub fn appended(&mut self, member: MemberId, entry: &SeenEntry) -> Verdict {
         let log = self.logs.entry(member).or_default();
         let (index, term) = (entry.index, entry.term);
-        let (last, previous) = (log.last(), log.terms.last().copied().unwrap_or(0));
+        let (last, previous) = (log.last(), log.terms.last().copied().unwrap_or(Term(0)));
         log.terms.push(term);
         let follows = index == last + 1 && entry.previous_term == previous && term >= previous;
         demand(follows, "log matching", || {
@@ -374,7 +377,7 @@ impl Invariants {
     pub fn truncated(&mut self, member: MemberId, from: LogIndex) -> Verdict {
         let log = self.logs.entry(member).or_default();
         log.terms
-            .truncate(usize::try_from(from.saturating_sub(1)).unwrap_or(usize::MAX));
+            .truncate(usize::try_from(from.0.saturating_sub(1)).unwrap_or(usize::MAX));
         log.persisted = log.persisted.min(from.saturating_sub(1));
         demand(log.leads.is_none(), "leader append-only", || {
             format!(
@@ -393,7 +396,7 @@ impl Invariants {
     /// Snapshots contain exactly the committed entries (Raft 7): a log that starts from a snapshot continues after committed entries. And
     /// the log of a leader never starts from a snapshot.
     pub fn starts_from_snapshot(&mut self, member: MemberId, index: LogIndex, term: Term) -> Verdict {
-        let until = usize::try_from(index).unwrap_or(usize::MAX);
+        let until = usize::try_from(index.0).unwrap_or(usize::MAX);
         let committed = self.committed.get(..until).unwrap_or_default();
         let last = committed.last().map(|entry| entry.term);
         demand(last == Some(term), "snapshots contain committed entries", || {
@@ -413,7 +416,7 @@ impl Invariants {
         let committed = base
             .index
             .checked_sub(1)
-            .and_then(|at| self.committed.get(usize::try_from(at).ok()?));
+            .and_then(|at| self.committed.get(usize::try_from(at.0).ok()?));
         let entry = committed.and_then(|committed| self.entries.get(&(base.index, committed.term)));
         let expected = entry.map(|entry| SeenBase {
             index: entry.index,
@@ -423,7 +426,7 @@ impl Invariants {
         });
         // The base is 0 if the snapshot was corrupt and the log is still complete.
         demand(
-            base.index == 0 || expected == Some(*base),
+            base.index == LogIndex(0) || expected == Some(*base),
             "snapshots contain committed entries",
             || format!("the log of {member} starts after {base:?}, but the committed entry is {expected:?}"),
         )?;
@@ -433,18 +436,22 @@ impl Invariants {
 
     /// The last entry that a snapshot replaces in the observed log of a member.
     pub fn base(&self, member: MemberId) -> LogIndex {
-        self.logs.get(&member).map_or(0, |log| log.base)
+        self.logs.get(&member).map_or(LogIndex(0), |log| log.base)
     }
 
     /// A session expires only after more than `sessions_max` other sessions were used, each with at least an entry. Uncommitted entries
     /// count as well.
     pub fn expired(&self, sessions_max: usize) -> Verdict {
-        let longest = self.logs.values().map(SeenLog::last).max().unwrap_or(0);
-        demand(longest > sessions_max as u64, "sessions are kept", || {
-            format!(
-                "a session expired, although {sessions_max} are kept and no log has more than {longest} entries"
-            )
-        })
+        let longest = self.logs.values().map(SeenLog::last).max().unwrap_or(LogIndex(0));
+        demand(
+            longest > LogIndex(sessions_max as u64),
+            "sessions are kept",
+            || {
+                format!(
+                    "a session expired, although {sessions_max} are kept and no log has more than {longest} entries"
+                )
+            },
+        )
     }
 
     /// A leader whose disk lags behind a majority steps down: it leads for at most `timeout`, its maximum election timeout, without the
@@ -482,7 +489,7 @@ impl Invariants {
     ) {
         let log = self.logs.entry(member).or_default();
         log.persisted = through;
-        if through >= log.corrupt.len() as u64 {
+        if through >= LogIndex(log.corrupt.len() as u64) {
             log.corrupt.clear();
         }
         let seen = self.executions.entry(node).or_default();
@@ -501,9 +508,9 @@ impl Invariants {
         if kept < persisted && log.corrupt.len() < log.terms.len() {
             log.corrupt.clone_from(&log.terms);
             log.corrupt
-                .truncate(usize::try_from(persisted).unwrap_or(usize::MAX));
+                .truncate(usize::try_from(persisted.0).unwrap_or(usize::MAX));
         }
-        log.terms.truncate(usize::try_from(kept).unwrap_or(usize::MAX));
+        log.terms.truncate(usize::try_from(kept.0).unwrap_or(usize::MAX));
         log.persisted = persisted.min(kept);
         demand(is_aware || kept >= persisted, "durability", || {
             format!("{member} had {persisted} entries on disk, but only {kept} after a restart")
@@ -534,8 +541,8 @@ impl Invariants {
             return Ok(());
         }
         let from = std::mem::replace(&mut log.commit, through) + 1;
-        let known = self.committed.len() as u64;
-        for index in from..=through {
+        let known = LogIndex(self.committed.len() as u64);
+        for index in from.through(through) {
             self.state_machine_safety(member, term, index)?;
         }
         if through > known {
@@ -572,8 +579,8 @@ impl Invariants {
         demand(found.is_some(), "state machine safety", || {
             format!("{member} commits entry {index}, which it does not hold")
         })?;
-        let found = found.unwrap_or(0);
-        let at = usize::try_from(index - 1).unwrap_or(usize::MAX);
+        let found = found.unwrap_or(Term(0));
+        let at = usize::try_from(index.0 - 1).unwrap_or(usize::MAX);
         if let Some(first) = self.committed.get(at) {
             return demand(first.term == found, "state machine safety", || {
                 format!(
@@ -618,7 +625,7 @@ impl Invariants {
     /// Operation indexes are 1, 2, 3, ..., regardless of other entries in the log.
     fn dense_operation_indexes(&mut self, entry: &SeenEntry) -> Verdict {
         let operations = self.operations.len() as u64;
-        let expected = operations + u64::from(entry.operation.is_some());
+        let expected = OperationIndex(operations + u64::from(entry.operation.is_some()));
         demand(
             entry.operation_index == expected,
             "dense operation indexes",
@@ -669,7 +676,7 @@ impl Invariants {
     pub fn executed(&mut self, node: NodeNumber, life: u64, index: OperationIndex, data: &[u8]) -> Verdict {
         self.may_execute(node, index, data)?;
         let seen = self.executions.entry(node).or_default();
-        let again = life > seen.life && index >= 1 && index <= seen.last;
+        let again = life > seen.life && index >= OperationIndex(1) && index <= seen.last;
         let restored = index.checked_sub(1).is_some_and(|at| seen.offered.contains(&at));
         let is_next = index == seen.last + 1 || restored || again;
         seen.offered.retain(|&at| at >= index);
@@ -688,7 +695,10 @@ impl Invariants {
             let data = String::from_utf8_lossy(data);
             format!("replicator {node} executes {data} at index {index}, but it is not committed there")
         })?;
-        let persisted = self.executions.get(&node).map_or(0, |seen| seen.persisted);
+        let persisted = self
+            .executions
+            .get(&node)
+            .map_or(OperationIndex(0), |seen| seen.persisted);
         demand(
             index <= persisted,
             "only persisted operations are executed",
@@ -719,7 +729,7 @@ impl Invariants {
                 state.applied
             )
         })?;
-        while self.states.len() as u64 <= state.applied {
+        while self.states.len() as u64 <= state.applied.0 {
             let mut next = self.states.last().cloned().unwrap_or_default();
             if let Some(operation) = (!self.states.is_empty())
                 .then(|| self.operation(next.applied + 1))
@@ -729,7 +739,7 @@ impl Invariants {
             }
             self.states.push(next);
         }
-        let expected = usize::try_from(state.applied)
+        let expected = usize::try_from(state.applied.0)
             .ok()
             .and_then(|at| self.states.get(at));
         demand(expected == Some(state), "equal states", || {
@@ -751,13 +761,14 @@ impl Invariants {
                 "state machine {node} answers a query at index {executed}, but has applied only {applied}"
             )
         })?;
-        let written = (1..=applied)
+        let written = OperationIndex(1)
+            .through(applied)
             .rev()
             .find(|&index| {
                 self.operation(index)
                     .is_some_and(|operation| register_of(&operation.data) == register)
             })
-            .unwrap_or(0);
+            .unwrap_or_default();
         demand(written == value, "linearizable reads", || {
             format!(
                 "state machine {node} reads {value} from register {register} at index {applied}, but the last write is {written}"
@@ -767,7 +778,9 @@ impl Invariants {
 
     /// The last operation that a replicator has executed.
     pub fn executed_through(&self, node: NodeNumber) -> OperationIndex {
-        self.executions.get(&node).map_or(0, |seen| seen.last)
+        self.executions
+            .get(&node)
+            .map_or(OperationIndex(0), |seen| seen.last)
     }
 
     /// Checks an execution in runs in which only the leader's replicator executes. [`Invariants::given`] checks the order.
@@ -834,7 +847,7 @@ impl Invariants {
             .executions
             .get(&node)
             .and_then(|seen| seen.offered.last().copied());
-        let through = own.max(offered.unwrap_or(0));
+        let through = own.max(offered.unwrap_or(OperationIndex(0)));
         self.for_all.progressed(node, (executed, through), durable)
     }
 
@@ -851,7 +864,10 @@ impl Invariants {
     /// The index in the answer to a query is not above the operations that the replicator has executed or restored from a snapshot.
     pub fn queried(&self, node: NodeNumber, index: OperationIndex) -> Verdict {
         let seen = self.executions.get(&node);
-        let through = seen.map_or(0, |seen| seen.last.max(seen.offered.last().copied().unwrap_or(0)));
+        let through = seen.map_or(OperationIndex(0), |seen| {
+            seen.last
+                .max(seen.offered.last().copied().unwrap_or(OperationIndex(0)))
+        });
         let through = through.max(self.for_all.mark());
         demand(index <= through, "queries reflect executed operations", || {
             format!("replicator {node} answers a query at index {index}, but has executed only {through}")
@@ -909,15 +925,15 @@ mod tests {
 
     /// An entry of a log with these terms. All entries except for the first contain an operation.
     fn entry(terms: &[Term], index: LogIndex) -> SeenEntry {
-        let at = usize::try_from(index).unwrap() - 1;
+        let at = usize::try_from(index.0).unwrap() - 1;
         let data = ["", "a", "b", "c", "d", "e"][at];
         SeenEntry {
             index,
             term: terms[at],
-            previous_term: if at == 0 { 0 } else { terms[at - 1] },
-            operation_index: index - 1,
-            running_hash: terms[..=at].iter().fold(7, |hash, term| hash * 31 + term),
-            operation: (at > 0).then(|| operation(data, Some(index))),
+            previous_term: if at == 0 { Term(0) } else { terms[at - 1] },
+            operation_index: OperationIndex(index.0 - 1),
+            running_hash: terms[..=at].iter().fold(7, |hash, term| hash * 31 + term.0),
+            operation: (at > 0).then(|| operation(data, Some(index.0))),
             executed_through: None,
         }
     }
@@ -930,7 +946,7 @@ mod tests {
             client_address: String::new(),
             voter: true,
         };
-        Configuration::new(0, (1..=3).map(voter).collect())
+        Configuration::new(LogIndex(0), (1..=3).map(voter).collect())
     }
 
     /// Three voters with the same persisted log. Member 1 leads in its last term and has committed some of the entries.
@@ -939,13 +955,13 @@ mod tests {
         for id in 1..=3 {
             seen.configured(member(id), &configuration());
             for index in 1..=terms.len() as u64 {
-                seen.appended(member(id), &entry(terms, index)).unwrap();
+                seen.appended(member(id), &entry(terms, LogIndex(index))).unwrap();
             }
             seen.persisted(
                 member(id),
                 u32::try_from(id).unwrap(),
-                terms.len() as u64,
-                terms.len() as u64 - 1,
+                LogIndex(terms.len() as u64),
+                OperationIndex(terms.len() as u64 - 1),
             );
         }
         let term = *terms.last().unwrap();
@@ -960,79 +976,85 @@ mod tests {
 
     #[test]
     fn valid_history_violates_nothing() {
-        let mut seen = cluster(&[1, 1, 2], 2);
-        seen.committed(member(2), 2, 2).unwrap();
-        seen.executed(1, 1, 1, b"a").unwrap();
-        seen.executed(1, 2, 1, b"a").unwrap();
-        seen.acknowledged(b"a", 1).unwrap();
-        seen.read(1, 1).unwrap();
-        seen.queried(1, 1).unwrap();
-        seen.queried(2, 0).unwrap();
-        seen.truncated(member(2), 3).unwrap();
-        seen.leads(member(3), 3).unwrap();
-        seen.restarted(member(3), 3, false).unwrap();
+        let mut seen = cluster(&[Term(1), Term(1), Term(2)], LogIndex(2));
+        seen.committed(member(2), Term(2), LogIndex(2)).unwrap();
+        seen.executed(1, 1, OperationIndex(1), b"a").unwrap();
+        seen.executed(1, 2, OperationIndex(1), b"a").unwrap();
+        seen.acknowledged(b"a", OperationIndex(1)).unwrap();
+        seen.read(OperationIndex(1), OperationIndex(1)).unwrap();
+        seen.queried(1, OperationIndex(1)).unwrap();
+        seen.queried(2, OperationIndex(0)).unwrap();
+        seen.truncated(member(2), LogIndex(3)).unwrap();
+        seen.leads(member(3), Term(3)).unwrap();
+        seen.restarted(member(3), LogIndex(3), false).unwrap();
         bounded("memory", 5, 5).unwrap();
-        assert_eq!((seen.known(member(2)), seen.executed_through(1)), ((2, 1), 1));
+        assert_eq!(
+            (seen.known(member(2)), seen.executed_through(1)),
+            ((LogIndex(2), Term(1)), OperationIndex(1))
+        );
     }
 
     #[test]
     fn two_leaders_in_a_term_are_detected() {
-        let mut seen = cluster(&[1, 1], 1);
-        assert_eq!(violated(seen.leads(member(2), 1)), "election safety");
+        let mut seen = cluster(&[Term(1), Term(1)], LogIndex(1));
+        assert_eq!(violated(seen.leads(member(2), Term(1))), "election safety");
     }
 
     #[test]
     fn leader_that_truncates_its_log_is_detected() {
-        let mut seen = cluster(&[1, 1], 1);
-        assert_eq!(violated(seen.truncated(member(1), 2)), "leader append-only");
+        let mut seen = cluster(&[Term(1), Term(1)], LogIndex(1));
+        assert_eq!(
+            violated(seen.truncated(member(1), LogIndex(2))),
+            "leader append-only"
+        );
     }
 
     #[test]
     fn query_ahead_of_the_execution_is_detected() {
-        let mut seen = cluster(&[1, 1, 2], 2);
+        let mut seen = cluster(&[Term(1), Term(1), Term(2)], LogIndex(2));
         assert_eq!(
-            violated(seen.queried(1, 1)),
+            violated(seen.queried(1, OperationIndex(1))),
             "queries reflect executed operations"
         );
-        seen.restores(1, 1).unwrap();
-        seen.queried(1, 1).unwrap();
+        seen.restores(1, OperationIndex(1)).unwrap();
+        seen.queried(1, OperationIndex(1)).unwrap();
         assert_eq!(
-            violated(seen.queried(1, 2)),
+            violated(seen.queried(1, OperationIndex(2))),
             "queries reflect executed operations"
         );
     }
 
     #[test]
     fn logs_that_do_not_match_are_detected() {
-        let terms = [1, 1, 2];
+        let terms = [1, 1, 2].map(Term);
         let other = SeenEntry {
             running_hash: 1,
-            ..entry(&terms, 3)
+            ..entry(&terms, LogIndex(3))
         };
         let gap = SeenEntry {
-            index: 4,
-            ..entry(&terms, 3)
+            index: LogIndex(4),
+            ..entry(&terms, LogIndex(3))
         };
         let back = SeenEntry {
-            term: 0,
-            ..entry(&terms, 3)
+            term: Term(0),
+            ..entry(&terms, LogIndex(3))
         };
         for bad in [other, gap, back] {
-            let mut seen = cluster(&terms, 1);
-            seen.truncated(member(2), 3).unwrap();
+            let mut seen = cluster(&terms, LogIndex(1));
+            seen.truncated(member(2), LogIndex(3)).unwrap();
             assert_eq!(violated(seen.appended(member(2), &bad)), "log matching");
         }
     }
 
     #[test]
     fn leader_without_a_committed_entry_is_detected() {
-        let mut seen = cluster(&[1, 1, 2], 2);
-        seen.truncated(member(3), 2).unwrap();
-        assert_eq!(violated(seen.leads(member(3), 3)), "leader completeness");
-        let mut seen = cluster(&[1, 1, 2], 2);
-        seen.truncated(member(3), 2).unwrap();
+        let mut seen = cluster(&[Term(1), Term(1), Term(2)], LogIndex(2));
+        seen.truncated(member(3), LogIndex(2)).unwrap();
+        assert_eq!(violated(seen.leads(member(3), Term(3))), "leader completeness");
+        let mut seen = cluster(&[Term(1), Term(1), Term(2)], LogIndex(2));
+        seen.truncated(member(3), LogIndex(2)).unwrap();
         assert_eq!(
-            violated(seen.leads(member(3), 2)),
+            violated(seen.leads(member(3), Term(2))),
             "election safety",
             "leader completeness applies only to later terms"
         );
@@ -1042,25 +1064,35 @@ mod tests {
     /// term 3.
     #[test]
     fn commit_of_an_entry_of_an_earlier_term_is_detected() {
-        let mut seen = cluster(&[1, 2], 1);
-        seen.truncated(member(3), 2).unwrap();
-        seen.appended(member(3), &entry(&[1, 3], 2)).unwrap();
-        seen.leads(member(1), 4).unwrap();
-        let mut with_new_entry = cluster(&[1, 2, 4], 1);
-        with_new_entry.truncated(member(3), 2).unwrap();
-        with_new_entry.appended(member(3), &entry(&[1, 3], 2)).unwrap();
-        assert_eq!(with_new_entry.committed(member(1), 4, 3), Ok(()));
-        assert_eq!(violated(seen.committed(member(1), 4, 2)), "leader completeness");
+        let mut seen = cluster(&[Term(1), Term(2)], LogIndex(1));
+        seen.truncated(member(3), LogIndex(2)).unwrap();
+        seen.appended(member(3), &entry(&[Term(1), Term(3)], LogIndex(2)))
+            .unwrap();
+        seen.leads(member(1), Term(4)).unwrap();
+        let mut with_new_entry = cluster(&[Term(1), Term(2), Term(4)], LogIndex(1));
+        with_new_entry.truncated(member(3), LogIndex(2)).unwrap();
+        with_new_entry
+            .appended(member(3), &entry(&[Term(1), Term(3)], LogIndex(2)))
+            .unwrap();
+        assert_eq!(with_new_entry.committed(member(1), Term(4), LogIndex(3)), Ok(()));
+        assert_eq!(
+            violated(seen.committed(member(1), Term(4), LogIndex(2))),
+            "leader completeness"
+        );
     }
 
     #[test]
     fn different_committed_entries_are_detected() {
-        let mut seen = cluster(&[1, 1], 2);
-        seen.truncated(member(2), 2).unwrap();
-        seen.appended(member(2), &entry(&[1, 2], 2)).unwrap();
-        assert_eq!(violated(seen.committed(member(2), 2, 2)), "state machine safety");
+        let mut seen = cluster(&[Term(1), Term(1)], LogIndex(2));
+        seen.truncated(member(2), LogIndex(2)).unwrap();
+        seen.appended(member(2), &entry(&[Term(1), Term(2)], LogIndex(2)))
+            .unwrap();
         assert_eq!(
-            violated(seen.committed(member(3), 2, 9)),
+            violated(seen.committed(member(2), Term(2), LogIndex(2))),
+            "state machine safety"
+        );
+        assert_eq!(
+            violated(seen.committed(member(3), Term(2), LogIndex(9))),
             "state machine safety",
             "the entry is missing"
         );
@@ -1068,18 +1100,21 @@ mod tests {
 
     #[test]
     fn truncation_of_a_committed_entry_is_detected() {
-        let mut seen = cluster(&[1, 1], 2);
-        seen.committed(member(2), 1, 2).unwrap();
-        assert_eq!(violated(seen.truncated(member(2), 2)), "state machine safety");
+        let mut seen = cluster(&[Term(1), Term(1)], LogIndex(2));
+        seen.committed(member(2), Term(1), LogIndex(2)).unwrap();
+        assert_eq!(
+            violated(seen.truncated(member(2), LogIndex(2))),
+            "state machine safety"
+        );
     }
 
     #[test]
     fn commit_without_a_majority_of_disks_is_detected() {
-        let mut seen = cluster(&[1, 1], 1);
-        seen.persisted(member(2), 2, 1, 0);
-        seen.persisted(member(3), 3, 1, 0);
+        let mut seen = cluster(&[Term(1), Term(1)], LogIndex(1));
+        seen.persisted(member(2), 2, LogIndex(1), OperationIndex(0));
+        seen.persisted(member(3), 3, LogIndex(1), OperationIndex(0));
         assert_eq!(
-            violated(seen.committed(member(1), 1, 2)),
+            violated(seen.committed(member(1), Term(1), LogIndex(2))),
             "committed on a majority of disks"
         );
     }
@@ -1087,51 +1122,61 @@ mod tests {
     /// A member that lost an acknowledged entry to a corrupt disk does not vote for a candidate that lacks it.
     #[test]
     fn entry_counts_as_acknowledged_after_corruption_to_the_disk() {
-        let mut seen = cluster(&[1, 1], 1);
-        seen.persisted(member(3), 3, 1, 0);
-        seen.restarted(member(2), 1, true).unwrap();
-        assert_eq!(seen.committed(member(1), 1, 2), Ok(()));
+        let mut seen = cluster(&[Term(1), Term(1)], LogIndex(1));
+        seen.persisted(member(3), 3, LogIndex(1), OperationIndex(0));
+        seen.restarted(member(2), LogIndex(1), true).unwrap();
+        assert_eq!(seen.committed(member(1), Term(1), LogIndex(2)), Ok(()));
     }
 
     #[test]
     fn configuration_without_an_entry_is_detected() {
-        let seen = cluster(&[1, 1], 2);
-        assert_eq!(seen.configuration_of_log(member(1), 0, None), Ok(()));
-        assert_eq!(seen.configuration_of_log(member(1), 2, Some(true)), Ok(()));
+        let seen = cluster(&[Term(1), Term(1)], LogIndex(2));
+        assert_eq!(seen.configuration_of_log(member(1), LogIndex(0), None), Ok(()));
+        assert_eq!(
+            seen.configuration_of_log(member(1), LogIndex(2), Some(true)),
+            Ok(())
+        );
         for (version, entry) in [(2, Some(false)), (3, None)] {
-            let verdict = seen.configuration_of_log(member(1), version, entry);
+            let verdict = seen.configuration_of_log(member(1), LogIndex(version), entry);
             assert_eq!(violated(verdict), "the configuration in force is in the log");
         }
     }
 
     #[test]
     fn loss_of_persisted_entries_is_detected() {
-        let mut seen = cluster(&[1, 1], 1);
-        seen.restarted(member(2), 1, true).unwrap();
-        assert_eq!(violated(seen.restarted(member(3), 1, false)), "durability");
+        let mut seen = cluster(&[Term(1), Term(1)], LogIndex(1));
+        seen.restarted(member(2), LogIndex(1), true).unwrap();
+        assert_eq!(
+            violated(seen.restarted(member(3), LogIndex(1), false)),
+            "durability"
+        );
     }
 
     /// The last batch of a log replaced entries with committed entries of a later leader. After corruption to this batch, the replaced
     /// entries reappear. This is valid if the member is aware of the corruption.
     #[test]
     fn replaced_entries_may_reappear_after_corruption_to_the_disk() {
-        let mut seen = cluster(&[1, 2], 2);
-        seen.committed(member(3), 2, 2).unwrap();
-        seen.restarted(member(3), 1, true).unwrap();
-        assert_eq!(seen.known(member(3)), (1, 1));
-        seen.appended(member(3), &entry(&[1, 1], 2)).unwrap();
-        seen.truncated(member(3), 2).unwrap();
+        let mut seen = cluster(&[Term(1), Term(2)], LogIndex(2));
+        seen.committed(member(3), Term(2), LogIndex(2)).unwrap();
+        seen.restarted(member(3), LogIndex(1), true).unwrap();
+        assert_eq!(seen.known(member(3)), (LogIndex(1), Term(1)));
+        seen.appended(member(3), &entry(&[Term(1), Term(1)], LogIndex(2)))
+            .unwrap();
+        seen.truncated(member(3), LogIndex(2)).unwrap();
     }
 
     #[test]
     fn changed_entries_on_disk_are_detected() {
-        let seen = cluster(&[1, 1], 1);
-        assert_eq!(seen.recovered(member(2), &entry(&[1, 1], 2)), Ok(()));
-        let mut other = entry(&[1, 1], 2);
+        let seen = cluster(&[Term(1), Term(1)], LogIndex(1));
+        assert_eq!(
+            seen.recovered(member(2), &entry(&[Term(1), Term(1)], LogIndex(2))),
+            Ok(())
+        );
+        let mut other = entry(&[Term(1), Term(1)], LogIndex(2));
         other.operation = Some(operation("b", Some(2)));
         assert_eq!(violated(seen.recovered(member(2), &other)), "integrity");
         assert_eq!(
-            violated(seen.recovered(member(2), &entry(&[1, 1, 1], 3))),
+            violated(seen.recovered(member(2), &entry(&[Term(1), Term(1), Term(1)], LogIndex(3)))),
             "integrity",
             "the entry was never written"
         );
@@ -1139,17 +1184,17 @@ mod tests {
 
     #[test]
     fn gap_in_operation_indexes_is_detected() {
-        let mut seen = cluster(&[1], 1);
+        let mut seen = cluster(&[Term(1)], LogIndex(1));
         let gap = SeenEntry {
-            operation_index: 2,
-            ..entry(&[1, 1], 2)
+            operation_index: OperationIndex(2),
+            ..entry(&[Term(1), Term(1)], LogIndex(2))
         };
         for id in 1..=3 {
             seen.appended(member(id), &gap.clone()).unwrap();
-            seen.persisted(member(id), 1, 2, 2);
+            seen.persisted(member(id), 1, LogIndex(2), OperationIndex(2));
         }
         assert_eq!(
-            violated(seen.committed(member(1), 1, 2)),
+            violated(seen.committed(member(1), Term(1), LogIndex(2))),
             "dense operation indexes"
         );
     }
@@ -1157,17 +1202,17 @@ mod tests {
     #[test]
     fn operation_appended_twice_is_detected() {
         for again in [operation("a", None), operation("other", Some(2))] {
-            let mut seen = cluster(&[1, 1], 2);
+            let mut seen = cluster(&[Term(1), Term(1)], LogIndex(2));
             let twice = SeenEntry {
                 operation: Some(again),
-                ..entry(&[1, 1, 1], 3)
+                ..entry(&[Term(1), Term(1), Term(1)], LogIndex(3))
             };
             for id in 1..=3 {
                 seen.appended(member(id), &twice.clone()).unwrap();
-                seen.persisted(member(id), 1, 3, 2);
+                seen.persisted(member(id), 1, LogIndex(3), OperationIndex(2));
             }
             assert_eq!(
-                violated(seen.committed(member(1), 1, 3)),
+                violated(seen.committed(member(1), Term(1), LogIndex(3))),
                 "exactly once per session"
             );
         }
@@ -1175,13 +1220,13 @@ mod tests {
 
     #[test]
     fn loss_of_an_acknowledged_operation_is_detected() {
-        let seen = cluster(&[1, 1], 2);
+        let seen = cluster(&[Term(1), Term(1)], LogIndex(2));
         assert_eq!(
-            violated(seen.acknowledged(b"a", 2)),
+            violated(seen.acknowledged(b"a", OperationIndex(2))),
             "no acknowledged operation lost"
         );
         assert_eq!(
-            violated(seen.acknowledged(b"b", 1)),
+            violated(seen.acknowledged(b"b", OperationIndex(1))),
             "no acknowledged operation lost"
         );
     }
@@ -1195,69 +1240,76 @@ mod tests {
             ("executed in order", 2, 2, b"b"),
         ];
         for (invariant, life, index, data) in cases {
-            let mut seen = cluster(&[1, 1, 1, 1], 3);
+            let mut seen = cluster(&[Term(1), Term(1), Term(1), Term(1)], LogIndex(3));
             assert_eq!(
-                violated(seen.executed(1, life, index, data)),
+                violated(seen.executed(1, life, OperationIndex(index), data)),
                 invariant,
                 "index {index}"
             );
         }
-        let mut seen = cluster(&[1, 1], 2);
+        let mut seen = cluster(&[Term(1), Term(1)], LogIndex(2));
         seen.executions.clear();
         assert_eq!(
-            violated(seen.executed(1, 1, 1, b"a")),
+            violated(seen.executed(1, 1, OperationIndex(1), b"a")),
             "only persisted operations are executed"
         );
     }
 
     #[test]
     fn repeated_execution_without_a_restart_is_detected() {
-        let mut seen = cluster(&[1, 1], 2);
-        seen.executed(1, 1, 1, b"a").unwrap();
-        assert_eq!(violated(seen.executed(1, 1, 1, b"a")), "executed in order");
+        let mut seen = cluster(&[Term(1), Term(1)], LogIndex(2));
+        seen.executed(1, 1, OperationIndex(1), b"a").unwrap();
+        assert_eq!(
+            violated(seen.executed(1, 1, OperationIndex(1), b"a")),
+            "executed in order"
+        );
     }
 
     #[test]
     fn replicator_may_continue_after_any_offered_snapshot() {
-        let mut seen = cluster(&[1, 1, 1, 1], 4);
-        seen.restores(1, 1).unwrap();
-        seen.restores(1, 2).unwrap();
-        seen.restores(1, 3).unwrap();
+        let mut seen = cluster(&[Term(1), Term(1), Term(1), Term(1)], LogIndex(4));
+        seen.restores(1, OperationIndex(1)).unwrap();
+        seen.restores(1, OperationIndex(2)).unwrap();
+        seen.restores(1, OperationIndex(3)).unwrap();
         // It may not have restored the latest snapshot yet.
-        seen.executed(1, 1, 3, b"c").unwrap();
-        assert_eq!(violated(seen.executed(1, 1, 2, b"b")), "executed in order");
+        seen.executed(1, 1, OperationIndex(3), b"c").unwrap();
         assert_eq!(
-            violated(seen.restores(1, 4)),
+            violated(seen.executed(1, 1, OperationIndex(2), b"b")),
+            "executed in order"
+        );
+        assert_eq!(
+            violated(seen.restores(1, OperationIndex(4))),
             "snapshots contain committed entries"
         );
     }
 
     #[test]
     fn snapshot_of_uncommitted_entries_is_detected() {
-        let mut seen = cluster(&[1, 1, 2], 2);
+        let mut seen = cluster(&[Term(1), Term(1), Term(2)], LogIndex(2));
         for (index, term) in [(2, 2), (3, 2)] {
-            let verdict = seen.starts_from_snapshot(member(3), index, term);
+            let verdict = seen.starts_from_snapshot(member(3), LogIndex(index), Term(term));
             assert_eq!(violated(verdict), "snapshots contain committed entries");
         }
-        seen.starts_from_snapshot(member(3), 2, 1).unwrap();
-        assert_eq!(seen.known(member(3)), (2, 1));
+        seen.starts_from_snapshot(member(3), LogIndex(2), Term(1))
+            .unwrap();
+        assert_eq!(seen.known(member(3)), (LogIndex(2), Term(1)));
         assert_eq!(
-            violated(seen.starts_from_snapshot(member(1), 2, 1)),
+            violated(seen.starts_from_snapshot(member(1), LogIndex(2), Term(1))),
             "leader append-only"
         );
     }
 
     #[test]
     fn base_that_differs_from_the_committed_entry_is_detected() {
-        let terms = [1, 1, 2];
-        let mut seen = cluster(&terms, 2);
+        let terms = [1, 1, 2].map(Term);
+        let mut seen = cluster(&terms, LogIndex(2));
         let SeenEntry {
             index,
             term,
             operation_index,
             running_hash,
             ..
-        } = entry(&terms, 2);
+        } = entry(&terms, LogIndex(2));
         let valid = SeenBase {
             index,
             term,
@@ -1265,10 +1317,16 @@ mod tests {
             running_hash,
         };
         let invalid = [
-            SeenBase { index: 3, ..valid },
-            SeenBase { term: 2, ..valid },
             SeenBase {
-                operation_index: 2,
+                index: LogIndex(3),
+                ..valid
+            },
+            SeenBase {
+                term: Term(2),
+                ..valid
+            },
+            SeenBase {
+                operation_index: OperationIndex(2),
                 ..valid
             },
             SeenBase {
@@ -1284,14 +1342,14 @@ mod tests {
                 "{base:?}"
             );
         }
-        assert_eq!(seen.base(member(3)), 0);
+        assert_eq!(seen.base(member(3)), LogIndex(0));
         seen.compacted(member(3), &valid).unwrap();
-        assert_eq!(seen.base(member(3)), 2);
+        assert_eq!(seen.base(member(3)), LogIndex(2));
     }
 
     #[test]
     fn early_expiry_of_a_session_is_detected() {
-        let seen = cluster(&[1, 1, 1], 3);
+        let seen = cluster(&[Term(1), Term(1), Term(1)], LogIndex(3));
         assert_eq!(seen.expired(2), Ok(()));
         assert_eq!(violated(seen.expired(3)), "sessions are kept");
     }
@@ -1308,9 +1366,15 @@ mod tests {
 
     #[test]
     fn stale_and_uncommitted_reads_are_detected() {
-        let seen = cluster(&[1, 1, 1], 3);
-        assert_eq!(violated(seen.read(2, 1)), "linearizable reads");
-        assert_eq!(violated(seen.read(2, 3)), "linearizable reads");
+        let seen = cluster(&[Term(1), Term(1), Term(1)], LogIndex(3));
+        assert_eq!(
+            violated(seen.read(OperationIndex(2), OperationIndex(1))),
+            "linearizable reads"
+        );
+        assert_eq!(
+            violated(seen.read(OperationIndex(2), OperationIndex(3))),
+            "linearizable reads"
+        );
     }
 
     #[test]
@@ -1336,37 +1400,57 @@ mod tests {
             move || SeenState {
                 feature_level: level,
                 rehearsed,
-                operation_index: 1,
+                operation_index: OperationIndex(1),
                 running_hash: 2,
-                configuration: 0,
+                configuration: LogIndex(0),
                 sessions: 0,
-                executed_through: 0,
+                executed_through: OperationIndex(0),
             }
         };
         let (first, later) = (FeatureLevel::FIRST, FeatureLevel::REHEARSED);
         let mut seen = Invariants::default();
-        seen.replicated_state(member(1), (5, 1), Supports::REHEARSAL, replicated_state(later, 3))
-            .unwrap();
-        seen.replicated_state(member(2), (5, 1), Supports::REHEARSAL, replicated_state(later, 3))
-            .unwrap();
-        seen.replicated_state(member(2), (5, 2), Supports::REHEARSAL, replicated_state(first, 0))
-            .unwrap();
+        seen.replicated_state(
+            member(1),
+            (LogIndex(5), Term(1)),
+            Supports::REHEARSAL,
+            replicated_state(later, 3),
+        )
+        .unwrap();
+        seen.replicated_state(
+            member(2),
+            (LogIndex(5), Term(1)),
+            Supports::REHEARSAL,
+            replicated_state(later, 3),
+        )
+        .unwrap();
+        seen.replicated_state(
+            member(2),
+            (LogIndex(5), Term(2)),
+            Supports::REHEARSAL,
+            replicated_state(first, 0),
+        )
+        .unwrap();
         assert_eq!(seen.known_level(member(2)), Some(first));
         for other in [replicated_state(later, 2), replicated_state(first, 0)] {
-            let verdict = seen.replicated_state(member(3), (5, 1), Supports::REHEARSAL, other);
+            let verdict =
+                seen.replicated_state(member(3), (LogIndex(5), Term(1)), Supports::REHEARSAL, other);
             assert_eq!(violated(verdict), "equal logs give equal states");
-            seen.restarted(member(3), 0, true).unwrap();
+            seen.restarted(member(3), LogIndex(0), true).unwrap();
         }
-        let unknown =
-            seen.replicated_state(member(3), (5, 1), Supports::default(), replicated_state(later, 3));
+        let unknown = seen.replicated_state(
+            member(3),
+            (LogIndex(5), Term(1)),
+            Supports::default(),
+            replicated_state(later, 3),
+        );
         assert_eq!(violated(unknown), "the version supports the feature level");
     }
 
     #[test]
     fn election_during_a_lease_is_detected() {
-        Invariants::elected_beside_leases((1, 5), &[]).unwrap();
-        Invariants::elected_beside_leases((1, 5), &[(2, 6)]).unwrap();
-        let verdict = Invariants::elected_beside_leases((1, 5), &[(2, 6), (3, 4)]);
+        Invariants::elected_beside_leases((1, Term(5)), &[]).unwrap();
+        Invariants::elected_beside_leases((1, Term(5)), &[(2, Term(6))]).unwrap();
+        let verdict = Invariants::elected_beside_leases((1, Term(5)), &[(2, Term(6)), (3, Term(4))]);
         assert_eq!(violated(verdict), "leases end before elections");
     }
 

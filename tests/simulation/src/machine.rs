@@ -34,7 +34,10 @@ impl State {
 
     /// Index of the last operation that wrote to a register; 0 if there is none.
     pub(crate) fn register(&self, register: u8) -> OperationIndex {
-        self.registers.get(&register).copied().unwrap_or(0)
+        self.registers
+            .get(&register)
+            .copied()
+            .unwrap_or(OperationIndex(0))
     }
 
     /// Encodes the state for a snapshot.
@@ -42,8 +45,8 @@ impl State {
         let registers = self
             .registers
             .iter()
-            .flat_map(|(&register, &index)| [u64::from(register), index]);
-        [self.applied, self.hash]
+            .flat_map(|(&register, &index)| [u64::from(register), index.0]);
+        [self.applied.0, self.hash]
             .into_iter()
             .chain(registers)
             .flat_map(u64::to_le_bytes)
@@ -56,14 +59,14 @@ impl State {
             .chunks(8)
             .map(|chunk| chunk.try_into().ok().map(u64::from_le_bytes));
         let mut state = Self {
-            applied: numbers.next()??,
+            applied: OperationIndex(numbers.next()??),
             hash: numbers.next()??,
             registers: BTreeMap::new(),
         };
         while let Some(register) = numbers.next() {
             state
                 .registers
-                .insert(u8::try_from(register?).ok()?, numbers.next()??);
+                .insert(u8::try_from(register?).ok()?, OperationIndex(numbers.next()??));
         }
         Some(state)
     }
@@ -132,7 +135,7 @@ mod tests {
         let mut state = State::default();
         assert_eq!(State::decode(&state.encode()).as_ref(), Some(&state));
         for (index, data) in [(1, "a"), (2, "b"), (3, "a")] {
-            state.apply(index, data.as_bytes());
+            state.apply(OperationIndex(index), data.as_bytes());
             assert_eq!(State::decode(&state.encode()).as_ref(), Some(&state));
         }
         assert_eq!(
@@ -140,7 +143,7 @@ mod tests {
                 state.register(register_of(b"a")),
                 state.register(register_of(b"b"))
             ),
-            (3, 2)
+            (OperationIndex(3), OperationIndex(2))
         );
         let bytes = state.encode();
         assert_eq!(State::decode(&bytes[..bytes.len() - 1]), None);
@@ -152,7 +155,7 @@ mod tests {
         let after = |operations: &[&str]| {
             let mut state = State::default();
             for (index, data) in (1..).zip(operations) {
-                state.apply(index, data.as_bytes());
+                state.apply(OperationIndex(index), data.as_bytes());
             }
             state
         };

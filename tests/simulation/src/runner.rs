@@ -103,7 +103,7 @@ impl Summary {
         let (violation, story) = match result {
             Ok(outcome) => {
                 self.simulated += outcome.simulated;
-                self.operations += outcome.operations;
+                self.operations += outcome.operations.0;
                 self.events += outcome.events;
                 self.coverage.add(&outcome.coverage);
                 (outcome.violation, outcome.story)

@@ -1,5 +1,6 @@
 //! Clusters elect, commit and execute in a single thread, with the same events for the same seed.
 
+use raftlog_raft::ids::OperationIndex;
 use simulation::{Cluster, Options, Outcome, Variation};
 
 fn run(options: &Options) -> Outcome {
@@ -19,7 +20,7 @@ fn clusters_without_faults_elect_commit_and_execute() {
     for seed in 0..20 {
         let outcome = run(&Options::calm(seed));
         assert!(
-            outcome.operations > 10,
+            outcome.operations > OperationIndex(10),
             "seed {seed}: {} operations",
             outcome.operations
         );

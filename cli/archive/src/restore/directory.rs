@@ -1,6 +1,7 @@
 //! Writes the data directory of a node.
 
 use bytes::Bytes;
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::{
     entry::{self, Entry, HardState, Payload, SessionStamp},
     ids::{ClusterId, MemberId},
@@ -88,7 +89,7 @@ impl<'a> Directory<'a> {
 
     /// The next operations, up to `last`, count as executed.
     pub(super) fn begin_executed(&mut self, last: u64) {
-        self.stamp = Some(restored::stamp(last));
+        self.stamp = Some(restored::stamp(OperationIndex(last)));
     }
 
     /// Appends the progress mark after these operations.
@@ -97,10 +98,10 @@ impl<'a> Directory<'a> {
         self.write(vec![Entry {
             log_index: self.last.index,
             term: self.last.term,
-            operation_index: last.index,
+            operation_index: OperationIndex(last.index),
             running_hash: last.running_hash,
             payload: Payload::ExecutionProgress {
-                executed_through: last.index,
+                executed_through: OperationIndex(last.index),
             },
         }])
     }
@@ -114,9 +115,9 @@ impl<'a> Directory<'a> {
         {
             self.last = LogPosition {
                 index: self.last.index + 1,
-                term: term.max(self.last.term),
+                term: self.last.term.max(Term(term)),
             };
-            if self.last.term != term {
+            if self.last.term != Term(term) {
                 return Err(Error::lasting(format!(
                     "operation {} has term {term} after an entry of term {}: the snapshot before it belongs to another log",
                     place.index, self.last.term
@@ -125,8 +126,8 @@ impl<'a> Directory<'a> {
             let session = self.stamp.take();
             entries.push(Entry {
                 log_index: self.last.index,
-                term,
-                operation_index: place.index,
+                term: Term(term),
+                operation_index: OperationIndex(place.index),
                 running_hash: place.running_hash,
                 payload: Payload::Operation(entry::Operation { data, session }),
             });
@@ -156,7 +157,7 @@ impl<'a> Directory<'a> {
             let result = self.disk.execute(&op);
             self.wal
                 .complete(id, result)
-                .map_err(|fatal| Error::lasting(fatal.0))?;
+                .map_err(|fatal| Error::lasting(fatal.to_string()))?;
         }
         if self.wal.is_pending() {
             return Err(Error::lasting(format!(

@@ -14,6 +14,7 @@ mod history;
 mod target;
 
 use futures::TryStreamExt as _;
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::{
     ids::{ClusterId, MemberId},
     membership::{Configuration, Member},
@@ -223,13 +224,16 @@ impl<'a> Restore<'a> {
                         .advising(operations::REMEDY)
                 })?,
         };
-        let last = LogPosition { index, term };
+        let last = LogPosition {
+            index: LogIndex(index),
+            term: Term(term),
+        };
         let members = self.replicated_state.configuration.members().to_vec();
         let replicated_state = ReplicatedState {
-            operation_index: index,
+            operation_index: OperationIndex(index),
             running_hash: at.running_hash,
-            executed_through: index,
-            configuration: Configuration::new(0, members),
+            executed_through: OperationIndex(index),
+            configuration: Configuration::new(LogIndex(0), members),
             sessions: Sessions::default(),
             parent: None,
             ..self.replicated_state.clone()
@@ -275,8 +279,14 @@ impl<'a> Restore<'a> {
             crc,
             ..
         } = base.manifest;
-        let manifest: NodeManifest =
-            directory::manifest(LogPosition { index, term }, base.metadata.encode(), (bytes, crc));
+        let manifest: NodeManifest = directory::manifest(
+            LogPosition {
+                index: LogIndex(index),
+                term: Term(term),
+            },
+            base.metadata.encode(),
+            (bytes, crc),
+        );
         let mut receiving = directory.receive(manifest)?;
         let mut parts = snapshot::parts(self.store, (self.cluster, base.name), &base.manifest);
         while let Some(part) = parts.try_next().await.map_err(of_snapshot)? {
@@ -355,7 +365,7 @@ async fn read_replicated_state(
     cluster: u64,
     base: &Archived,
 ) -> Result<ReplicatedState, Error> {
-    let mut decoder = Decoder::new(base.manifest.last_log_index);
+    let mut decoder = Decoder::new(LogIndex(base.manifest.last_log_index));
     let begins = usize::try_from(base.metadata.state_bytes).unwrap_or(usize::MAX);
     for number in begins / PART_BYTES..base.manifest.parts.len() {
         let mut part = snapshot::read_part(store, (cluster, base.name), &base.manifest, number).await?;

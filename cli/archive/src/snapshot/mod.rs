@@ -64,7 +64,7 @@ impl From<Parent> for ParentView {
     fn from(parent: Parent) -> Self {
         Self {
             cluster: format!("{:016x}", parent.cluster.get()),
-            index: parent.operation_index,
+            index: parent.operation_index.0,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 use raftlog_proto::v1::SnapshotManifest;
+use raftlog_raft::ids::LogIndex;
 use raftlog_raft::replicated_state::Decoder;
 
 use super::{Manifest, Metadata, PART_BYTES, ParentView, REMEDY, read_manifest};
@@ -136,7 +137,7 @@ impl<'a> Upload<'a> {
             received: 0,
             state_bytes,
             whole: crc32fast::Hasher::new(),
-            replicated_state: Decoder::new(manifest.last_log_index),
+            replicated_state: Decoder::new(LogIndex(manifest.last_log_index)),
         }
     }
 

@@ -14,6 +14,7 @@ use std::{
 use bytes::Bytes;
 use futures::future::{join, pending};
 use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::{
     entry::{Entry, Payload},
     membership::{Configuration, Member},
@@ -155,9 +156,9 @@ impl Source for Cluster {
             member: 7,
         };
         let replicated_state = ReplicatedState {
-            operation_index: last.place.index,
+            operation_index: OperationIndex(last.place.index),
             running_hash: last.place.running_hash,
-            ..ReplicatedState::new(Configuration::new(0, vec![member()]))
+            ..ReplicatedState::new(Configuration::new(LogIndex(0), vec![member()]))
         };
         replicated_state.encode(&mut data);
         let taken = Taken {
@@ -491,8 +492,14 @@ async fn snapshot_of_another_history_is_not_used() {
     store_snapshot(&other, &store).await;
     archive(&Cluster::new(30, 1, "state-machine"), &store).await;
     let (_, entries) = restored(&store, Target::Index(20)).await;
-    assert_eq!(entries.first().map(|entry| entry.operation_index), Some(11));
-    assert_eq!(entries.last().map(|entry| entry.operation_index), Some(20));
+    assert_eq!(
+        entries.first().map(|entry| entry.operation_index),
+        Some(OperationIndex(11))
+    );
+    assert_eq!(
+        entries.last().map(|entry| entry.operation_index),
+        Some(OperationIndex(20))
+    );
 }
 
 #[tokio::test]
@@ -504,12 +511,12 @@ async fn state_machine_gets_the_operations_after_the_newest_snapshot() {
     for (target, first, last) in [(9, 1, 9), (25, 11, 25), (10, 11, 10)] {
         let (identity, entries) = restored(&store, Target::Index(target)).await;
         let indexes: Vec<_> = entries.iter().map(|entry| entry.operation_index).collect();
-        assert_eq!(indexes, (first..=last).collect::<Vec<_>>());
+        assert_eq!(indexes, (first..=last).map(OperationIndex).collect::<Vec<_>>());
         for entry in &entries {
-            let original = &whole.log[usize::try_from(entry.operation_index - 1).unwrap()];
+            let original = &whole.log[usize::try_from(entry.operation_index.0 - 1).unwrap()];
             assert_eq!(
                 (entry.term, entry.running_hash),
-                (original.term, original.place.running_hash)
+                (Term(original.term), original.place.running_hash)
             );
             assert!(
                 matches!(&entry.payload, Payload::Operation(operation) if operation.data == original.data)
@@ -519,7 +526,7 @@ async fn state_machine_gets_the_operations_after_the_newest_snapshot() {
         let behind = if target < 10 { 0 } else { 4 };
         assert_eq!(
             (recovered.cluster.get(), recovered.after),
-            (CLUSTER, target + behind)
+            (CLUSTER, LogIndex(target + behind))
         );
     }
 }

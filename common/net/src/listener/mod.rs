@@ -290,7 +290,7 @@ impl BoundedListener {
     /// Logs a problem of the port, at most once a second.
     fn warn(&mut self, problem: fmt::Arguments<'_>) {
         if self.lines.take(clock::now()) {
-            tracing::warn!("The port for {} {problem}", self.name);
+            tracing::warn!(port = self.name, "The port for {} {problem}", self.name);
         }
     }
 }

@@ -154,8 +154,8 @@ impl Default for RetainedLog {
     /// The whole history.
     fn default() -> Self {
         Self {
-            first_index: 1,
-            snapshot_index: 0,
+            first_index: OperationIndex(1),
+            snapshot_index: OperationIndex(0),
             snapshot_bytes: 0,
             log_bytes: 0,
             log_full: false,

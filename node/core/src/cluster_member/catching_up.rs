@@ -118,7 +118,7 @@ impl CatchingUp {
     pub(super) fn held_back_for(&self, member: MemberId) -> u64 {
         let kept = self.kept().find(|(id, _)| *id == member);
         let held_back = self.held_back.zip(kept);
-        held_back.map_or(0, |(through, (_, after))| through.saturating_sub(after))
+        held_back.map_or(0, |(through, (_, after))| through.since(after))
     }
 
     /// The members that need entries up to this entry.
@@ -143,7 +143,7 @@ fn seen(now: Time, raft: &Raft, (id, progress): (MemberId, &Progress), sending: 
         None if raft.is_caught_up(now, id) || raft.has_full_log(id) => Seen::Nothing,
         // The member has just installed a snapshot, or is about to be offered a snapshot.
         None if progress.needs_snapshot() => Seen::Unknown,
-        None if progress.match_index > 0 => Seen::At(Reached {
+        None if progress.match_index > LogIndex(0) => Seen::At(Reached {
             after: progress.match_index,
             received: u64::MAX,
         }),

@@ -146,7 +146,10 @@ mod tests {
     #[test]
     fn failure_counts_from_its_beginning_unless_the_replicator_has_just_started() {
         let (works, fails) = (status(true), status(false));
-        let (works, fails) = (reports(&works, 1, 1), reports(&fails, 1, 1));
+        let (works, fails) = (
+            reports(&works, OperationIndex(1), OperationIndex(1)),
+            reports(&fails, OperationIndex(1), OperationIndex(1)),
+        );
         let away = Reports {
             connected: false,
             ..works
@@ -188,13 +191,13 @@ mod tests {
                 .update(now, reports(&status, executed, committed))
                 .is_some()
         };
-        assert!(!fails(5, 5, 0));
-        assert!(!fails(5, 5, 600), "nothing waits");
-        assert!(!fails(5, 9, 10));
-        assert!(!fails(6, 9, 29), "it is slow");
-        assert!(!fails(6, 12, 29));
-        assert!(fails(6, 12, 1));
-        assert!(!fails(7, 12, 1));
+        assert!(!fails(OperationIndex(5), OperationIndex(5), 0));
+        assert!(!fails(OperationIndex(5), OperationIndex(5), 600), "nothing waits");
+        assert!(!fails(OperationIndex(5), OperationIndex(9), 10));
+        assert!(!fails(OperationIndex(6), OperationIndex(9), 29), "it is slow");
+        assert!(!fails(OperationIndex(6), OperationIndex(12), 29));
+        assert!(fails(OperationIndex(6), OperationIndex(12), 1));
+        assert!(!fails(OperationIndex(7), OperationIndex(12), 1));
     }
 
     /// Only the replicator of the leader executes.
@@ -212,12 +215,21 @@ mod tests {
             };
             health.update(now, reports).is_some()
         };
-        assert!(!fails_with(&works, false, 3), "it waits for its turn");
-        assert!(!fails_with(&works, true, 4));
-        assert!(fails_with(&fails, true, 4));
-        assert!(fails_with(&works, false, 4), "it has nothing to execute");
-        assert!(!fails_with(&works, false, 5));
-        assert!(fails_with(&fails, true, 5));
-        assert!(!fails_with(&works, true, 5), "it has its turn again");
+        assert!(
+            !fails_with(&works, false, OperationIndex(3)),
+            "it waits for its turn"
+        );
+        assert!(!fails_with(&works, true, OperationIndex(4)));
+        assert!(fails_with(&fails, true, OperationIndex(4)));
+        assert!(
+            fails_with(&works, false, OperationIndex(4)),
+            "it has nothing to execute"
+        );
+        assert!(!fails_with(&works, false, OperationIndex(5)));
+        assert!(fails_with(&fails, true, OperationIndex(5)));
+        assert!(
+            !fails_with(&works, true, OperationIndex(5)),
+            "it has its turn again"
+        );
     }
 }

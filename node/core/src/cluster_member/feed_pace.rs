@@ -79,7 +79,7 @@ mod tests {
         for now in (0..500).map(|millis| Time(millis * 1_000)) {
             commit += u64::from(!waits_for_reports || reported == commit);
             let is_delayed = pace.may_wait(now);
-            pace.observe(now, commit, is_delayed);
+            pace.observe(now, OperationIndex(commit), is_delayed);
             if !is_delayed {
                 (reported, reports) = (commit, reports + 1);
                 pace.reported(now);

@@ -1,7 +1,7 @@
 //! Keeps the log within its budget: compacts it up to a snapshot that members which catch up can do without, requests the leader's snapshot
 //! if the replicator does not execute, and refuses submissions when nothing more can be compacted.
 
-use raftlog_raft::ids::{LogIndex, MemberId};
+use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_raft::log::Log;
 use raftlog_raft::planted::Bug;
 use raftlog_storage::snapshots::{Manifest, Snapshots};
@@ -78,7 +78,7 @@ impl LogRetention {
 /// Whether a snapshot could replace entries of the log. Every snapshot ends with an operation. So a log without operations, which
 /// elections alone may have filled, has to accept the first operation.
 fn can_be_compacted(log: &Log) -> bool {
-    log.replicated_state().operation_index > 0 && log.last().index > log.base().position.index
+    log.replicated_state().operation_index > OperationIndex(0) && log.last().index > log.base().position.index
 }
 
 impl ClusterMember {
@@ -168,7 +168,7 @@ impl ClusterMember {
     /// Tells the replicator which operations this node will not need from it again.
     pub(super) fn report_compacted(&self, outputs: &mut Vec<Output>) {
         let index = self.raft.log().base().operation_index;
-        if index > 0 {
+        if index > OperationIndex(0) {
             outputs.push(Output::Replicator(ToReplicator::SnapshotKept { index }));
         }
     }
@@ -176,7 +176,10 @@ impl ClusterMember {
     /// If the log is nearly full because the replicator does not execute, a snapshot of the leader replaces entries, and the replicator is
     /// restored from it later. The same helps a replicator that waits for a newer snapshot than this node has.
     fn request_leaders_snapshot(&mut self, store: &Store) {
-        let newest = store.snapshots.newest().map_or(0, |newest| newest.index);
+        let newest = store
+            .snapshots
+            .newest()
+            .map_or(LogIndex(0), |newest| newest.index);
         let is_needed = self.log_retention.is_nearly_full() || self.replicator.feed.waits_for_snapshot();
         self.raft.request_snapshot(is_needed.then_some(newest));
     }

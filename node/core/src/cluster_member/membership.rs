@@ -69,7 +69,11 @@ impl Membership {
         let is_member_for_good = is_listed && committed.version <= raft.persisted_index();
         let logged = LoggedVersions {
             latest: raft.configuration().version,
-            member_since: if is_member_for_good { committed.version } else { 0 },
+            member_since: if is_member_for_good {
+                committed.version
+            } else {
+                LogIndex(0)
+            },
         };
         self.removal.next(now, logged)
     }

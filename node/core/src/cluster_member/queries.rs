@@ -53,7 +53,7 @@ impl Queries {
             return Err(QueryRefusal::Backpressure);
         }
         let stage = if allow_stale {
-            Stage::Executing(0)
+            Stage::Executing(OperationIndex(0))
         } else {
             Stage::ReadIndex
         };
@@ -230,23 +230,33 @@ mod tests {
     #[test]
     fn query_is_sent_once_the_replicator_has_executed_its_read_index() {
         let mut queries = pending(&[(1, false), (2, true)]);
-        assert_eq!(poll(&mut queries, Some(0)), ["send 2 last"]);
-        assert_eq!(queries.read_ready(1, Ok(7)).map(|_| ()), None);
-        assert!(poll(&mut queries, Some(6)).is_empty());
-        assert_eq!(poll(&mut queries, Some(8)), ["send 1 last"]);
-        assert!(poll(&mut queries, Some(9)).is_empty(), "it is sent once");
+        assert_eq!(poll(&mut queries, Some(OperationIndex(0))), ["send 2 last"]);
+        assert_eq!(queries.read_ready(1, Ok(OperationIndex(7))).map(|_| ()), None);
+        assert!(poll(&mut queries, Some(OperationIndex(6))).is_empty());
+        assert_eq!(poll(&mut queries, Some(OperationIndex(8))), ["send 1 last"]);
+        assert!(
+            poll(&mut queries, Some(OperationIndex(9))).is_empty(),
+            "it is sent once"
+        );
         let respond = |queries: &mut Queries, id, index| {
-            let response = queries.response(id, (index, 3), Ok("x".into()));
+            let response = queries.response(id, (index, Term(3)), Ok("x".into()));
             response.map(summary)
         };
-        assert_eq!(respond(&mut queries, 2, 0).unwrap(), ["2 at 0 of 3"]);
+        assert_eq!(
+            respond(&mut queries, 2, OperationIndex(0)).unwrap(),
+            ["2 at 0 of 3"]
+        );
         // The state machine restarted: it had executed operation 8 when the query was sent.
-        let restarted = respond(&mut queries, 1, 7).unwrap();
+        let restarted = respond(&mut queries, 1, OperationIndex(7)).unwrap();
         assert!(
             restarted[0].contains("up to index 7 so far, but 8 before"),
             "{restarted:?}"
         );
-        assert!(respond(&mut queries, 1, 8).unwrap_err().contains("not asked"));
+        assert!(
+            respond(&mut queries, 1, OperationIndex(8))
+                .unwrap_err()
+                .contains("not asked")
+        );
     }
 
     #[test]
@@ -254,24 +264,28 @@ mod tests {
         let mut queries = pending(&[(1, false), (2, false), (3, true), (4, false)]);
         let no_leader = queries.read_ready(1, Err(None));
         assert_eq!(summary(no_leader), ["1 NoLeader { leader: None }"]);
-        assert!(queries.read_ready(2, Ok(5)).is_none());
-        assert_eq!(poll(&mut queries, Some(4)), ["send 3 last"]);
+        assert!(queries.read_ready(2, Ok(OperationIndex(5))).is_none());
+        assert_eq!(poll(&mut queries, Some(OperationIndex(4))), ["send 3 last"]);
         assert_eq!(poll(&mut queries, None), ["2 NoReplicator", "3 NoReplicator"]);
         // Query 4 still waited for the leader when the replicator disconnected.
-        assert!(queries.read_ready(4, Ok(5)).is_none());
-        assert_eq!(poll(&mut queries, Some(5)), ["send 4 last"]);
-        assert!(queries.response(3, (5, 1), Ok("x".into())).is_err());
+        assert!(queries.read_ready(4, Ok(OperationIndex(5))).is_none());
+        assert_eq!(poll(&mut queries, Some(OperationIndex(5))), ["send 4 last"]);
+        assert!(
+            queries
+                .response(3, (OperationIndex(5), Term(1)), Ok("x".into()))
+                .is_err()
+        );
     }
 
     #[test]
     fn queries_time_out_and_count_until_the_replicator_answers() {
         let mut queries = pending(&[(1, false), (2, false), (3, true)]);
-        assert!(queries.read_ready(2, Ok(9)).is_none());
-        poll(&mut queries, Some(4));
+        assert!(queries.read_ready(2, Ok(OperationIndex(9))).is_none());
+        poll(&mut queries, Some(OperationIndex(4)));
         assert_eq!(queries.deadline(), Time(1_001));
         let expire = |queries: &mut Queries, at| {
             let mut outputs = Vec::new();
-            queries.expire(Time(at), Some(4), &mut outputs);
+            queries.expire(Time(at), Some(OperationIndex(4)), &mut outputs);
             summary(outputs)
         };
         assert!(expire(&mut queries, 1_000).is_empty());
@@ -284,8 +298,14 @@ mod tests {
             ]
         );
         assert_eq!((queries.pending.len(), queries.deadline()), (1, Time::NEVER));
-        assert!(queries.read_ready(1, Ok(9)).is_none(), "it has timed out");
-        assert!(matches!(queries.response(3, (4, 1), Ok("x".into())), Ok(None)));
+        assert!(
+            queries.read_ready(1, Ok(OperationIndex(9))).is_none(),
+            "it has timed out"
+        );
+        assert!(matches!(
+            queries.response(3, (OperationIndex(4), Term(1)), Ok("x".into())),
+            Ok(None)
+        ));
         assert!(queries.pending.is_empty());
     }
 
@@ -295,14 +315,16 @@ mod tests {
         for id in 1..=QUERIES_MAX as u64 {
             queries.begin(query(id, true)).unwrap();
         }
-        poll(&mut queries, Some(1));
-        queries.expire(Time(1 << 40), Some(1), &mut Vec::new());
+        poll(&mut queries, Some(OperationIndex(1)));
+        queries.expire(Time(1 << 40), Some(OperationIndex(1)), &mut Vec::new());
         assert_eq!(
             queries.begin(query(1_000, true)),
             Err(QueryRefusal::Backpressure),
             "unanswered queries count after they have timed out"
         );
-        queries.response(1, (1, 1), Ok("x".into())).unwrap();
+        queries
+            .response(1, (OperationIndex(1), Term(1)), Ok("x".into()))
+            .unwrap();
         assert_eq!(queries.begin(query(1_000, true)), Ok(()));
     }
 }

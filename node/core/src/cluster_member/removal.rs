@@ -40,7 +40,7 @@ impl Removal {
 
     /// Whether there is nothing to store or to clear.
     pub(super) fn is_empty(&self) -> bool {
-        self.reported == 0 && self.stored == 0
+        self.reported == LogIndex(0) && self.stored == LogIndex(0)
     }
 
     /// A voter has reported a removal.
@@ -58,7 +58,7 @@ impl Removal {
 
     /// The version to write to disk now, if it has to change.
     pub(super) fn next(&mut self, now: Time, logged: LoggedVersions) -> Option<LogIndex> {
-        let if_later = |version: LogIndex, than| if version > than { version } else { 0 };
+        let if_later = |version: LogIndex, than| if version > than { version } else { LogIndex(0) };
         let wanted = if_later(self.reported, logged.latest).max(if_later(self.stored, logged.member_since));
         if wanted == self.stored || self.storing.is_some() || now < self.retry_at {
             return None;
@@ -91,56 +91,70 @@ mod tests {
     #[test]
     fn reported_removal_counts_once_it_is_on_disk() {
         let mut removal = Removal::new(None);
-        assert_eq!(removal.next(NOW, logged(3, 3)), None);
-        removal.report(2);
+        assert_eq!(removal.next(NOW, logged(LogIndex(3), LogIndex(3))), None);
+        removal.report(LogIndex(2));
         assert_eq!(
-            removal.next(NOW, logged(3, 3)),
+            removal.next(NOW, logged(LogIndex(3), LogIndex(3))),
             None,
             "the voter's configuration is older"
         );
-        removal.report(7);
-        assert_eq!(removal.next(NOW, logged(3, 3)), Some(7));
-        assert_eq!(removal.version(3), None);
+        removal.report(LogIndex(7));
         assert_eq!(
-            removal.next(NOW, logged(3, 3)),
+            removal.next(NOW, logged(LogIndex(3), LogIndex(3))),
+            Some(LogIndex(7))
+        );
+        assert_eq!(removal.version(LogIndex(3)), None);
+        assert_eq!(
+            removal.next(NOW, logged(LogIndex(3), LogIndex(3))),
             None,
             "the write has not completed"
         );
         removal.write_done(NOW, true);
-        assert_eq!(removal.version(3), Some(7));
-        assert_eq!(removal.next(NOW, logged(3, 3)), None);
+        assert_eq!(removal.version(LogIndex(3)), Some(LogIndex(7)));
+        assert_eq!(removal.next(NOW, logged(LogIndex(3), LogIndex(3))), None);
     }
 
     #[test]
     fn write_to_a_full_disk_is_retried_later() {
         let mut removal = Removal::new(None);
-        removal.report(7);
-        assert!(removal.next(NOW, logged(3, 3)).is_some());
+        removal.report(LogIndex(7));
+        assert!(removal.next(NOW, logged(LogIndex(3), LogIndex(3))).is_some());
         removal.write_done(NOW, false);
-        assert_eq!(removal.version(3), None);
-        assert_eq!(removal.next(NOW, logged(3, 3)), None);
+        assert_eq!(removal.version(LogIndex(3)), None);
+        assert_eq!(removal.next(NOW, logged(LogIndex(3), LogIndex(3))), None);
         assert_eq!(
-            removal.next(NOW + FULL_DISK_RETRY_INTERVAL, logged(3, 3)),
-            Some(7)
+            removal.next(NOW + FULL_DISK_RETRY_INTERVAL, logged(LogIndex(3), LogIndex(3))),
+            Some(LogIndex(7))
         );
     }
 
     #[test]
     fn removal_is_cleared_once_the_member_was_added_again() {
-        let mut removal = Removal::new(Some(7));
-        assert_eq!(removal.version(9), None, "the log has a later configuration");
+        let mut removal = Removal::new(Some(LogIndex(7)));
         assert_eq!(
-            removal.next(NOW, logged(9, 3)),
+            removal.version(LogIndex(9)),
+            None,
+            "the log has a later configuration"
+        );
+        assert_eq!(
+            removal.next(NOW, logged(LogIndex(9), LogIndex(3))),
             None,
             "that configuration may still be truncated"
         );
-        assert_eq!(removal.version(3), Some(7), "it was truncated");
-        assert_eq!(removal.next(NOW, logged(9, 9)), Some(0));
-        removal.write_done(NOW, true);
-        assert_eq!(removal.version(3), None);
-        removal.report(7);
         assert_eq!(
-            removal.next(NOW, logged(9, 9)),
+            removal.version(LogIndex(3)),
+            Some(LogIndex(7)),
+            "it was truncated"
+        );
+        assert_eq!(
+            removal.next(NOW, logged(LogIndex(9), LogIndex(9))),
+            Some(LogIndex(0))
+        );
+        removal.write_done(NOW, true);
+        assert_eq!(removal.version(LogIndex(3)), None);
+        removal.report(LogIndex(7));
+        assert_eq!(
+            removal.next(NOW, logged(LogIndex(9), LogIndex(9))),
             None,
             "the voter's configuration is older"
         );

@@ -81,7 +81,7 @@ impl Default for ReplicatorReads {
         Self {
             pending: BTreeMap::new(),
             last_id: FIRST_READ_ID,
-            read_index: 0,
+            read_index: OperationIndex(0),
         }
     }
 }
@@ -99,7 +99,7 @@ impl ReplicatorReads {
 
     fn read_ready(&mut self, id: RequestId, index: Option<OperationIndex>) -> Option<ToReplicator> {
         let id = self.pending.remove(&id)?;
-        self.read_index = self.read_index.max(index.unwrap_or(0));
+        self.read_index = self.read_index.max(index.unwrap_or(OperationIndex(0)));
         Some(ToReplicator::ReadAnswer { id, index })
     }
 }

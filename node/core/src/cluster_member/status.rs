@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftlog_raft::RoleName;
-use raftlog_raft::ids::MemberId;
+use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_time::Time;
 
 use super::ClusterMember;
@@ -70,7 +70,8 @@ impl ClusterMember {
         let snapshots = store.snapshots.manifests();
         RetainedLog {
             first_index: self.raft.log().base().operation_index + 1,
-            snapshot_index: newest_contents(store).map_or(0, |(_, contents)| contents.place.index),
+            snapshot_index: newest_contents(store)
+                .map_or(OperationIndex(0), |(_, contents)| contents.place.index),
             snapshot_bytes: snapshots.map(|manifest| manifest.whole.bytes).sum(),
             log_bytes: self.log_retention.size.total(),
             log_full: self.raft.log_full(),

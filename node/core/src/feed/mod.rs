@@ -114,14 +114,14 @@ impl Feed {
             executor: None,
             client_port: 0,
             leading: None,
-            executed_by_parent: 0,
+            executed_by_parent: OperationIndex(0),
             read_back: ReadBack::default(),
         }
     }
 
     pub(super) fn opened(&mut self) {
         self.read_back.clear();
-        self.executed_by_parent = 0;
+        self.executed_by_parent = OperationIndex(0);
         self.state = State::Opened;
     }
 

@@ -4,7 +4,7 @@
 pub(super) mod formation;
 
 use raftlog_raft::effect::RequestId;
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_time::Time;
 
@@ -103,13 +103,13 @@ pub(super) fn is_same_cluster(
     other: ClusterId,
     others: &[Member],
 ) -> bool {
-    let sorted = |members: &[Member]| Configuration::new(0, members.to_vec());
+    let sorted = |members: &[Member]| Configuration::new(LogIndex(0), members.to_vec());
     cluster == other && sorted(members) == sorted(others)
 }
 
 fn check_members(own_id: MemberId, members: &[Member]) -> Result<(), BootstrapRefusal> {
     let invalid = |why: String| Err(BootstrapRefusal::Invalid(why));
-    let configuration = Configuration::new(0, members.to_vec());
+    let configuration = Configuration::new(LogIndex(0), members.to_vec());
     if configuration.members().len() != members.len() {
         return invalid("two members have the same member ID".to_owned());
     }

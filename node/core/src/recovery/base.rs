@@ -4,6 +4,7 @@
 //! snapshot turns out to be corrupt.
 
 use raftlog_raft::feature::Supports;
+use raftlog_raft::ids::LogIndex;
 use raftlog_raft::log::Log;
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::replicated_state::ReplicatedState;
@@ -19,7 +20,7 @@ use crate::store::Store;
 pub(super) fn find(
     disk: &mut dyn Disk,
     snapshots: &Snapshots,
-    compacted: u64,
+    compacted: LogIndex,
     corruptions: &[Corruption],
     supports: Supports,
 ) -> Result<Option<(LogPosition, ReplicatedState)>, OpenError> {
@@ -48,7 +49,7 @@ pub(super) fn find(
             Err(error) => return Err(error),
         }
     }
-    if compacted == 0 {
+    if compacted == LogIndex(0) {
         return Ok(None);
     }
     let why = why.unwrap_or_else(|| format!("{} is missing, or a later snapshot", snapshots.file(compacted)));

@@ -7,6 +7,7 @@ mod replay;
 
 use raftlog_raft::entry::{Entry, HardState};
 use raftlog_raft::feature::Supports;
+use raftlog_raft::ids::LogIndex;
 use raftlog_raft::log::Log;
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
@@ -57,7 +58,7 @@ impl Recovered {
             suspect: false,
             appends: 1,
             base_replicated_state: replicated_state,
-            log_size: log_budget.log_size(0),
+            log_size: log_budget.log_size(LogIndex(0)),
             corruptions: Vec::new(),
         }
     }
@@ -111,7 +112,7 @@ pub(super) fn read(
     let compacted = Wal::<Entry>::compacted_through_of(disk, owner)?;
     let (base, replicated_state) = base::find(disk, &snapshots, compacted, &corruptions, supports)?
         .unwrap_or_else(|| {
-            let bootstrap = Configuration::new(0, identity.bootstrap.clone());
+            let bootstrap = Configuration::new(LogIndex(0), identity.bootstrap.clone());
             (
                 LogPosition::default(),
                 initial_replicated_state(bootstrap, bounds),

@@ -4,7 +4,7 @@
 //! records after the base count only once the log has reached the base's own entry.
 
 use raftlog_raft::entry::{Entry, HardState};
-use raftlog_raft::ids::MemberId;
+use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_raft::log::Log;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::Visit;
@@ -27,7 +27,7 @@ pub(super) struct Replay {
 
 impl Replay {
     /// The log on disk begins after `compacted`. Up to there, it held the entries that the snapshots cover.
-    pub(super) fn new(member: MemberId, log: Log, log_size: LogSize, compacted: u64) -> Self {
+    pub(super) fn new(member: MemberId, log: Log, log_size: LogSize, compacted: LogIndex) -> Self {
         let base = log.base().position;
         Self {
             member,
@@ -68,7 +68,7 @@ impl Replay {
         Ok(())
     }
 
-    fn truncate(&mut self, from: u64) -> Result<(), String> {
+    fn truncate(&mut self, from: LogIndex) -> Result<(), String> {
         let committed = self.log.committed();
         if from <= committed && committed > self.base.index {
             return Err(format!(
@@ -117,7 +117,7 @@ impl Replay {
             self.log.append(entry).map_err(|mismatch| mismatch.to_string())
         };
         match appended {
-            Err(problem) if last == self.base && self.base.index > 0 => {
+            Err(problem) if last == self.base && self.base.index > LogIndex(0) => {
                 self.mismatch = Some(problem);
                 Ok(())
             }
@@ -129,15 +129,16 @@ impl Replay {
 #[cfg(test)]
 mod tests {
     use raftlog_raft::entry::Payload;
+    use raftlog_raft::ids::{OperationIndex, Term};
     use raftlog_raft::replicated_state::ReplicatedState;
 
     use super::*;
 
     fn entry(log_index: u64, term: u64) -> Entry {
         Entry {
-            log_index,
-            term,
-            operation_index: 0,
+            log_index: LogIndex(log_index),
+            term: Term(term),
+            operation_index: OperationIndex(0),
             running_hash: 0,
             payload: Payload::Noop,
         }
@@ -153,8 +154,8 @@ mod tests {
     fn state(commit: u64) -> Visit<Entry> {
         let mut bytes = Vec::new();
         HardState {
-            term: 3,
-            commit,
+            term: Term(3),
+            commit: LogIndex(commit),
             ..HardState::default()
         }
         .encode(&mut bytes);
@@ -162,18 +163,23 @@ mod tests {
     }
 
     /// Over a base at that index, of term 2 if there is a base, where the log on disk was compacted through `compacted`.
-    fn replay_over(base: u64, compacted: u64) -> Replay {
+    fn replay_over(base: u64, compacted: LogIndex) -> Replay {
         let position = LogPosition {
-            index: base,
-            term: if base > 0 { 2 } else { 0 },
+            index: LogIndex(base),
+            term: if base > 0 { Term(2) } else { Term(0) },
         };
         let log = Log::after_snapshot(position, ReplicatedState::default(), 0);
-        Replay::new(MemberId::new(1).unwrap(), log, LogSize::new(base, 1), compacted)
+        Replay::new(
+            MemberId::new(1).unwrap(),
+            log,
+            LogSize::new(LogIndex(base), 1),
+            compacted,
+        )
     }
 
     struct Case {
         name: &'static str,
-        compacted: u64,
+        compacted: LogIndex,
         visits: Vec<Vec<Visit<Entry>>>,
         has_base_entry: bool,
         last: u64,
@@ -197,10 +203,10 @@ mod tests {
         };
         let mismatch = || vec![with_wrong_hash(8, 2)];
         [
-            case("no records", 7, vec![], true, 7, false),
+            case("no records", LogIndex(7), vec![], true, 7, false),
             case(
                 "records after the base",
-                7,
+                LogIndex(7),
                 vec![records(8..=9, 2)],
                 true,
                 9,
@@ -208,7 +214,7 @@ mod tests {
             ),
             case(
                 "records across the base",
-                3,
+                LogIndex(3),
                 vec![records(4..=9, 2)],
                 true,
                 9,
@@ -216,32 +222,47 @@ mod tests {
             ),
             case(
                 "log shorter than the base",
-                3,
+                LogIndex(3),
                 vec![records(4..=6, 2)],
                 false,
                 7,
                 false,
             ),
-            case("diverged log", 3, vec![records(4..=9, 1)], false, 7, false),
+            case(
+                "diverged log",
+                LogIndex(3),
+                vec![records(4..=9, 1)],
+                false,
+                7,
+                false,
+            ),
             case(
                 "diverged log, truncated and replaced",
-                3,
-                vec![records(4..=9, 1), vec![Visit::Truncate(5)], records(5..=8, 2)],
+                LogIndex(3),
+                vec![
+                    records(4..=9, 1),
+                    vec![Visit::Truncate(LogIndex(5))],
+                    records(5..=8, 2),
+                ],
                 true,
                 8,
                 false,
             ),
             case(
                 "truncated after the base",
-                3,
-                vec![records(4..=9, 2), vec![Visit::Truncate(8)], records(8..=8, 3)],
+                LogIndex(3),
+                vec![
+                    records(4..=9, 2),
+                    vec![Visit::Truncate(LogIndex(8))],
+                    records(8..=8, 3),
+                ],
                 true,
                 8,
                 false,
             ),
             case(
                 "corruption",
-                7,
+                LogIndex(7),
                 vec![mismatch(), records(9..=9, 2)],
                 true,
                 7,
@@ -249,7 +270,7 @@ mod tests {
             ),
             case(
                 "other entry of the base's term",
-                3,
+                LogIndex(3),
                 vec![records(4..=6, 2), vec![with_wrong_hash(7, 2)]],
                 true,
                 7,
@@ -257,11 +278,11 @@ mod tests {
             ),
             case(
                 "end of a diverged log, truncated",
-                7,
+                LogIndex(7),
                 vec![
                     mismatch(),
                     records(9..=9, 2),
-                    vec![Visit::Truncate(8)],
+                    vec![Visit::Truncate(LogIndex(8))],
                     records(8..=9, 2),
                 ],
                 true,
@@ -288,7 +309,7 @@ mod tests {
                     replay.log.last().index,
                     replay.mismatch.is_some()
                 ),
-                (case.has_base_entry, case.last, case.is_mismatch),
+                (case.has_base_entry, LogIndex(case.last), case.is_mismatch),
                 "{name}"
             );
         }
@@ -306,7 +327,7 @@ mod tests {
                 "valid truncation",
                 vec![
                     Visit::Record(entry(1, 1)),
-                    Visit::Truncate(1),
+                    Visit::Truncate(LogIndex(1)),
                     Visit::Record(entry(1, 2)),
                 ],
                 true,
@@ -319,7 +340,7 @@ mod tests {
             ),
             (
                 "truncation of committed entries",
-                vec![Visit::Record(entry(1, 1)), state(1), Visit::Truncate(1)],
+                vec![Visit::Record(entry(1, 1)), state(1), Visit::Truncate(LogIndex(1))],
                 false,
             ),
             ("wrong hash", vec![with_wrong_hash(1, 1)], false),
@@ -330,7 +351,7 @@ mod tests {
             ),
         ];
         for (name, visits, accepted) in cases {
-            let mut replay = replay_over(0, 0);
+            let mut replay = replay_over(0, LogIndex(0));
             let result: Result<(), String> = visits.into_iter().try_for_each(|visit| replay.visit(visit));
             assert_eq!(result.is_ok(), accepted, "{name}: {result:?}");
         }

@@ -5,7 +5,7 @@
 //! length of the replicator's state u64, cluster u64 and member u64 that took the snapshot`.
 
 use bytes::{Buf, BufMut, Bytes};
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::log::Base;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::snapshots::Manifest;
@@ -17,7 +17,7 @@ const CONTENTS_VERSION: u8 = 1;
 /// Length of the metadata.
 const CONTENTS_BYTES: usize = 1 + 6 * 8;
 /// Larger indexes are refused, so that the entries that follow a snapshot always have an index.
-const INDEX_MAX: LogIndex = LogIndex::MAX / 2;
+const INDEX_MAX: LogIndex = LogIndex(u64::MAX / 2);
 
 /// The member that took a snapshot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -40,8 +40,8 @@ impl Contents {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(CONTENTS_BYTES);
         out.put_u8(CONTENTS_VERSION);
-        out.put_u64_le(self.place.index);
-        out.put_u64_le(self.place.term);
+        out.put_u64_le(self.place.index.0);
+        out.put_u64_le(self.place.term.0);
         out.put_u64_le(self.place.running_hash);
         out.put_u64_le(self.state_bytes);
         out.put_u64_le(self.origin.cluster.get());
@@ -56,8 +56,8 @@ impl Contents {
             return Err("its metadata are of another version".to_owned());
         }
         let place = OperationPosition {
-            index: from.get_u64_le(),
-            term: from.get_u64_le(),
+            index: OperationIndex(from.get_u64_le()),
+            term: Term(from.get_u64_le()),
             running_hash: from.get_u64_le(),
         };
         let state_bytes = from.get_u64_le();
@@ -75,7 +75,9 @@ impl Contents {
                 manifest.index
             ));
         }
-        if place.index == 0 || place.index > manifest.index || place.term > manifest.term {
+        // Each operation has an entry of its own.
+        if place.index == OperationIndex(0) || place.index.0 > manifest.index.0 || place.term > manifest.term
+        {
             return Err(format!(
                 "its metadata name operation {} of term {}, which a log up to entry {} of term {} does not hold",
                 place.index, place.term, manifest.index, manifest.term
@@ -123,8 +125,8 @@ pub(super) mod tests {
 
     pub(in crate::snapshot) fn manifest(contents: Contents, bytes: u64) -> Manifest {
         Manifest {
-            index: 9,
-            term: 3,
+            index: LogIndex(9),
+            term: Term(3),
             metadata: contents.encode(),
             whole: Whole { bytes, crc: 0 },
         }
@@ -140,8 +142,8 @@ pub(super) mod tests {
     fn contents() -> Contents {
         Contents {
             place: OperationPosition {
-                index: 7,
-                term: 2,
+                index: OperationIndex(7),
+                term: Term(2),
                 running_hash: 11,
             },
             state_bytes: 4,
@@ -159,7 +161,7 @@ pub(super) mod tests {
             (
                 "no operation",
                 with(OperationPosition {
-                    index: 0,
+                    index: OperationIndex(0),
                     ..valid.place
                 }),
                 4,
@@ -168,7 +170,7 @@ pub(super) mod tests {
             (
                 "more operations than entries",
                 with(OperationPosition {
-                    index: 10,
+                    index: OperationIndex(10),
                     ..valid.place
                 }),
                 4,
@@ -177,7 +179,7 @@ pub(super) mod tests {
             (
                 "later term than the last entry",
                 with(OperationPosition {
-                    term: 4,
+                    term: Term(4),
                     ..valid.place
                 }),
                 4,

@@ -89,6 +89,7 @@ pub(crate) fn read(
 
 #[cfg(test)]
 mod tests {
+    use raftlog_raft::ids::{OperationIndex, Term};
     use raftlog_raft::membership::Configuration;
 
     use super::*;
@@ -98,7 +99,7 @@ mod tests {
     #[test]
     fn replicated_state_at_another_operation_than_the_metadata_is_refused() {
         let replicated_state = ReplicatedState {
-            operation_index: 7,
+            operation_index: OperationIndex(7),
             running_hash: 11,
             ..ReplicatedState::new(Configuration::default())
         };
@@ -106,8 +107,8 @@ mod tests {
         replicated_state.encode(&mut bytes);
         for (index, accepted) in [(7, true), (6, false)] {
             let place = OperationPosition {
-                index,
-                term: 2,
+                index: OperationIndex(index),
+                term: Term(2),
                 running_hash: 11,
             };
             let contents = Contents {

@@ -25,7 +25,7 @@ fn pair_with_silent_learner() -> (Pair, LogIndex) {
     pair.submit(3);
     let sent = take_snapshot(&mut pair.leader, 2).index;
     pair.submit(3);
-    assert!(base(&pair) > 0);
+    assert!(base(&pair) > LogIndex(0));
     pair.add_learner();
     pair.run_until(Duration::from_secs(5), |pair| {
         raft(&pair.learner).log().base().position.index == sent

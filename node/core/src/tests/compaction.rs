@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::pod::Pod;
 use crate::{Refusal, SnapshotPolicy};
+use raftlog_raft::ids::OperationIndex;
 
 fn every_bytes(bytes: u64) -> SnapshotPolicy {
     SnapshotPolicy {
@@ -22,7 +23,11 @@ fn full_log_refuses_operations_until_the_replicator_executes() {
     assert_eq!(refused, Some(Refusal::LogFull));
     let kept = pod.status().kept;
     assert!(kept.log_full);
-    assert_eq!(kept.first_index, 1, "without a snapshot nothing is compacted");
+    assert_eq!(
+        kept.first_index,
+        OperationIndex(1),
+        "without a snapshot nothing is compacted"
+    );
     let mut pod = pod.restart().unwrap();
     assert!(pod.status().kept.log_full, "also after a restart");
     pod.replicator.is_stuck = false;
@@ -34,7 +39,7 @@ fn full_log_refuses_operations_until_the_replicator_executes() {
     for _ in 0..200 {
         pod.submit(vec![0; 100 << 10], None).unwrap();
     }
-    assert!(pod.status().kept.first_index > 150);
+    assert!(pod.status().kept.first_index > OperationIndex(150));
 }
 
 /// Each operation takes a whole sector.
@@ -50,7 +55,7 @@ fn small_operations_count_with_their_size_on_disk() {
     };
     fill(&mut pod, bytes);
     let first = pod.status().kept.snapshot_index;
-    assert!(first > 0, "{:?}", pod.status().kept);
+    assert!(first > OperationIndex(0), "{:?}", pod.status().kept);
     // The size survives a restart.
     fill(&mut pod, bytes / 2);
     let mut pod = pod.restart().unwrap();
@@ -59,7 +64,7 @@ fn small_operations_count_with_their_size_on_disk() {
     assert!(kept.snapshot_index > first, "{kept:?}");
     fill(&mut pod, bytes);
     let kept = pod.status().kept;
-    assert!(kept.first_index > first / 2, "{kept:?}");
+    assert!(kept.first_index.0 > first.0 / 2, "{kept:?}");
 }
 
 /// A snapshot ends with an operation, so a log without operations cannot be compacted.
@@ -76,7 +81,7 @@ fn log_full_of_sessions_accepts_the_first_operation() {
     pod.submit_many(1);
     pod.node.run(Duration::from_secs(1));
     pod.settle();
-    assert_eq!(pod.status().kept.snapshot_index, 1);
+    assert_eq!(pod.status().kept.snapshot_index, OperationIndex(1));
     for _ in 0..1_000 {
         pod.open_session().unwrap();
         pod.node.run(Duration::from_secs(11));
@@ -97,7 +102,7 @@ fn log_full_of_elections_accepts_the_first_session_and_operation() {
     }
     assert!(pod.open_session().is_ok());
     pod.submit_many(20);
-    assert!(pod.status().kept.snapshot_index > 0);
+    assert!(pod.status().kept.snapshot_index > OperationIndex(0));
 }
 
 #[test]
@@ -114,7 +119,7 @@ fn log_without_operations_after_its_base_is_compacted() {
     open_sessions(&mut pod, 40);
     assert_eq!(
         pod.status().kept.first_index,
-        41,
+        OperationIndex(41),
         "no operation is left in the log"
     );
     let base = |pod: &Pod| pod.node.node.raft().unwrap().log().base().position.index;

@@ -22,7 +22,7 @@ fn execute(node: &mut TestNode, through: u64, leading_term: Option<u64>) {
 /// The term and the mark of each [`ToReplicator::Leading`] since the last call.
 fn leading_messages(node: &mut TestNode) -> Vec<(Option<u64>, u64)> {
     let leading = |message: ToReplicator| match message {
-        ToReplicator::Leading(leading) => Some((leading.leads, leading.execute_after)),
+        ToReplicator::Leading(leading) => Some((leading.leads.map(u64::from), leading.execute_after.0)),
         _ => None,
     };
     let messages = std::mem::take(&mut node.to_replicator);
@@ -30,32 +30,32 @@ fn leading_messages(node: &mut TestNode) -> Vec<(Option<u64>, u64)> {
 }
 
 fn mark(node: &TestNode) -> u64 {
-    node.status().execution_mark
+    node.status().execution_mark.0
 }
 
 fn entries(node: &TestNode) -> u64 {
-    node.status().last_log_index
+    node.status().last_log_index.0
 }
 
 #[test]
 fn leader_marks_execution_at_intervals_and_tells_its_replicator() {
     let mut node = node_with_replicator(true);
     let term = node.status().term;
-    assert_eq!(leading_messages(&mut node), [(Some(term), 0)]);
+    assert_eq!(leading_messages(&mut node), [(Some(term.0), 0)]);
     let before = entries(&node);
-    execute(&mut node, 1, Some(term));
+    execute(&mut node, 1, Some(term.0));
     assert_eq!(
         (mark(&node), leading_messages(&mut node)),
-        (1, vec![(Some(term), 1)])
+        (1, vec![(Some(term.0), 1)])
     );
     // The next mark waits for the interval and covers both operations.
-    execute(&mut node, 2, Some(term));
-    execute(&mut node, 3, Some(term));
+    execute(&mut node, 2, Some(term.0));
+    execute(&mut node, 3, Some(term.0));
     assert_eq!(mark(&node), 1);
     node.run(Duration::from_secs(1));
     assert_eq!(
         (mark(&node), leading_messages(&mut node)),
-        (3, vec![(Some(term), 3)])
+        (3, vec![(Some(term.0), 3)])
     );
     assert_eq!(entries(&node), before + 2);
     node.run(Duration::from_secs(10));
@@ -70,16 +70,16 @@ fn leader_marks_execution_at_intervals_and_tells_its_replicator() {
 fn progress_counts_only_after_the_replicator_knows_the_term() {
     let mut node = node_with_replicator(true);
     let term = node.status().term;
-    execute(&mut node, 3, Some(term));
+    execute(&mut node, 3, Some(term.0));
     node.submit(4..=5);
     node.replicator_event(ReplicatorEvent::Closed);
     leading_messages(&mut node);
     node.connect_replicator(true);
-    assert_eq!(leading_messages(&mut node), [(Some(term), 3)]);
+    assert_eq!(leading_messages(&mut node), [(Some(term.0), 3)]);
     execute(&mut node, 5, None);
     node.run(Duration::from_secs(1));
     assert_eq!(mark(&node), 3);
-    execute(&mut node, 9, Some(term));
+    execute(&mut node, 9, Some(term.0));
     node.run(Duration::from_secs(1));
     assert_eq!(mark(&node), 5, "no more than is committed");
 }
@@ -88,14 +88,14 @@ fn progress_counts_only_after_the_replicator_knows_the_term() {
 fn mark_survives_a_restart_and_the_next_term_continues_after_it() {
     let mut node = node_with_replicator(true);
     let term = node.status().term;
-    execute(&mut node, 2, Some(term));
+    execute(&mut node, 2, Some(term.0));
     assert_eq!(mark(&node), 2);
     let mut restarted = TestNode::single_voter(node.disk);
     restarted.run(Duration::from_secs(10));
     restarted.connect_replicator(true);
     let next_term = restarted.status().term;
     assert!(next_term > term);
-    assert_eq!(leading_messages(&mut restarted), [(Some(next_term), 2)]);
+    assert_eq!(leading_messages(&mut restarted), [(Some(next_term.0), 2)]);
 }
 
 #[test]

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_raft::entry::{Entry, Operation, Payload};
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
 use raftlog_raft::log::Log;
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::{AppendEntries, Body, LogPosition, Message};
@@ -42,7 +42,7 @@ pub(super) fn invitation(cluster: u64, level: FeatureLevel) -> Input {
 
 impl Follower {
     fn new(node: TestNode, bootstrap: Vec<Member>) -> Self {
-        let replicated_state = ReplicatedState::new(Configuration::new(0, bootstrap));
+        let replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), bootstrap));
         let log = Log::new(replicated_state, 1 << 20);
         Self { node, log }
     }
@@ -85,22 +85,22 @@ impl Follower {
         let entry = self
             .log
             .replicated_state()
-            .next_entry(previous.index + 1, 1, payload);
+            .next_entry(previous.index + 1, Term(1), payload);
         self.log.push(entry.clone());
         self.send(previous, entry, commit);
     }
 
     /// The leader sends its first entry, which is committed, again.
     pub(super) fn resend_first(&mut self) {
-        let first = self.log.entry(1).unwrap().clone();
-        self.send(LogPosition::default(), first, 1);
+        let first = self.log.entry(LogIndex(1)).unwrap().clone();
+        self.send(LogPosition::default(), first, LogIndex(1));
     }
 
     fn send(&mut self, previous: LogPosition, entry: Entry, commit: LogIndex) {
         let append = AppendEntries {
             previous,
             commit,
-            round: entry.log_index,
+            round: entry.log_index.0,
             entries: vec![entry],
             heartbeat: false,
             minimum_election_timeout: Duration::from_millis(1_500),
@@ -110,7 +110,7 @@ impl Follower {
         let message = Message {
             from: others()[0].id,
             to: self.node.id(),
-            term: 1,
+            term: Term(1),
             level: FeatureLevel::FIRST,
             body: Body::AppendEntries(append),
         };
@@ -139,7 +139,7 @@ impl Follower {
     /// The commit indexes that the replicator received since the last call.
     pub(super) fn reported_commits(&mut self) -> Vec<u64> {
         let commit = |message| match message {
-            ToReplicator::Feed { commit, .. } => Some(commit),
+            ToReplicator::Feed { commit, .. } => Some(commit.0),
             _ => None,
         };
         let messages = std::mem::take(&mut self.node.to_replicator);

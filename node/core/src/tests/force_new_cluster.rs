@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_raft::entry::{Operation, Payload, SessionStamp};
-use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, DiskError, DiskErrorKind, Op, Outcome};
@@ -23,7 +23,7 @@ fn follower_disk() -> MemoryDisk {
         (Payload::Operation(operation(2)), 2),
         (Payload::Operation(operation(3)), 2),
     ] {
-        follower.append(payload, commit);
+        follower.append(payload, LogIndex(commit));
         follower.node.run(Duration::from_millis(100));
     }
     follower.node.disk
@@ -58,7 +58,7 @@ fn start_and_submit(disk: MemoryDisk) -> (Status, OperationIndex) {
     node.handle(Input::Submit(vec![proposal]));
     node.run(Duration::from_secs(1));
     let response = node.responses[&7].as_ref();
-    let index = response.map_or(0, |committed| committed.operation_index);
+    let index = response.map_or(OperationIndex(0), |committed| committed.operation_index);
     (node.status(), index)
 }
 
@@ -66,10 +66,19 @@ fn start_and_submit(disk: MemoryDisk) -> (Status, OperationIndex) {
 fn forced_member_leads_a_new_cluster_with_the_old_operations() {
     let mut disk = follower_disk();
     let member = OfflineMember::open(&mut disk).unwrap();
-    assert_eq!((member.operations, member.committed), (3, 1));
+    assert_eq!(
+        (member.operations, member.committed),
+        (OperationIndex(3), OperationIndex(1))
+    );
     assert_eq!(
         (member.last, member.sessions),
-        (LogPosition { index: 4, term: 1 }, 1)
+        (
+            LogPosition {
+                index: LogIndex(4),
+                term: Term(1)
+            },
+            1
+        )
     );
     assert!(!member.suspect && !member.is_recovered());
     let before = member.identity();
@@ -81,9 +90,12 @@ fn forced_member_leads_a_new_cluster_with_the_old_operations() {
         (Some(voter.cluster), voter.member)
     );
     assert_eq!((status.role, status.is_member), (Role::Leader, true));
-    assert_eq!(index, 4, "the old session is forgotten");
+    assert_eq!(index, OperationIndex(4), "the old session is forgotten");
     let parent = status.parent.unwrap();
-    assert_eq!((parent.cluster, parent.operation_index), (before.cluster, 3));
+    assert_eq!(
+        (parent.cluster, parent.operation_index),
+        (before.cluster, OperationIndex(3))
+    );
     let members = status.configuration.members();
     assert_eq!(members.len(), 1);
     assert_eq!(
@@ -113,11 +125,15 @@ fn interrupted_recovery_leaves_the_old_or_the_new_member() {
         seen[usize::from(found.is_recovered())] += 1;
         if found.is_recovered() {
             let (status, index) = start_and_submit(disk);
-            assert_eq!((status.role, index), (Role::Leader, 4), "after {steps} steps");
+            assert_eq!(
+                (status.role, index),
+                (Role::Leader, OperationIndex(4)),
+                "after {steps} steps"
+            );
         } else {
             assert_eq!(
                 (found.identity(), found.operations),
-                (member.identity(), 3),
+                (member.identity(), OperationIndex(3)),
                 "after {steps} steps"
             );
             let (status, _) = start_and_submit(disk);

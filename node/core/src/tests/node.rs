@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::entry::Operation;
 use raftlog_raft::feature::Supports;
-use raftlog_raft::ids::{MemberId, NodeNumber};
+use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Planted;
 use raftlog_storage::simulated::MemoryDisk;
@@ -206,7 +206,7 @@ fn empty_position(on_leader: bool) -> Position {
     Position {
         cluster_id: None,
         member_id: None,
-        first_index: 0,
+        first_index: OperationIndex(0),
         last: OperationPosition::default(),
         commit: OperationPosition::default(),
         executed: OperationPosition::default(),
@@ -219,11 +219,11 @@ fn empty_position(on_leader: bool) -> Position {
 /// The progress of a replicator that holds, and has durably executed, the operations up to this operation.
 pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Progress {
     Progress {
-        last_index: index,
-        commit_index: index,
-        executed_index: index,
-        durable_executed_index: index,
-        leading_term,
+        last_index: OperationIndex(index),
+        commit_index: OperationIndex(index),
+        executed_index: OperationIndex(index),
+        durable_executed_index: OperationIndex(index),
+        leading_term: leading_term.map(Term),
     }
 }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raftlog_raft::Raft;
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::ids::{LogIndex, NodeNumber};
 use raftlog_raft::log::Base;
 use raftlog_raft::membership::Member;
 use raftlog_raft::message::LogPosition;
@@ -188,7 +188,7 @@ impl Pair {
         self.leader.now = self.leader.now.max(self.learner.now);
         self.leader.handle(Input::ChangeMembership(MembershipChange {
             id: 1_000,
-            expected_version: 0,
+            expected_version: LogIndex(0),
             changes: vec![Change::AddLearner(learner)],
             force: true,
             dry_run: false,

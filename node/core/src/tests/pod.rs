@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raftlog_raft::entry::{Operation, SessionStamp};
 use raftlog_raft::feature::Supports;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{FileName, OpenError};
@@ -61,7 +62,7 @@ impl TestReplicator {
         Position {
             cluster_id: None,
             member_id: None,
-            first_index: 0,
+            first_index: OperationIndex(0),
             last: self.last,
             commit: self.executed,
             executed: self.executed,
@@ -72,7 +73,7 @@ impl TestReplicator {
     }
 
     fn progress(&self) -> FromReplicator {
-        let mut progress = executed_through(self.executed.index, None);
+        let mut progress = executed_through(self.executed.index.0, None);
         progress.last_index = self.last.index;
         FromReplicator::Progress(progress)
     }
@@ -108,8 +109,8 @@ impl TestReplicator {
             }
             ToReplicator::Restore { offset, data } => self.restore(offset, &data),
             ToReplicator::SnapshotKept { index } => {
-                assert!(index >= self.kept);
-                self.kept = index;
+                assert!(index >= OperationIndex(self.kept));
+                self.kept = index.0;
                 Vec::new()
             }
             ToReplicator::ReadAnswer { .. }
@@ -146,7 +147,7 @@ impl TestReplicator {
 
     /// The state as the chunks that answer this order.
     pub(super) fn snapshot(&self, id: u64) -> Vec<FromReplicator> {
-        let state = self.state(self.executed.index);
+        let state = self.state(self.executed.index.0);
         let snapshot = StateSnapshot {
             place: self.executed,
             size: state.len() as u64,
@@ -178,7 +179,7 @@ impl TestReplicator {
         if state.len() as u64 == snapshot.size {
             let (place, state) = (snapshot.place, std::mem::take(state));
             assert!(
-                state == self.state(place.index),
+                state == self.state(place.index.0),
                 "wrong state for operation {}",
                 place.index
             );

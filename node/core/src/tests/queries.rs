@@ -6,6 +6,7 @@ use super::node::{TestNode, empty_disk, executed_through};
 use crate::{
     FromReplicator, Input, Progress, Query, QueryRefusal, ReplicatorEvent, RequestId, StreamEnd, ToReplicator,
 };
+use raftlog_raft::ids::{OperationIndex, Term};
 
 /// The only voter of its cluster, with five operations. Its replicator has received all and executed none.
 fn node_with_replicator() -> TestNode {
@@ -18,7 +19,7 @@ fn node_with_replicator() -> TestNode {
 
 fn execute(node: &mut TestNode, index: u64) {
     let progress = Progress {
-        durable_executed_index: 0,
+        durable_executed_index: OperationIndex(0),
         ..executed_through(index, None)
     };
     node.replicator_message(FromReplicator::Progress(progress));
@@ -47,8 +48,8 @@ fn sent(node: &TestNode) -> Vec<u64> {
 fn respond(node: &mut TestNode, id: u64, index: u64) {
     node.replicator_message(FromReplicator::QueryAnswer {
         id,
-        index,
-        term: 1,
+        index: OperationIndex(index),
+        term: Term(1),
         result: Ok("op".into()),
     });
 }
@@ -65,7 +66,10 @@ fn query_waits_for_operations_committed_before_it_unless_it_may_be_stale() {
     assert_eq!(sent(&node), [12, 11]);
     respond(&mut node, 11, 5);
     let index = |id| node.query_results[&id].as_ref().map(|result| result.index);
-    assert_eq!((index(11), index(12)), (Ok(5), Ok(3)));
+    assert_eq!(
+        (index(11), index(12)),
+        (Ok(OperationIndex(5)), Ok(OperationIndex(3)))
+    );
 }
 
 #[test]
@@ -78,8 +82,8 @@ fn queries_time_out_while_the_replicator_is_stuck() {
     assert_eq!(
         node.query_results[&11],
         Err(QueryRefusal::NotExecutedInTime {
-            index: 5,
-            executed: Some(3)
+            index: OperationIndex(5),
+            executed: Some(OperationIndex(3))
         })
     );
     assert_eq!(node.query_results[&12], Err(QueryRefusal::NotAnsweredInTime));

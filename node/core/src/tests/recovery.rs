@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raftlog_raft::entry::Payload;
+use raftlog_raft::ids::LogIndex;
 
 use super::follower::Follower;
 use super::node::corrupt_end_of_log;
@@ -10,7 +11,7 @@ use super::node::corrupt_end_of_log;
 #[test]
 fn repaired_member_is_not_suspect_after_its_next_start() {
     let mut follower = Follower::bootstrapped();
-    follower.append(Payload::Noop, 1);
+    follower.append(Payload::Noop, LogIndex(1));
     follower.node.run(Duration::from_millis(100));
     let mut disk = follower.node.disk.clone();
     corrupt_end_of_log(&mut disk);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::follower::{Follower, others};
 use super::node::{TestNode, corrupt_end_of_log};
 use crate::{Input, Status};
+use raftlog_raft::ids::{LogIndex, Term};
 
 #[test]
 fn removed_member_reports_it_also_after_a_restart() {
@@ -21,7 +22,7 @@ fn removed_member_reports_it_also_after_a_restart() {
     restarted.run(Duration::from_mins(1));
     let status = restarted.status();
     assert!(is_removed(&status), "{:?}", status.waiting_for);
-    assert_eq!(status.term, 1, "it does not campaign");
+    assert_eq!(status.term, Term(1), "it does not campaign");
 }
 
 /// The lost entries may have added it again, so that it counts in a majority.
@@ -32,14 +33,14 @@ fn removed_member_keeps_its_identity_while_the_end_of_its_log_is_in_doubt() {
     follower.configure(all.clone());
     follower.configure(others());
     let restarted = TestNode::waiting(follower.node.disk.clone());
-    assert_eq!(restarted.node.removed_by(), Some(2));
+    assert_eq!(restarted.node.removed_by(), Some(LogIndex(2)));
     follower.configure(all);
     let mut disk = follower.node.disk;
     corrupt_end_of_log(&mut disk);
     let restarted = TestNode::waiting(disk);
     let raft = restarted.node.raft().unwrap();
     assert!(raft.is_suspect());
-    assert_eq!(raft.configuration().version, 2);
+    assert_eq!(raft.configuration().version, LogIndex(2));
     assert_eq!(restarted.node.removed_by(), None);
 }
 
@@ -60,11 +61,11 @@ fn member_removed_while_it_was_down_learns_it_from_a_voter() {
         restarted.node.removed_by().is_some()
     };
     assert!(
-        !report(&mut follower, 1),
+        !report(&mut follower, LogIndex(1)),
         "the voter's configuration is not newer"
     );
     assert!(!is_removed_after_restart(&mut follower));
-    assert!(report(&mut follower, 2));
+    assert!(report(&mut follower, LogIndex(2)));
     assert!(is_removed_after_restart(&mut follower));
     follower.configure(all);
     assert_eq!(follower.status().waiting_for, None, "it was added again");

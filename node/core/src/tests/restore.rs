@@ -1,5 +1,6 @@
 //! Replicators that are restored from the node's snapshot.
 
+use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::snapshots::CHUNK_BYTES;
 
 use super::pod::{Pod, TestReplicator};
@@ -16,7 +17,7 @@ fn empty_replicator_is_restored_from_the_snapshot_and_then_fed() {
         assert_eq!((pod.replicator.restored, pod.replicator.executed), (1, before));
         assert!(pod.status().replicator.connected);
         pod.submit_many(1);
-        assert_eq!(pod.replicator.executed.index, 51);
+        assert_eq!(pod.replicator.executed.index, OperationIndex(51));
     }
 }
 
@@ -31,7 +32,7 @@ fn replicator_at_the_base_of_the_log_is_compared_and_fed_without_a_restore() {
     let base = pod.status().kept.first_index - 1;
     let at = |index: u64| places[usize::try_from(index).unwrap()];
     for (index, restored) in [(base, 0), (base + 1, 0), (base - 1, 1)] {
-        pod.replicator = TestReplicator::at(at(index));
+        pod.replicator = TestReplicator::at(at(index.0));
         pod.connect();
         assert_eq!(
             (pod.replicator.restored, pod.replicator.executed),
@@ -41,7 +42,7 @@ fn replicator_at_the_base_of_the_log_is_compared_and_fed_without_a_restore() {
     }
     pod.replicator = TestReplicator::at(OperationPosition {
         running_hash: 1,
-        ..at(base)
+        ..at(base.0)
     });
     pod.connect();
     assert_eq!(pod.replicator.closed.len(), 1, "it has executed other operations");
@@ -64,6 +65,6 @@ fn restore_from_a_corrupt_snapshot_starts_over_with_the_older_snapshot() {
     assert!(pod.status().kept.snapshot_index < kept.snapshot_index);
     pod.connect();
     assert_eq!(pod.replicator.restored, 1);
-    assert!(pod.replicator.executed.index >= 50 && kept.first_index <= 50);
+    assert!(pod.replicator.executed.index >= OperationIndex(50) && kept.first_index <= OperationIndex(50));
     assert_eq!(pod.node.stopped, None);
 }

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::ids::MemberId;
+use raftlog_raft::ids::{MemberId, OperationIndex};
 use raftlog_raft::membership::Member;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::simulated::MemoryDisk;
@@ -77,16 +77,16 @@ fn request_takes_a_snapshot_unless_the_newest_snapshot_is_current() {
     );
     pod.submit_many(5);
     let first = pod.take();
-    assert_eq!(first.place.index, 5);
-    assert_eq!(pod.status().kept.snapshot_index, 5);
+    assert_eq!(first.place.index, OperationIndex(5));
+    assert_eq!(pod.status().kept.snapshot_index, OperationIndex(5));
     assert_eq!(pod.take(), first, "no operation was executed since");
     for count in 6..=8 {
         pod.submit_many(1);
-        assert_eq!(pod.take().place.index, count);
+        assert_eq!(pod.take().place.index, OperationIndex(count));
     }
     assert_eq!(
         pod.status().kept.first_index,
-        1,
+        OperationIndex(1),
         "without a snapshot policy the whole log is kept"
     );
     assert_eq!(
@@ -101,14 +101,14 @@ fn snapshot_contains_operations_that_were_executed_but_not_durable_at_the_reques
     let mut pod = Pod::new(0, 10);
     pod.submit_many(5);
     pod.send(FromReplicator::Progress(Progress {
-        durable_executed_index: 2,
+        durable_executed_index: OperationIndex(2),
         ..executed_through(5, None)
     }));
     assert_eq!(pod.request(Duration::from_secs(10)), None);
     pod.send(FromReplicator::Progress(executed_through(5, None)));
     pod.settle();
     let taken = pod.response().unwrap().unwrap();
-    assert_eq!(taken.place.index, 5);
+    assert_eq!(taken.place.index, OperationIndex(5));
 }
 
 #[test]
@@ -120,11 +120,11 @@ fn snapshot_contains_operations_whose_report_to_the_replicator_was_delayed() {
         pod.node.run(Duration::from_millis(1));
         pod.settle();
     }
-    assert_eq!(pod.replicator.executed.index, 1);
+    assert_eq!(pod.replicator.executed.index, OperationIndex(1));
     assert_eq!(pod.request(Duration::from_secs(10)), None);
     pod.node.run(Duration::from_millis(10));
     pod.settle();
-    assert_eq!(pod.response().unwrap().unwrap().place.index, 2);
+    assert_eq!(pod.response().unwrap().unwrap().place.index, OperationIndex(2));
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn request_is_refused_with_the_reason() {
     );
     pod.replicator.ignores_orders = false;
     pod.connect();
-    assert_eq!(pod.take().place.index, 1);
+    assert_eq!(pod.take().place.index, OperationIndex(1));
     pod.replicator.ignores_orders = true;
     pod.submit_many(1);
     let refused = (0..100).find_map(|_| pod.request(Duration::from_hours(1)));
@@ -204,11 +204,14 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
             (status.cluster_id, status.member_id, status.role),
             (Some(voter.cluster), voter.member, Role::Leader)
         );
-        assert_eq!((status.last_index, status.running_hash), (7, hash));
+        assert_eq!(
+            (status.last_index, status.running_hash),
+            (OperationIndex(7), hash)
+        );
         let parent = status.parent.unwrap();
         assert_eq!(
             (parent.cluster, parent.operation_index, parent.running_hash),
-            (saved.cluster, 7, hash)
+            (saved.cluster, OperationIndex(7), hash)
         );
         assert_eq!(
             &*status.configuration.members()[0].client_address,
@@ -216,10 +219,14 @@ fn restored_node_leads_a_new_cluster_with_the_operations_of_the_snapshot() {
         );
         assert_eq!(
             (restored.replicator.restored, restored.replicator.executed.index),
-            (1, 7)
+            (1, OperationIndex(7))
         );
         let again = restored.submit(b"first".to_vec(), Some(stamp(1))).unwrap();
-        assert_eq!(again.operation_index, 8, "the old session is forgotten");
+        assert_eq!(
+            again.operation_index,
+            OperationIndex(8),
+            "the old session is forgotten"
+        );
         let own = restored.save(&path);
         let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
         assert_eq!((saved.cluster, saved.place), (voter.cluster, own.place));
@@ -243,7 +250,10 @@ fn first_snapshot_after_a_restore_belongs_to_the_new_cluster() {
     let mut restored = start_restored(disk, 10);
     restored.save(&path);
     let saved = SavedSnapshot::open(&path, &mut |_| {}).unwrap();
-    assert_eq!((saved.cluster, saved.place.index), (voter.cluster, 3));
+    assert_eq!(
+        (saved.cluster, saved.place.index),
+        (voter.cluster, OperationIndex(3))
+    );
     assert_eq!(saved.configuration.members()[0].id, voter.member);
 }
 
@@ -276,7 +286,7 @@ fn interrupted_restore_leaves_an_unusable_or_a_complete_directory() {
                 let status = node.status();
                 assert_eq!(
                     (status.role, status.last_index),
-                    (Role::Leader, 3),
+                    (Role::Leader, OperationIndex(3)),
                     "after {left} steps"
                 );
             }

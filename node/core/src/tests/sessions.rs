@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raftlog_raft::entry::{Operation, SessionStamp};
+use raftlog_raft::ids::OperationIndex;
 
 use super::node::{TestNode, empty_disk};
 use crate::{Input, Proposal, Proposed};
@@ -33,5 +34,8 @@ fn session_id_does_not_depend_on_entries_in_memory() {
         data: "op".into(),
         session: Some(session),
     };
-    assert_eq!(submit(2, Proposed::Operation(operation)).operation_index, 1);
+    assert_eq!(
+        submit(2, Proposed::Operation(operation)).operation_index,
+        OperationIndex(1)
+    );
 }

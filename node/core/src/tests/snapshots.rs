@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus};
 use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::snapshots::{CHUNK_BYTES, PENDING_BYTES_MAX};
 use raftlog_storage::{Disk as _, Op};
 
@@ -20,10 +21,10 @@ fn snapshots_are_taken_and_the_log_is_compacted_to_the_older_snapshot() {
         pod.submit_many(50);
         let status = pod.status();
         let kept = status.kept;
-        assert_eq!(status.last_index, 51);
-        assert!((40..=51).contains(&kept.snapshot_index), "{kept:?}");
-        assert!((30..=41).contains(&kept.first_index), "{kept:?}");
-        assert_eq!(pod.replicator.kept + 1, kept.first_index);
+        assert_eq!(status.last_index, OperationIndex(51));
+        assert!((40..=51).contains(&kept.snapshot_index.0), "{kept:?}");
+        assert!((30..=41).contains(&kept.first_index.0), "{kept:?}");
+        assert_eq!(pod.replicator.kept + 1, kept.first_index.0);
         assert_eq!(pod.snapshot_files().len(), 2);
         let again = pod.submit(b"first".to_vec(), Some(stamp(1))).unwrap();
         assert_eq!(
@@ -39,7 +40,12 @@ fn snapshots_are_taken_and_the_log_is_compacted_to_the_older_snapshot() {
                 after.kept.first_index,
                 after.kept.snapshot_index
             ),
-            (51, status.running_hash, kept.first_index, kept.snapshot_index)
+            (
+                OperationIndex(51),
+                status.running_hash,
+                kept.first_index,
+                kept.snapshot_index
+            )
         );
         let again = pod.submit(b"first".to_vec(), Some(stamp(1))).unwrap();
         assert_eq!(again.operation_index, first.operation_index);
@@ -172,7 +178,7 @@ fn snapshot_is_given_up_if_the_replicator_does_not_wait_for_the_disk() {
     }
     assert!(pod.node.node.takes_snapshot(), "nothing is held in memory");
     pod.node.run(Duration::from_secs(1));
-    assert_eq!(pod.status().kept.snapshot_index, 0);
+    assert_eq!(pod.status().kept.snapshot_index, OperationIndex(0));
 }
 
 #[test]
@@ -233,7 +239,7 @@ fn snapshot_of_an_unsupported_feature_level_does_not_count_as_corrupt() {
     pod.submit_many(5);
     let mut pod = pod.restart_with(Supports::REHEARSAL).unwrap();
     pod.submit_many(50);
-    assert!(pod.status().kept.first_index > 30);
+    assert!(pod.status().kept.first_index > OperationIndex(30));
     let pod = pod.restart().unwrap();
     assert_eq!(pod.status().feature_level, Some(FeatureLevel::REHEARSED));
     let refused = pod.restart_with(Supports::default()).err().unwrap().to_string();
@@ -286,14 +292,18 @@ fn invalid_snapshot_of_the_replicator_closes_the_stream_and_is_not_stored() {
         pod.settle();
         let closed = &pod.replicator.closed;
         assert_eq!(closed.len(), usize::from(closes), "{name}: {closed:?}");
-        assert_eq!(pod.status().kept.snapshot_index > 0, name == "valid", "{name}");
+        assert_eq!(
+            pod.status().kept.snapshot_index > OperationIndex(0),
+            name == "valid",
+            "{name}"
+        );
         assert_eq!(pod.status().snapshot_failure.is_some(), closes, "{name}");
         // The node orders another snapshot from the next stream.
         pod.replicator.ignores_orders = false;
         pod.connect();
         pod.node.run(Duration::from_secs(20));
         pod.settle();
-        assert!(pod.status().kept.snapshot_index > 0, "{name}");
+        assert!(pod.status().kept.snapshot_index > OperationIndex(0), "{name}");
     }
 }
 
@@ -311,5 +321,5 @@ fn snapshot_beyond_the_known_commit_index_is_retried() {
     pod.node.run(Duration::from_secs(10));
     pod.settle();
     assert_eq!(pod.replicator.closed, Vec::<String>::new());
-    assert_eq!(pod.status().kept.snapshot_index, 20);
+    assert_eq!(pod.status().kept.snapshot_index, OperationIndex(20));
 }

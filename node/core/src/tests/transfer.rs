@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{Manifest, Whole};
@@ -120,7 +121,12 @@ fn transfer_of_a_removed_snapshot_begins_again_with_the_newest() {
 /// Sends a part of a snapshot to the learner, in the leader's name.
 fn send(pair: &mut Pair, term: u64, part: SnapshotPart) {
     let (from, to) = (pair.leader.id(), pair.learner.id());
-    let message = InstallSnapshot { from, to, term, part };
+    let message = InstallSnapshot {
+        from,
+        to,
+        term: Term(term),
+        part,
+    };
     pair.learner.handle(Input::InstallSnapshot(message));
 }
 
@@ -132,8 +138,8 @@ fn follower_refuses_invalid_offers() {
     let term = raft(&pair.learner).term();
     let contents = Contents {
         place: OperationPosition {
-            index: 50,
-            term: 1,
+            index: OperationIndex(50),
+            term: Term(1),
             running_hash: 0,
         },
         state_bytes: 4,
@@ -141,24 +147,39 @@ fn follower_refuses_invalid_offers() {
     };
     let offer = |index, metadata| Manifest {
         index,
-        term: 1,
+        term: Term(1),
         metadata,
         whole: Whole { bytes: 9, crc: 1 },
     };
     let (valid, invalid) = (contents.encode(), b"of another version".as_slice().into());
     for (name, term, manifest, is_refused) in [
-        ("earlier term", term - 1, offer(100, valid.clone()), true),
-        ("impossible term", u64::MAX, offer(100, valid.clone()), true),
-        ("invalid metadata", term, offer(100, invalid), true),
-        ("impossible index", term, offer(u64::MAX, valid.clone()), true),
+        (
+            "earlier term",
+            term - 1,
+            offer(LogIndex(100), valid.clone()),
+            true,
+        ),
+        (
+            "impossible term",
+            Term::MAX,
+            offer(LogIndex(100), valid.clone()),
+            true,
+        ),
+        ("invalid metadata", term, offer(LogIndex(100), invalid), true),
+        (
+            "impossible index",
+            term,
+            offer(LogIndex::MAX, valid.clone()),
+            true,
+        ),
         (
             "entries that are in the log",
             term,
-            offer(1, valid.clone()),
+            offer(LogIndex(1), valid.clone()),
             false,
         ),
     ] {
-        send(&mut pair, term, SnapshotPart::Offer(manifest));
+        send(&mut pair, term.0, SnapshotPart::Offer(manifest));
         let outputs = pair.learner.node.outputs(pair.learner.now);
         let answers: Vec<&SnapshotAnswer> = outputs
             .iter()
@@ -177,11 +198,14 @@ fn follower_refuses_invalid_offers() {
         assert_eq!(pair.learner.node.store.snapshots.incoming(), None, "{name}");
     }
     let without_offer = SnapshotPart::Data {
-        id: SnapshotId { index: 100, crc: 1 },
+        id: SnapshotId {
+            index: LogIndex(100),
+            crc: 1,
+        },
         offset: 0,
         data: vec![0; 9].into(),
     };
-    send(&mut pair, term, without_offer);
+    send(&mut pair, term.0, without_offer);
     assert_eq!(pair.learner.node.store.snapshots.incoming(), None);
 }
 
@@ -251,7 +275,7 @@ fn node_stops_if_a_snapshot_contradicts_its_log() {
         offset += chunk.len() as u64;
     }
     for part in parts {
-        send(&mut pair, term, part);
+        send(&mut pair, term.0, part);
         pair.learner.run(Duration::ZERO);
     }
     let why = pair.learner.stopped.expect("the node stops");
@@ -272,7 +296,7 @@ fn follower_takes_its_own_snapshot_if_the_sender_disappears() {
     learner.run(Duration::from_mins(1));
     learner.connect_replicator(false);
     let last = raft(learner).log().replicated_state().operation_index;
-    learner.replicator_message(FromReplicator::Progress(executed_through(last, None)));
+    learner.replicator_message(FromReplicator::Progress(executed_through(last.0, None)));
     learner.run(Duration::from_millis(100));
     let is_order = |message: &ToReplicator| matches!(message, ToReplicator::TakeSnapshot { .. });
     assert!(learner.to_replicator.iter().any(is_order));

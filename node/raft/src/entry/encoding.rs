@@ -6,7 +6,7 @@ use bytes::{Buf, BufMut, Bytes};
 
 use super::{DecodeError, Entry, HardState, OPERATION_BYTES_MAX, Operation, Payload, SessionStamp};
 use crate::feature::FeatureLevel;
-use crate::ids::{ClusterId, MemberId};
+use crate::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use crate::membership::{Configuration, Member, OldVoter};
 
 const KIND_NOOP: u8 = 1;
@@ -23,9 +23,9 @@ impl Entry {
     /// Appends the encoding: little-endian, `log_index u64, term u64, operation_index u64, running_hash u64, kind u8`,
     /// and the fields of the kind.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u64_le(self.log_index);
-        out.put_u64_le(self.term);
-        out.put_u64_le(self.operation_index);
+        out.put_u64_le(self.log_index.0);
+        out.put_u64_le(self.term.0);
+        out.put_u64_le(self.operation_index.0);
         out.put_u64_le(self.running_hash);
         match &self.payload {
             Payload::Noop => out.put_u8(KIND_NOOP),
@@ -45,7 +45,7 @@ impl Entry {
             Payload::SessionOpened => out.put_u8(KIND_SESSION_OPENED),
             Payload::ExecutionProgress { executed_through } => {
                 out.put_u8(KIND_EXECUTION_PROGRESS);
-                out.put_u64_le(*executed_through);
+                out.put_u64_le(executed_through.0);
             }
             Payload::Recovered {
                 parent,
@@ -65,9 +65,9 @@ impl Entry {
     /// Decodes the output of [`Entry::encode`]; the operation's data shares the buffer.
     pub fn decode(mut from: Bytes) -> Result<Self, DecodeError> {
         let from = &mut from;
-        let log_index = get_u64(from)?;
-        let term = get_u64(from)?;
-        let operation_index = get_u64(from)?;
+        let log_index = LogIndex(get_u64(from)?);
+        let term = Term(get_u64(from)?);
+        let operation_index = OperationIndex(get_u64(from)?);
         let running_hash = get_u64(from)?;
         let payload = match get_u8(from)? {
             KIND_NOOP => Payload::Noop,
@@ -76,7 +76,7 @@ impl Entry {
             KIND_JOINT_CONFIGURATION => Payload::Configuration(decode_joint_configuration(from)?),
             KIND_SESSION_OPENED => Payload::SessionOpened,
             KIND_EXECUTION_PROGRESS => Payload::ExecutionProgress {
-                executed_through: get_u64(from)?,
+                executed_through: OperationIndex(get_u64(from)?),
             },
             KIND_RECOVERED => Payload::Recovered {
                 parent: ClusterId::new(get_u64(from)?).ok_or(DecodeError::Field("parent"))?,
@@ -103,9 +103,9 @@ impl Entry {
 impl HardState {
     /// Appends the encoding: `term u64, voted_for u64 (0: none), commit u64, leader_timeout_min u64 (microseconds)`.
     pub fn encode(&self, out: &mut Vec<u8>) {
-        out.put_u64_le(self.term);
+        out.put_u64_le(self.term.0);
         out.put_u64_le(self.voted_for.map_or(0, MemberId::get));
-        out.put_u64_le(self.commit);
+        out.put_u64_le(self.commit.0);
         out.put_u64_le(u64::try_from(self.leader_timeout_min.as_micros()).unwrap_or(u64::MAX));
     }
 
@@ -113,9 +113,9 @@ impl HardState {
     pub fn decode(mut from: Bytes) -> Result<Self, DecodeError> {
         let from = &mut from;
         let state = Self {
-            term: get_u64(from)?,
+            term: Term(get_u64(from)?),
             voted_for: MemberId::new(get_u64(from)?),
-            commit: get_u64(from)?,
+            commit: LogIndex(get_u64(from)?),
             leader_timeout_min: Duration::from_micros(get_u64(from)?),
         };
         if from.has_remaining() {
@@ -156,7 +156,7 @@ fn decode_operation(from: &mut Bytes) -> Result<Operation, DecodeError> {
 }
 
 pub(crate) fn encode_configuration(configuration: &Configuration, out: &mut Vec<u8>) {
-    out.put_u64_le(configuration.version);
+    out.put_u64_le(configuration.version.0);
     let count = u16::try_from(configuration.members().len()).expect("a configuration has few members");
     out.put_u16_le(count);
     for member in configuration.members() {
@@ -169,7 +169,7 @@ pub(crate) fn encode_configuration(configuration: &Configuration, out: &mut Vec<
 }
 
 pub(crate) fn decode_configuration(from: &mut Bytes) -> Result<Configuration, DecodeError> {
-    let version = get_u64(from)?;
+    let version = LogIndex(get_u64(from)?);
     let count = get_u16(from)?;
     let mut members = Vec::new();
     for _ in 0..count {
@@ -281,21 +281,23 @@ mod tests {
                 data: Bytes::from_static(b"x"),
                 session: Some(stamp),
             }),
-            Payload::Configuration(Configuration::new(4, vec![member.clone()])),
+            Payload::Configuration(Configuration::new(LogIndex(4), vec![member.clone()])),
             Payload::Recovered {
                 parent: ClusterId::new(6).unwrap(),
-                configuration: Configuration::new(5, vec![member.clone()]),
+                configuration: Configuration::new(LogIndex(5), vec![member.clone()]),
             },
-            Payload::Configuration(joint(4, member)),
+            Payload::Configuration(joint(LogIndex(4), member)),
             Payload::SessionOpened,
-            Payload::ExecutionProgress { executed_through: 9 },
+            Payload::ExecutionProgress {
+                executed_through: OperationIndex(9),
+            },
             Payload::FeatureLevel(FeatureLevel::REHEARSED),
         ]
         .into_iter()
         .map(|payload| Entry {
-            log_index: 5,
-            term: 2,
-            operation_index: 3,
+            log_index: LogIndex(5),
+            term: Term(2),
+            operation_index: OperationIndex(3),
             running_hash: 77,
             payload,
         })
@@ -335,9 +337,9 @@ mod tests {
     #[test]
     fn hard_state_decodes_to_itself() {
         let state = HardState {
-            term: 9,
+            term: Term(9),
             voted_for: MemberId::new(3),
-            commit: 8,
+            commit: LogIndex(8),
             leader_timeout_min: Duration::from_millis(1500),
         };
         let mut bytes = Vec::new();

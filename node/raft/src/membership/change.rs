@@ -206,7 +206,7 @@ mod tests {
 
     /// Voters 1, 2, 3 and learner 4.
     fn start() -> Configuration {
-        Configuration::new(5, (1..=4).map(|n| member(n, n < 4)).collect())
+        Configuration::new(LogIndex(5), (1..=4).map(|n| member(n, n < 4)).collect())
     }
 
     fn text(of: &Configuration) -> String {
@@ -295,14 +295,14 @@ mod tests {
     #[test]
     fn only_listed_members_move_to_other_addresses() {
         let moved = start().with_addresses(id(4), "new:1", "new:2").unwrap();
-        assert_eq!((text(&moved), moved.version), (text(&start()), 5));
+        assert_eq!((text(&moved), moved.version), (text(&start()), LogIndex(5)));
         let addresses = |of: &Configuration, n| {
             let member = of.member(id(n)).unwrap();
             (member.peer_address.clone(), member.client_address.clone())
         };
         assert_eq!(addresses(&moved, 4), ("new:1".to_owned(), "new:2".to_owned()));
         assert_eq!(addresses(&moved, 3), addresses(&start(), 3));
-        assert!(!start().next_toward(&moved, 6).is_joint());
+        assert!(!start().next_toward(&moved, LogIndex(6)).is_joint());
         for (n, peer, client) in [(4, "new:1", "new:2"), (9, "new:1", "new:1")] {
             assert_eq!(moved.with_addresses(id(n), peer, client), None, "member {n}");
         }
@@ -320,9 +320,13 @@ mod tests {
         ] {
             let name = format!("{change:?}");
             let target = start().with_changes(&[change]).unwrap();
-            let first = start().next_toward(&target, 8);
-            assert_eq!((first.version, first.is_joint()), (8, joint), "{name}");
-            assert_eq!(first.leave_joint(9).members(), target.members(), "{name}");
+            let first = start().next_toward(&target, LogIndex(8));
+            assert_eq!((first.version, first.is_joint()), (LogIndex(8), joint), "{name}");
+            assert_eq!(
+                first.leave_joint(LogIndex(9)).members(),
+                target.members(),
+                "{name}"
+            );
         }
     }
 
@@ -351,9 +355,9 @@ mod tests {
             let mut now = start();
             for (version, changes) in (6..).zip(calls) {
                 let Ok(target) = now.with_changes(&changes) else { continue };
-                let first = now.next_toward(&target, version);
+                let first = now.next_toward(&target, LogIndex(version));
                 prop_assert!(quorums_overlap(&now, &first), "{now:?} and {first:?}");
-                let last = first.leave_joint(version);
+                let last = first.leave_joint(LogIndex(version));
                 prop_assert!(quorums_overlap(&first, &last), "{first:?} and {last:?}");
                 prop_assert_eq!(last.members(), target.members());
                 now = last;

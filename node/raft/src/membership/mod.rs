@@ -137,7 +137,7 @@ impl Configuration {
     }
 
     /// The highest value that a quorum has reached, such as the commit index from match indexes; 0 without voters.
-    pub fn quorum_value(&self, mut value: impl FnMut(&Member) -> u64) -> u64 {
+    pub fn quorum_value<T: Ord + Copy + Default>(&self, mut value: impl FnMut(&Member) -> T) -> T {
         let new = majority_value(self.members.iter().filter(|member| member.voter).map(&mut value));
         if !self.is_joint() {
             return new;
@@ -157,10 +157,10 @@ impl Configuration {
 }
 
 /// The highest value that a majority of `values` has reached; 0 if there are none.
-fn majority_value(values: impl Iterator<Item = u64>) -> u64 {
-    let mut values: Vec<u64> = values.collect();
+fn majority_value<T: Ord + Copy + Default>(values: impl Iterator<Item = T>) -> T {
+    let mut values: Vec<T> = values.collect();
     values.sort_unstable_by_key(|&value| Reverse(value));
-    values.get(values.len() / 2).copied().unwrap_or(0)
+    values.get(values.len() / 2).copied().unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -179,7 +179,7 @@ mod tests {
             .rev()
             .map(|id| member(id, id <= voters))
             .collect();
-        Configuration::new(0, members)
+        Configuration::new(LogIndex(0), members)
     }
 
     fn id(n: u64) -> MemberId {
@@ -197,7 +197,7 @@ mod tests {
             id: id(n),
             leaves: n == 1,
         });
-        Configuration::joint(7, members.collect(), old.collect()).unwrap()
+        Configuration::joint(LogIndex(7), members.collect(), old.collect()).unwrap()
     }
 
     #[test]
@@ -242,12 +242,15 @@ mod tests {
 
     #[test]
     fn leaving_a_joint_configuration_completes_the_change() {
-        let last = joint().leave_joint(9);
+        let last = joint().leave_joint(LogIndex(9));
         assert!(!last.is_joint());
-        assert_eq!(last.version, 9);
+        assert_eq!(last.version, LogIndex(9));
         let members: Vec<(u64, bool)> = last.members().iter().map(|m| (m.id.get(), m.voter)).collect();
         assert_eq!(members, [(2, false), (3, true), (4, true), (5, true)]);
-        assert_eq!(cluster(3, 1).leave_joint(9).members(), cluster(3, 1).members());
+        assert_eq!(
+            cluster(3, 1).leave_joint(LogIndex(9)).members(),
+            cluster(3, 1).members()
+        );
     }
 
     #[test]
@@ -261,7 +264,7 @@ mod tests {
             ("an old voter that is not a member", vec![old(5, true)], false),
             ("a leaving voter that still votes", vec![old(1, true)], false),
         ] {
-            let joint = Configuration::joint(1, members(), old_voters);
+            let joint = Configuration::joint(LogIndex(1), members(), old_voters);
             assert_eq!(joint.is_some(), good, "{name}");
         }
     }
@@ -275,7 +278,7 @@ mod tests {
         };
         let mut members = cluster(3, 0).members().to_vec();
         members.push(twice(false, 9));
-        let before = Configuration::new(1, members);
+        let before = Configuration::new(LogIndex(1), members);
         assert_eq!(before.node(3).unwrap().id, id(3), "9 is a learner");
         let members = before.members().iter().map(|member| Member {
             voter: member.id != id(3),
@@ -285,7 +288,7 @@ mod tests {
             id: id(n),
             leaves: n == 3,
         });
-        let during = Configuration::joint(2, members.collect(), old.collect()).unwrap();
+        let during = Configuration::joint(LogIndex(2), members.collect(), old.collect()).unwrap();
         assert_eq!(during.node(3).unwrap().id, id(9), "3 leaves");
     }
 }

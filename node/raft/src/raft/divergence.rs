@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use super::Raft;
 use crate::effect::Effect;
 use crate::entry::{Entry, Payload};
-use crate::ids::{LogIndex, MemberId, NodeNumber};
+use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
 use crate::message::{Body, Comparison, LogPosition};
 use crate::replicated_state::running_hash;
 use raftlog_time::Time;
@@ -74,7 +74,7 @@ impl Raft {
             position: check.position,
             running_hash: check.running_hash,
         };
-        self.send_to_voters(0, &Body::Compare(comparison));
+        self.send_to_voters(Term(0), &Body::Compare(comparison));
     }
 
     /// Handles a request to compare running hashes.
@@ -103,7 +103,7 @@ impl Raft {
             position: theirs.position,
             running_hash,
         };
-        self.send(from, 0, Body::Compared(own));
+        self.send(from, Term(0), Body::Compared(own));
         if theirs.running_hash == running_hash {
             self.check_entry_after(own);
         } else {

@@ -292,7 +292,7 @@ mod tests {
             client_address: String::new(),
             voter: true,
         };
-        Configuration::new(0, (1..=count).map(member).collect())
+        Configuration::new(LogIndex(0), (1..=count).map(member).collect())
     }
 
     #[test]
@@ -316,7 +316,7 @@ mod tests {
                 own_vote: 0,
             };
             assert_eq!(
-                votes.is_won(&voters(count), 0),
+                votes.is_won(&voters(count), LogIndex(0)),
                 won,
                 "{count} voters: {answers:?}"
             );
@@ -330,8 +330,8 @@ mod tests {
             elected_by: ElectedBy::Election,
             own_vote: 0,
         };
-        let new = Configuration::new(7, voters(2).members().to_vec());
-        assert!(!votes.is_won(&new, 6), "not known to be committed");
-        assert!(votes.is_won(&new, 7));
+        let new = Configuration::new(LogIndex(7), voters(2).members().to_vec());
+        assert!(!votes.is_won(&new, LogIndex(6)), "not known to be committed");
+        assert!(votes.is_won(&new, LogIndex(7)));
     }
 }

@@ -229,7 +229,7 @@ impl Raft {
         if index <= self.commit {
             return Err(format!("it would change the committed entry {index}"));
         }
-        if term < self.log.term_at(verified).unwrap_or(0) {
+        if term < self.log.term_at(verified).unwrap_or(Term(0)) {
             return Err(format!("entry {index} goes back to term {term}"));
         }
         if held.is_some() {
@@ -274,7 +274,7 @@ impl Raft {
     fn response(&self, round: u64, conflict: Option<Conflict>) -> AppendEntriesResponse {
         let verified = match &self.role {
             Role::Follower(follower_state) => follower_state.verified,
-            _ => 0,
+            _ => LogIndex(0),
         };
         let on_disk = if self.has(Bug::AcknowledgedBeforeSync) {
             verified

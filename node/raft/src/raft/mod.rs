@@ -50,13 +50,14 @@ use transfer::Transfer;
 
 /// Limit on terms in messages. Elections never reach it; a message with a higher term is invalid, and accepting it
 /// would leave no term to campaign in.
-const TERM_MAX: Term = Term::MAX / 2;
+const TERM_MAX: Term = Term(u64::MAX / 2);
 
 /// The Raft state machine of one member.
 #[derive(Debug)]
 pub struct Raft {
     config: Config,
     random: ChaCha8Rng,
+    /// The highest term that this member has seen, so at least the term of every entry in `log`.
     term: Term,
     voted_for: Option<MemberId>,
     /// The largest minimum election timeout that a leader has stated.
@@ -64,7 +65,9 @@ pub struct Raft {
     /// The write that persists `leader_timeout_min`.
     leader_timeout_write: Ticket,
     log: Log,
+    /// Equals the commit index of `log`. It may be ahead of the own disk, because other members can form the quorum.
     commit: LogIndex,
+    /// Never counts an entry as persisted that `log` does not have.
     durability: Durability,
     role: Role,
     /// The leader of this term, once known.
@@ -106,7 +109,7 @@ pub struct Raft {
     truncate_from: Option<LogIndex>,
     entries: Vec<Entry>,
     hard_state_changed: bool,
-    /// The commit index on disk.
+    /// The commit index in the last write: at most `commit`.
     persisted_commit: LogIndex,
     /// Messages that wait for a write, in order.
     deferred_messages: VecDeque<(Ticket, Message)>,
@@ -170,7 +173,7 @@ impl Raft {
             durability,
             role: Role::Follower(FollowerState::new(commit)),
             leader: None,
-            leader_heard_at: (term > 0 && !config.planted.has(Bug::VoteAfterRestart)).then_some(now),
+            leader_heard_at: (term > Term(0) && !config.planted.has(Bug::VoteAfterRestart)).then_some(now),
             election_deadline: now,
             is_timeout_halved: false,
             full: Full::default(),
@@ -455,7 +458,44 @@ impl Raft {
     pub fn flush(&mut self, now: Time) -> Vec<Effect> {
         self.broadcast(now);
         self.persist(now);
+        self.assert_invariants();
         std::mem::take(&mut self.effects)
+    }
+
+    /// Runs before any effect leaves, in production too: a member that stops does less harm than one that sends or stores a wrong state.
+    /// No message and no file can break these; handlers refuse input that would.
+    fn assert_invariants(&self) {
+        let last = self.log.last();
+        self.log.assert_invariants();
+        assert!(
+            last.term <= self.term,
+            "the log has no entry after term {}",
+            self.term
+        );
+        assert_eq!(
+            self.commit,
+            self.log.committed(),
+            "member and log have the same commit index"
+        );
+        assert!(
+            self.persisted_commit <= self.commit,
+            "the commit index never goes back"
+        );
+        assert!(
+            self.persisted_index() <= last.index,
+            "persisted entries are in the log"
+        );
+        if let Some(leader_state) = self.leader_state() {
+            assert_eq!(self.leader, Some(self.id()), "a term has one leader");
+            let waiting = leader_state.pending_proposals.back();
+            assert!(
+                waiting.is_none_or(|&(index, _)| index <= last.index),
+                "proposals wait for entries of the log"
+            );
+            for progress in leader_state.peers.values() {
+                progress.assert_invariants(&self.log);
+            }
+        }
     }
 
     fn persist(&mut self, now: Time) {

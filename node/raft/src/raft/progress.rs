@@ -22,6 +22,9 @@ const WINDOW_BYTES_MIN: usize = 64 << 10;
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Progress {
     /// Match index: the follower's log equals the leader's up to here, and is on disk.
+    ///
+    /// It goes back only when the connection breaks, because the follower may have lost its disk meanwhile. `match_index < next_index`,
+    /// except while the follower needs a snapshot.
     pub match_index: LogIndex,
     /// Send time of the latest round that it acknowledged.
     pub acknowledged_at: Time,
@@ -33,11 +36,15 @@ pub struct Progress {
     execution_failed_at: Option<Time>,
     /// Whether that was so short ago that its replicator may fail again soon.
     execution_failed_lately: bool,
-    /// Next index: the first entry to send next.
+    /// Next index: the first entry to send next. `base < next_index <= last + 1`, because a message contains the term of the entry before
+    /// it.
+    ///
+    /// While pipelining, it moves past each batch when that is sent. While probing, only a response moves it.
     pub(super) next_index: LogIndex,
     /// Whether the logs are known to match before `next_index`, so that batches can be sent without waiting for responses.
     pub(super) pipelining: bool,
     pub(super) acknowledged_round: u64,
+    /// The commit index in the last message: at most that of the leader.
     pub(super) commit_sent: LogIndex,
     /// Until then, a later commit index gets no message of its own.
     pub(super) next_commit_notice: Time,
@@ -52,10 +59,13 @@ pub struct Progress {
     /// A message that the next flush sends even without entries.
     pub(super) pending_send: PendingSend,
     pub(super) read_answers: Vec<ReadAnswer>,
+    /// Always `None` while pipelining.
     snapshot: SnapshotNeed,
     /// Whether a snapshot that it requested, without lacking entries, was sent since the last heartbeat.
     requested_snapshot_sent: bool,
+    /// Batches that are sent and not on its disk yet: all end after `match_index` and before `next_index`. Empty unless pipelining.
     in_flight: VecDeque<Batch>,
+    /// Their sum.
     in_flight_bytes: usize,
     /// Limit on the bytes in flight besides that of the configuration. A slow link may break before a large batch has
     /// passed, and each time the batch would have to be sent from its beginning.
@@ -105,7 +115,7 @@ impl Progress {
     /// A new follower. The leader assumes that it responded just now and holds the whole log.
     pub(super) fn new(last: LogIndex, now: Time) -> Self {
         Self {
-            match_index: 0,
+            match_index: LogIndex(0),
             acknowledged_at: now,
             supports: None,
             execution_fails: false,
@@ -114,7 +124,7 @@ impl Progress {
             next_index: last + 1,
             pipelining: true,
             acknowledged_round: 0,
-            commit_sent: 0,
+            commit_sent: LogIndex(0),
             next_commit_notice: now,
             is_outside_quorum: false,
             next_entries: now,
@@ -129,6 +139,41 @@ impl Progress {
             window_bytes: usize::MAX,
             has_probed: false,
             catch_up: CatchUp::default(),
+        }
+    }
+
+    /// Checks what the comments of the fields state.
+    pub(super) fn assert_invariants(&self, log: &Log) {
+        let (matched, next) = (self.match_index, self.next_index);
+        let (base, last) = (log.base().position.index, log.last().index);
+        assert!(
+            base < next && next <= last + 1,
+            "next index {next} follows an entry from {base} to {last}"
+        );
+        assert!(
+            matched <= last,
+            "match index {matched} is within the log, which ends at {last}"
+        );
+        assert!(
+            matched < next || self.needs_snapshot(),
+            "next index {next} is after match index {matched}"
+        );
+        assert!(
+            self.commit_sent <= log.committed(),
+            "only a reached commit index is sent"
+        );
+        assert!(
+            !(self.pipelining && self.needs_snapshot()),
+            "no entries are sent in place of a snapshot"
+        );
+        if let Some((oldest, newest)) = self.in_flight.front().zip(self.in_flight.back()) {
+            assert!(self.pipelining, "a probe does not count as in flight");
+            assert!(
+                matched < oldest.last && newest.last < next,
+                "batches in flight end between {matched} and {next}"
+            );
+        } else {
+            assert_eq!(self.in_flight_bytes, 0, "bytes in flight belong to a batch");
         }
     }
 
@@ -319,8 +364,8 @@ impl Progress {
     pub(super) fn reset(&mut self, last: LogIndex, in_flight_bytes_max: usize) {
         let window_bytes = self.window_bytes.min(in_flight_bytes_max) / 4;
         self.window_bytes = window_bytes.max(WINDOW_BYTES_MIN);
-        self.match_index = 0;
-        self.commit_sent = 0;
+        self.match_index = LogIndex(0);
+        self.commit_sent = LogIndex(0);
         self.catch_up = CatchUp::default();
         self.probe_from(last + 1);
     }

@@ -118,7 +118,8 @@ impl Raft {
         // A snapshot ends with an operation, so the log cannot be compacted before the first operation. That
         // operation is accepted even if space is short; further sessions are not.
         let replicated_state = self.log.replicated_state();
-        let is_first_needed = self.wants_snapshot.is_some() && replicated_state.operation_index == 0;
+        let is_first_needed =
+            self.wants_snapshot.is_some() && replicated_state.operation_index == OperationIndex(0);
         let has_sessions = replicated_state.sessions.len() >= SESSIONS_BEFORE_OPERATIONS;
         if is_first_needed && has_sessions && matches!(proposed, Proposed::OpenSession) {
             return Err(Refusal::LogFull);

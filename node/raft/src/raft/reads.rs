@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use super::{Raft, Role};
 use crate::effect::{Effect, RequestId};
-use crate::ids::{MemberId, OperationIndex};
+use crate::ids::{LogIndex, MemberId, OperationIndex};
 use crate::message::{AppendEntriesResponse, Body, ReadAnswer};
 use crate::planted::Bug;
 use raftlog_time::Time;
@@ -74,8 +74,8 @@ impl Raft {
                 self.reads.insert(id, now);
                 let response = AppendEntriesResponse {
                     round: 0,
-                    match_index: 0,
-                    received: 0,
+                    match_index: LogIndex(0),
+                    received: LogIndex(0),
                     conflict: None,
                     read_requests: vec![id],
                     full: self.full,

@@ -9,7 +9,7 @@ use crate::entry::encoding::{
     get_u8, get_u64,
 };
 use crate::feature::FeatureLevel;
-use crate::ids::{ClusterId, LogIndex};
+use crate::ids::{ClusterId, LogIndex, OperationIndex};
 use crate::session::Sessions;
 
 /// Progress of an encoding in pieces. The replicated state must not change meanwhile.
@@ -53,9 +53,9 @@ impl ReplicatedState {
 
     fn encode_beginning(&self, out: &mut Vec<u8>) {
         out.put_u8(self.feature_level.get());
-        out.put_u64_le(self.operation_index);
+        out.put_u64_le(self.operation_index.0);
         out.put_u64_le(self.running_hash);
-        out.put_u64_le(self.executed_through);
+        out.put_u64_le(self.executed_through.0);
         let joint = self.configuration.is_joint();
         out.put_u8(u8::from(joint));
         encode_configuration(&self.configuration, out);
@@ -66,7 +66,7 @@ impl ReplicatedState {
             None => out.put_u64_le(0),
             Some(parent) => {
                 out.put_u64_le(parent.cluster.get());
-                out.put_u64_le(parent.operation_index);
+                out.put_u64_le(parent.operation_index.0);
                 out.put_u64_le(parent.running_hash);
             }
         }
@@ -89,10 +89,10 @@ impl ReplicatedState {
         if feature_level > FeatureLevel::REHEARSED {
             return Err(DecodeError::FeatureLevel(feature_level));
         }
-        let operation_index = get_u64(from)?;
+        let operation_index = OperationIndex(get_u64(from)?);
         let running_hash = get_u64(from)?;
-        let executed_through = get_u64(from)?;
-        if operation_index > at {
+        let executed_through = OperationIndex(get_u64(from)?);
+        if operation_index > OperationIndex(at.0) {
             return Err(DecodeError::Field("operation index"));
         }
         if executed_through > operation_index {
@@ -110,7 +110,7 @@ impl ReplicatedState {
             None => None,
             Some(cluster) => Some(Parent {
                 cluster,
-                operation_index: get_u64(from)?,
+                operation_index: OperationIndex(get_u64(from)?),
                 running_hash: get_u64(from)?,
             }),
         };

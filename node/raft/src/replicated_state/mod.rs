@@ -24,7 +24,7 @@ const COPIED_BYTES_MAX: usize = 512;
 /// The running hash after one more operation: XXH3-64 over `index u64, term u64` (little-endian) and the data, seeded
 /// with the previous hash; 0 before the first operation.
 pub fn running_hash(previous: u64, index: OperationIndex, term: Term, data: &[u8]) -> u64 {
-    let prefix = [index.to_le_bytes(), term.to_le_bytes()];
+    let prefix = [index.0.to_le_bytes(), term.0.to_le_bytes()];
     let prefix = prefix.as_flattened();
     if let Some(input) = [0; COPIED_BYTES_MAX].get_mut(..prefix.len() + data.len()) {
         let (start, rest) = input.split_at_mut(prefix.len());

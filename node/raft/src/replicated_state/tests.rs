@@ -21,7 +21,9 @@ fn payload() -> impl Strategy<Value = Payload> {
     prop_oneof![
         Just(Payload::Noop),
         Just(Payload::SessionOpened),
-        (0..100u64).prop_map(|executed_through| Payload::ExecutionProgress { executed_through }),
+        (0..100u64).prop_map(|executed_through| Payload::ExecutionProgress {
+            executed_through: OperationIndex(executed_through)
+        }),
         (1..9u64).prop_map(|parent| Payload::Recovered {
             parent: ClusterId::new(parent).unwrap(),
             configuration: configuration(),
@@ -54,10 +56,10 @@ fn state_after(payloads: Vec<Payload>) -> (ReplicatedState, LogIndex) {
         sessions: Sessions::with_limit(2),
         ..ReplicatedState::new(configuration())
     };
-    let mut at = 0;
+    let mut at = LogIndex(0);
     for payload in payloads {
         at += 1;
-        let entry = replicated_state.next_entry(at, 1, at_position(payload, &replicated_state, at));
+        let entry = replicated_state.next_entry(at, Term(1), at_position(payload, &replicated_state, at));
         replicated_state.apply(&entry);
     }
     (replicated_state, at)
@@ -78,7 +80,8 @@ fn encoding_in_pieces_equals_the_whole() {
     };
     let mut replicated_state = ReplicatedState::new(configuration());
     for at in 1..=20 {
-        let entry = replicated_state.next_entry(at, 1, operation(usize::try_from(at).unwrap()));
+        let entry =
+            replicated_state.next_entry(LogIndex(at), Term(1), operation(usize::try_from(at).unwrap()));
         replicated_state.apply(&entry);
     }
     let whole = encoded(&replicated_state);
@@ -92,7 +95,7 @@ fn encoding_in_pieces_equals_the_whole() {
         assert!(bytes > 1 || count >= 20, "{count} pieces");
     }
     for length in [1, 7, 100, whole.len()] {
-        let mut decoder = Decoder::new(20);
+        let mut decoder = Decoder::new(LogIndex(20));
         for piece in whole.chunks(length) {
             decoder.push(Bytes::copy_from_slice(piece));
         }
@@ -112,7 +115,7 @@ fn configuration() -> Configuration {
         client_address: "node1:5001".into(),
         voter: true,
     };
-    Configuration::new(0, vec![member])
+    Configuration::new(LogIndex(0), vec![member])
 }
 
 fn encoded(replicated_state: &ReplicatedState) -> Vec<u8> {
@@ -132,7 +135,7 @@ proptest! {
         prop_assert_eq!(&restored, &replicated_state);
         for payload in more {
             at += 1;
-            let entry = replicated_state.next_entry(at, 2, at_position(payload, &replicated_state, at));
+            let entry = replicated_state.next_entry(at, Term(2), at_position(payload, &replicated_state, at));
             prop_assert_eq!(restored.check(&entry), Ok(()));
             replicated_state.apply(&entry);
             restored.apply(&entry);
@@ -171,7 +174,7 @@ proptest! {
         let mut states = vec![replicated_state.clone()];
         let mut undos = Vec::new();
         for (at, payload) in (1..).zip(payloads) {
-            let entry = replicated_state.next_entry(at, 1, at_position(payload, &replicated_state, at));
+            let entry = replicated_state.next_entry(LogIndex(at), Term(1), at_position(payload, &replicated_state, LogIndex(at)));
             prop_assert_eq!(replicated_state.check(&entry), Ok(()));
             undos.push(replicated_state.apply(&entry));
             states.push(replicated_state.clone());
@@ -196,9 +199,10 @@ fn joint_configuration_decodes_to_itself() {
         leaves: true,
     };
     let members = [configuration().members(), &[old]].concat();
-    let replicated_state = ReplicatedState::new(Configuration::joint(3, members, vec![leaving]).unwrap());
+    let replicated_state =
+        ReplicatedState::new(Configuration::joint(LogIndex(3), members, vec![leaving]).unwrap());
     assert_eq!(
-        ReplicatedState::decode(encoded(&replicated_state).into(), 3),
+        ReplicatedState::decode(encoded(&replicated_state).into(), LogIndex(3)),
         Ok(replicated_state)
     );
 }
@@ -240,7 +244,7 @@ fn state_that_follows_another_shares_its_sessions() {
     };
     let (mut leading, mut entries) = (ReplicatedState::default(), Vec::new());
     for (at, client) in (1..).zip([0, 1, 0, 2, 1, 2]) {
-        let entry = leading.next_entry(at, 1, operation(client, at));
+        let entry = leading.next_entry(LogIndex(at), Term(1), operation(client, at));
         leading.apply(&entry);
         entries.push(entry);
     }
@@ -257,7 +261,7 @@ fn state_that_follows_another_shares_its_sessions() {
         assert_eq!(following.sessions.bytes(), expected.sessions.bytes());
     }
     assert!(following.sessions.shares_answers(&leading.sessions));
-    let entry = leading.next_entry(7, 1, operation(0, 9));
+    let entry = leading.next_entry(LogIndex(7), Term(1), operation(0, 9));
     let before = following.clone();
     leading.apply(&entry);
     assert_eq!(following, before, "a change affects one of the two");
@@ -293,7 +297,7 @@ fn decoder_rejects_inconsistent_fields() {
         assert_eq!(with(place, value), why, "at {place}");
     }
     assert!(
-        ReplicatedState::decode(bytes.into(), 0).is_err(),
+        ReplicatedState::decode(bytes.into(), LogIndex(0)).is_err(),
         "the state is of a longer log"
     );
 }
@@ -312,17 +316,18 @@ fn recovered_cluster_keeps_operations_and_drops_sessions() {
         parent,
         configuration: configuration(),
     };
-    let entry = replicated_state.next_entry(at + 1, 2, at_position(recovered, &replicated_state, at + 1));
+    let entry =
+        replicated_state.next_entry(at + 1, Term(2), at_position(recovered, &replicated_state, at + 1));
     assert_eq!(replicated_state.check(&entry), Ok(()));
     let undo = replicated_state.apply(&entry);
     assert_eq!(
         (replicated_state.operation_index, replicated_state.running_hash),
-        (2, before.running_hash)
+        (OperationIndex(2), before.running_hash)
     );
     assert!(replicated_state.sessions.is_empty() && replicated_state.configuration.version == at + 1);
     let common = Parent {
         cluster: parent,
-        operation_index: 2,
+        operation_index: OperationIndex(2),
         running_hash: before.running_hash,
     };
     assert_eq!(replicated_state.parent, Some(common));
@@ -352,11 +357,21 @@ fn operation_indexes_have_no_gaps() {
         operation(),
         operation(),
     ]) {
-        let entry = replicated_state.next_entry(at, at, payload);
+        let entry = replicated_state.next_entry(LogIndex(at), Term(at), payload);
         replicated_state.apply(&entry);
         indexes.push(entry.operation_index);
     }
-    assert_eq!(indexes, [0, 1, 1, 1, 2, 3]);
+    assert_eq!(
+        indexes,
+        [
+            OperationIndex(0),
+            OperationIndex(1),
+            OperationIndex(1),
+            OperationIndex(1),
+            OperationIndex(2),
+            OperationIndex(3)
+        ]
+    );
 }
 
 #[test]
@@ -373,15 +388,19 @@ fn execution_progress_mark_goes_back_only_on_truncation() {
     for (at, (payload, marked)) in (1..).zip([
         (operation(), 0),
         (operation(), 0),
-        (mark(1), 1),
-        (mark(2), 2),
-        (mark(1), 2),
+        (mark(OperationIndex(1)), 1),
+        (mark(OperationIndex(2)), 2),
+        (mark(OperationIndex(1)), 2),
         (operation(), 2),
     ]) {
-        let entry = replicated_state.next_entry(at, 1, payload);
+        let entry = replicated_state.next_entry(LogIndex(at), Term(1), payload);
         assert_eq!(replicated_state.check(&entry), Ok(()));
         undos.push((replicated_state.executed_through, replicated_state.apply(&entry)));
-        assert_eq!(replicated_state.executed_through, marked, "entry {at}");
+        assert_eq!(
+            replicated_state.executed_through,
+            OperationIndex(marked),
+            "entry {at}"
+        );
     }
     while let Some((before, undo)) = undos.pop() {
         assert_eq!(undo.executed_through(), before);
@@ -394,22 +413,22 @@ fn execution_progress_mark_goes_back_only_on_truncation() {
 fn check_names_the_mismatch() {
     let replicated_state = ReplicatedState::default();
     let entry = replicated_state.next_entry(
-        1,
-        1,
+        LogIndex(1),
+        Term(1),
         Payload::Operation(Operation {
             data: "x".into(),
             session: None,
         }),
     );
     let gap = Entry {
-        operation_index: 2,
+        operation_index: OperationIndex(2),
         ..entry.clone()
     };
     assert!(matches!(
         replicated_state.check(&gap),
         Err(Mismatch::OperationIndex {
-            found: 2,
-            expected: 1,
+            found: OperationIndex(2),
+            expected: OperationIndex(1),
             ..
         })
     ));
@@ -421,12 +440,18 @@ fn check_names_the_mismatch() {
         replicated_state.check(&other),
         Err(Mismatch::RunningHash { .. })
     ));
-    let ahead = replicated_state.next_entry(1, 1, Payload::ExecutionProgress { executed_through: 1 });
+    let ahead = replicated_state.next_entry(
+        LogIndex(1),
+        Term(1),
+        Payload::ExecutionProgress {
+            executed_through: OperationIndex(1),
+        },
+    );
     assert!(matches!(
         replicated_state.check(&ahead),
         Err(Mismatch::ExecutionProgress {
-            found: 1,
-            last: 0,
+            found: OperationIndex(1),
+            last: OperationIndex(0),
             ..
         })
     ));
@@ -441,7 +466,7 @@ fn running_hash_of_any_length_equals_the_incremental_hash() {
             for part in [&7u64.to_le_bytes(), &3u64.to_le_bytes(), &data[..length]] {
                 expected.update(part);
             }
-            let hash = running_hash(previous, 7, 3, &data[..length]);
+            let hash = running_hash(previous, OperationIndex(7), Term(3), &data[..length]);
             assert_eq!(hash, expected.digest(), "{length} bytes after {previous}");
         }
     }

@@ -253,8 +253,8 @@ impl Run {
     }
 
     fn continues_with(&self, sequence: u64, index: OperationIndex) -> bool {
-        let next = |first: u64| first.checked_add(self.count);
-        next(self.sequence) == Some(sequence) && next(self.index) == Some(index)
+        self.sequence.checked_add(self.count) == Some(sequence)
+            && self.index.checked_add(self.count) == Some(index)
     }
 
     /// Moves the sequences below `sequence` to `taken`. Returns whether any are left.
@@ -283,10 +283,10 @@ impl Block {
     fn new(runs: &[Run]) -> Option<Self> {
         let first = runs.first()?.sequence;
         let mut out = Vec::with_capacity(runs.len() * 2 + 8);
-        let (mut sequence, mut index) = (first.wrapping_sub(1), 0);
+        let (mut sequence, mut index) = (first.wrapping_sub(1), OperationIndex(0));
         for run in runs {
             let skipped = run.sequence.wrapping_sub(sequence).wrapping_sub(1);
-            let step = zigzag(run.index.wrapping_sub(index));
+            let step = zigzag(run.index.0.wrapping_sub(index.0));
             if (skipped, run.count) == (0, 1) && step != 0 {
                 put_number(step, &mut out);
             } else {
@@ -302,7 +302,7 @@ impl Block {
 
     fn runs(&self) -> impl Iterator<Item = Run> {
         let mut from = &*self.runs;
-        let (mut sequence, mut index) = (self.first.wrapping_sub(1), 0_u64);
+        let (mut sequence, mut index) = (self.first.wrapping_sub(1), OperationIndex(0));
         iter::from_fn(move || {
             let (skipped, step, count) = match get_number(&mut from)? {
                 0 => (
@@ -314,7 +314,7 @@ impl Block {
             };
             let run = Run {
                 sequence: sequence.wrapping_add(1).wrapping_add(skipped),
-                index: index.wrapping_add(unzigzag(step)),
+                index: OperationIndex(index.0.wrapping_add(unzigzag(step))),
                 count,
             };
             (sequence, index) = run.last();
@@ -382,9 +382,9 @@ mod tests {
         let sequence = || prop_oneof![8 => 0..300u64, 1 => u64::MAX - 3..=u64::MAX];
         let index = prop_oneof![8 => 1..400u64, 1 => u64::MAX - 3..=u64::MAX];
         prop_oneof![
-            6 => (sequence(), index).prop_map(|(sequence, index)| Change::Insert(sequence, index)),
+            6 => (sequence(), index).prop_map(|(sequence, index)| Change::Insert(sequence, OperationIndex(index))),
             // These form runs.
-            6 => sequence().prop_map(|sequence| Change::Insert(sequence, sequence.max(1))),
+            6 => sequence().prop_map(|sequence| Change::Insert(sequence, OperationIndex(sequence.max(1)))),
             2 => sequence().prop_map(Change::Remove),
             1 => prop_oneof![30 => 0..20u64, 1 => sequence()].prop_map(Change::TakeBelow),
         ]
@@ -429,7 +429,7 @@ mod tests {
         for (others, bytes_max) in [(0, 60), (7, 1_024 + 900), (5_000, 2_048 + 900)] {
             let mut answers = Answers::default();
             for sequence in 1..=1_024 {
-                answers.insert(sequence, sequence * (others + 1));
+                answers.insert(sequence, OperationIndex(sequence * (others + 1)));
             }
             assert!(
                 answers.bytes() <= bytes_max,
@@ -441,7 +441,9 @@ mod tests {
 
     #[test]
     fn low_sequences_can_be_dropped() {
-        let mut answers: Answers = (1..=1_000).map(|sequence| (sequence, sequence * 2)).collect();
+        let mut answers: Answers = (1..=1_000)
+            .map(|sequence| (sequence, OperationIndex(sequence * 2)))
+            .collect();
         answers.drop_below(200);
         assert!(
             (100..=200).contains(&answers.first().unwrap()),
@@ -451,7 +453,7 @@ mod tests {
         let lowest = answers.drop_half().unwrap();
         assert!((500..=700).contains(&lowest), "{lowest}");
         assert_eq!(answers.get(lowest - 1), None);
-        assert_eq!(answers.get(lowest), Some(lowest * 2));
+        assert_eq!(answers.get(lowest), Some(OperationIndex(lowest * 2)));
         assert_eq!(answers.iter().count(), answers.len());
         while answers.drop_half().is_some() {}
         assert_eq!((answers.len(), answers.bytes()), (0, 0));

@@ -28,12 +28,12 @@ impl Sessions {
         for (&used, id) in self.by_use.range(after + 1..) {
             let session = self.by_id.get(id).expect("every used session exists");
             put_text(id, out);
-            out.put_u64_le(session.last_use);
+            out.put_u64_le(session.last_use.0);
             out.put_u64_le(session.remembers_from);
             out.put_u16_le(u16::try_from(session.answers.len()).expect("answers are bounded"));
             for (sequence, index) in session.answers.iter() {
                 out.put_u64_le(sequence);
-                out.put_u64_le(index);
+                out.put_u64_le(index.0);
             }
             if out.len() >= most {
                 return Some(used);
@@ -65,7 +65,10 @@ impl Sessions {
     ) -> Result<(), DecodeError> {
         let id: Arc<str> = get_text(from)?.into();
         let session = Session::decode(from, operations)?;
-        let used = self.by_use.last_key_value().map_or(0, |(&last, _)| last);
+        let used = self
+            .by_use
+            .last_key_value()
+            .map_or(LogIndex(0), |(&last, _)| last);
         if !(used + 1..=at).contains(&session.last_use) {
             return Err(DecodeError::Field("last use of a session"));
         }
@@ -92,9 +95,9 @@ impl Session {
         }
         let mut lowest = Some(remembers_from);
         let answers = iter::repeat_with(|| {
-            let (sequence, index) = (get_u64(from)?, get_u64(from)?);
+            let (sequence, index) = (get_u64(from)?, OperationIndex(get_u64(from)?));
             let ascends = lowest.is_some_and(|lowest| lowest <= sequence);
-            if !ascends || !(1..=operations).contains(&index) {
+            if !ascends || !(OperationIndex(1)..=operations).contains(&index) {
                 return Err(DecodeError::Field("answer of a session"));
             }
             lowest = sequence.checked_add(1);
@@ -102,7 +105,7 @@ impl Session {
         });
         let answers: Answers = answers.take(count).collect::<Result<_, _>>()?;
         Ok(Self {
-            last_use,
+            last_use: LogIndex(last_use),
             answers: Arc::new(answers),
             remembers_from,
         })

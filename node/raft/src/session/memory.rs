@@ -70,6 +70,7 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
+    use crate::ids::{OperationIndex, Term};
     use rand::{RngExt, SeedableRng};
     use rand_chacha::ChaCha8Rng;
 
@@ -105,7 +106,7 @@ mod tests {
 
     fn append(log: &mut Log, stamp: SessionStamp) -> Entry {
         let at = log.last().index + 1;
-        let entry = log.replicated_state().next_entry(at, 1, operation(stamp));
+        let entry = log.replicated_state().next_entry(at, Term(1), operation(stamp));
         log.push(entry.clone());
         entry
     }
@@ -115,12 +116,12 @@ mod tests {
     fn sessions_take_at_most_the_limit() {
         let mut random = ChaCha8Rng::seed_from_u64(1);
         let mut sessions = Sessions::with_limit(100);
-        let mut at = 0;
+        let mut at = LogIndex(0);
         for client in 0..300 {
             let id = format!("{client:0>CLIENT_ID_BYTES_MAX$}");
             for _ in 0..200 {
                 at += 1;
-                sessions.append(&stamp(&id, random.random()), at, random.random());
+                sessions.append(&stamp(&id, random.random()), at, OperationIndex(random.random()));
                 while sessions.forget_answers(at).is_some() {}
                 assert!(
                     sessions.bytes() <= sessions.bytes_max(),
@@ -149,7 +150,10 @@ mod tests {
         }
         log.commit_to(log.last().index);
         assert!(log.session_answers_forgotten() > 0);
-        assert_eq!(log.verdict(&stamp("streamed", 0)), Verdict::Duplicate(1));
+        assert_eq!(
+            log.verdict(&stamp("streamed", 0)),
+            Verdict::Duplicate(OperationIndex(1))
+        );
     }
 
     #[test]
@@ -167,11 +171,11 @@ mod tests {
         assert_eq!(log.session_answers_forgotten(), 2, "a and c");
         assert_eq!(verdict("a", 0), Verdict::Forgotten);
         assert_eq!(verdict("a", 983 * 2), Verdict::Forgotten);
-        assert_eq!(verdict("a", 984 * 2), Verdict::Duplicate(985));
+        assert_eq!(verdict("a", 984 * 2), Verdict::Duplicate(OperationIndex(985)));
         assert_eq!(verdict("a", 1_000 * 2), Verdict::New);
-        assert_eq!(verdict("b", 0), Verdict::Duplicate(1_001));
+        assert_eq!(verdict("b", 0), Verdict::Duplicate(OperationIndex(1_001)));
         assert_eq!(verdict("c", 0), Verdict::Forgotten);
-        assert_eq!(verdict("d", 0), Verdict::Duplicate(2_011));
+        assert_eq!(verdict("d", 0), Verdict::Duplicate(OperationIndex(2_011)));
     }
 
     /// The first member forgets, the second has a version that does not, and the third restores snapshots of the first.
@@ -214,12 +218,12 @@ mod tests {
                 let last = members[0].last().index;
                 if random.random_ratio(1, 50) {
                     for log in &mut members {
-                        log.commit_to(random.random_range(log.committed()..=last));
+                        log.commit_to(LogIndex(random.random_range(log.committed().0..=last.0)));
                     }
                 }
                 let committed = members.iter().map(Log::committed).max().unwrap();
                 if random.random_ratio(1, 200) && committed < last {
-                    let from = random.random_range(committed + 1..=last);
+                    let from = LogIndex(random.random_range(committed.0 + 1..=last.0));
                     let operations = members[0].operation_index_at(from - 1);
                     for log in &mut members {
                         log.truncate(from);
@@ -243,7 +247,7 @@ mod tests {
     fn restored(log: &Log) -> Log {
         let position = LogPosition {
             index: log.last().index,
-            term: 1,
+            term: Term(1),
         };
         let mut snapshot = Vec::new();
         log.replicated_state().encode(&mut snapshot);

@@ -35,13 +35,13 @@ const OPENED_PREFIX: char = '~';
 
 /// The `client_id` of the session that the entry at that term and log index opens.
 pub fn opened_id(term: Term, log_index: LogIndex) -> String {
-    format!("{OPENED_PREFIX}{term:x}.{log_index:x}")
+    format!("{OPENED_PREFIX}{:x}.{:x}", term.0, log_index.0)
 }
 
 /// The term in which the session was opened; `None` if the client chose the ID itself.
 pub fn opened_in(client_id: &str) -> Option<Term> {
     let (term, _) = client_id.strip_prefix(OPENED_PREFIX)?.split_once('.')?;
-    Term::from_str_radix(term, 16).ok()
+    u64::from_str_radix(term, 16).ok().map(Term)
 }
 
 /// The result of looking up an operation before it is appended.
@@ -61,10 +61,13 @@ pub enum Verdict {
 /// All sessions of a cluster.
 #[derive(Debug, Clone)]
 pub struct Sessions {
+    /// At most `limit` sessions. Every member evicts the same session at the same entry, so all give the same verdicts.
     by_id: BTreeMap<Arc<str>, Session>,
-    /// Sessions by the log index of their last use, which is unique.
+    /// The same sessions by the log index of their last use. An entry uses at most one session, so that index is unique, and it is at
+    /// most the index of the last entry that was applied.
     by_use: BTreeMap<LogIndex, Arc<str>>,
     limit: usize,
+    /// The sum over all sessions, so 0 exactly if there is none.
     bytes: usize,
     bytes_max: usize,
     /// The sessions last used up to here have few answers left, see [`Sessions::forget_answers`].
@@ -120,8 +123,28 @@ impl Sessions {
             limit,
             bytes: 0,
             bytes_max: limit.saturating_mul(memory::BYTES_PER_SESSION),
-            short_through: 0,
+            short_through: LogIndex(0),
         }
+    }
+
+    /// Checks what the comments of the fields state, for the state after the entry `last`.
+    pub(crate) fn assert_invariants(&self, last: LogIndex) {
+        assert_eq!(
+            self.by_id.len(),
+            self.by_use.len(),
+            "each session has a last use of its own"
+        );
+        assert!(self.len() <= self.limit, "sessions beyond the limit are evicted");
+        assert_eq!(
+            self.bytes == 0,
+            self.is_empty(),
+            "the bytes of a session come and go with it"
+        );
+        let latest = self.by_use.last_key_value();
+        assert!(
+            latest.is_none_or(|(&used, _)| used <= last),
+            "no session was used after the last entry, {last}"
+        );
     }
 
     /// Number of sessions.
@@ -356,8 +379,11 @@ mod tests {
     fn duplicate_sequence_returns_the_same_index() {
         let mut sessions = Sessions::default();
         assert_eq!(sessions.verdict(&stamp("a", 7, 0)), Verdict::New);
-        sessions.append(&stamp("a", 7, 0), 10, 3);
-        assert_eq!(sessions.verdict(&stamp("a", 7, 0)), Verdict::Duplicate(3));
+        sessions.append(&stamp("a", 7, 0), LogIndex(10), OperationIndex(3));
+        assert_eq!(
+            sessions.verdict(&stamp("a", 7, 0)),
+            Verdict::Duplicate(OperationIndex(3))
+        );
         assert_eq!(
             sessions.verdict(&stamp("a", 5, 0)),
             Verdict::New,
@@ -370,11 +396,18 @@ mod tests {
     fn acknowledged_responses_are_forgotten() {
         let mut sessions = Sessions::default();
         for sequence in 1..=5 {
-            sessions.append(&stamp("a", sequence, 0), sequence, sequence);
+            sessions.append(
+                &stamp("a", sequence, 0),
+                LogIndex(sequence),
+                OperationIndex(sequence),
+            );
         }
-        sessions.append(&stamp("a", 6, 4), 6, 6);
+        sessions.append(&stamp("a", 6, 4), LogIndex(6), OperationIndex(6));
         assert_eq!(sessions.verdict(&stamp("a", 4, 0)), Verdict::Forgotten);
-        assert_eq!(sessions.verdict(&stamp("a", 5, 0)), Verdict::Duplicate(5));
+        assert_eq!(
+            sessions.verdict(&stamp("a", 5, 0)),
+            Verdict::Duplicate(OperationIndex(5))
+        );
         assert_eq!(
             sessions.verdict(&stamp("a", 8, 8)),
             Verdict::Forgotten,
@@ -388,33 +421,47 @@ mod tests {
         let mut sessions = Sessions::default();
         let most = ANSWERS_PER_SESSION_MAX as u64;
         for sequence in 10..10 + most {
-            sessions.append(&stamp("a", sequence, 0), sequence, sequence);
+            sessions.append(
+                &stamp("a", sequence, 0),
+                LogIndex(sequence),
+                OperationIndex(sequence),
+            );
         }
         assert_eq!(
             sessions.verdict(&stamp("a", 9, 0)),
             Verdict::New,
             "no sequence was dropped yet"
         );
-        sessions.append(&stamp("a", 9, 0), 10 + most, 10 + most);
+        sessions.append(&stamp("a", 9, 0), LogIndex(10 + most), OperationIndex(10 + most));
         assert_eq!(
             sessions.verdict(&stamp("a", 9, 0)),
             Verdict::Forgotten,
             "the table is full of higher sequences"
         );
-        sessions.append(&stamp("a", 10 + most, 0), 11 + most, 11 + most);
+        sessions.append(
+            &stamp("a", 10 + most, 0),
+            LogIndex(11 + most),
+            OperationIndex(11 + most),
+        );
         assert_eq!(sessions.verdict(&stamp("a", 10, 0)), Verdict::Forgotten);
-        assert_eq!(sessions.verdict(&stamp("a", 11, 0)), Verdict::Duplicate(11));
+        assert_eq!(
+            sessions.verdict(&stamp("a", 11, 0)),
+            Verdict::Duplicate(OperationIndex(11))
+        );
     }
 
     #[test]
     fn sequence_zero_is_valid() {
         let mut sessions = Sessions::default();
-        sessions.append(&stamp("a", 0, 0), 1, 1);
-        assert_eq!(sessions.verdict(&stamp("a", 0, 0)), Verdict::Duplicate(1));
-        sessions.append(&stamp("a", 1, 0), 2, 2);
+        sessions.append(&stamp("a", 0, 0), LogIndex(1), OperationIndex(1));
         assert_eq!(
             sessions.verdict(&stamp("a", 0, 0)),
-            Verdict::Duplicate(1),
+            Verdict::Duplicate(OperationIndex(1))
+        );
+        sessions.append(&stamp("a", 1, 0), LogIndex(2), OperationIndex(2));
+        assert_eq!(
+            sessions.verdict(&stamp("a", 0, 0)),
+            Verdict::Duplicate(OperationIndex(1)),
             "0 acknowledges nothing"
         );
     }
@@ -422,18 +469,21 @@ mod tests {
     #[test]
     fn least_recently_used_session_is_evicted() {
         let mut sessions = Sessions::with_limit(2);
-        let opened: Arc<str> = opened_id(3, 1).into();
-        sessions.open(Arc::clone(&opened), 1);
-        sessions.append(&stamp("b", 1, 0), 2, 1);
-        sessions.append(&stamp(&opened, 1, 0), 3, 2);
-        sessions.append(&stamp("c", 1, 0), 4, 3);
+        let opened: Arc<str> = opened_id(Term(3), LogIndex(1)).into();
+        sessions.open(Arc::clone(&opened), LogIndex(1));
+        sessions.append(&stamp("b", 1, 0), LogIndex(2), OperationIndex(1));
+        sessions.append(&stamp(&opened, 1, 0), LogIndex(3), OperationIndex(2));
+        sessions.append(&stamp("c", 1, 0), LogIndex(4), OperationIndex(3));
         assert_eq!(
             sessions.verdict(&stamp("b", 1, 0)),
             Verdict::New,
             "a client-chosen ID is new again after its eviction"
         );
-        assert_eq!(sessions.verdict(&stamp(&opened, 1, 0)), Verdict::Duplicate(2));
-        sessions.append(&stamp("d", 1, 0), 5, 4);
+        assert_eq!(
+            sessions.verdict(&stamp(&opened, 1, 0)),
+            Verdict::Duplicate(OperationIndex(2))
+        );
+        sessions.append(&stamp("d", 1, 0), LogIndex(5), OperationIndex(4));
         assert_eq!(sessions.verdict(&stamp(&opened, 1, 0)), Verdict::Expired);
     }
 

@@ -164,7 +164,7 @@ mod tests {
 
     use super::*;
     use crate::entry::{Operation, Payload};
-    use crate::ids::OperationIndex;
+    use crate::ids::{OperationIndex, Term};
     use crate::log::Log;
     use crate::message::LogPosition;
     use crate::replicated_state::ReplicatedState;
@@ -186,7 +186,7 @@ mod tests {
         let at = log.last().index + 1;
         let entry = log
             .replicated_state()
-            .next_entry(at, 1, Payload::Operation(operation));
+            .next_entry(at, Term(1), Payload::Operation(operation));
         log.push(entry);
         at
     }
@@ -210,9 +210,11 @@ mod tests {
                 appended.insert((client, sequence), (at, index));
             }
             if random.random_ratio(1, 500) {
-                log.commit_to(random.random_range(log.committed()..=log.last().index));
+                log.commit_to(LogIndex(
+                    random.random_range(log.committed().0..=log.last().index.0),
+                ));
                 if log.committed() < log.last().index {
-                    let from = random.random_range(log.committed() + 1..=log.last().index);
+                    let from = LogIndex(random.random_range(log.committed().0 + 1..=log.last().index.0));
                     log.truncate(from);
                     appended.retain(|_, (at, _)| *at < from);
                 }
@@ -254,7 +256,7 @@ mod tests {
 
         let position = LogPosition {
             index: log.last().index,
-            term: 1,
+            term: Term(1),
         };
         let restored = Log::after_snapshot(position, log.replicated_state().clone(), 0);
         for (&(client, sequence), &(_, index)) in &appended {
@@ -275,7 +277,7 @@ mod tests {
         let verdict = |log: &Log, sequence| log.verdict(&stamp(0, sequence, 0));
         assert_eq!(
             [100, 101, 901].map(|at| verdict(&log, at)),
-            [Verdict::Duplicate(50), Verdict::New, Verdict::New]
+            [Verdict::Duplicate(OperationIndex(50)), Verdict::New, Verdict::New]
         );
         // Clients look for their last sequence with operations that acknowledge themselves.
         assert_eq!(log.verdict(&stamp(0, 100, 100)), Verdict::Forgotten);
@@ -287,7 +289,7 @@ mod tests {
                 Verdict::Forgotten,
                 Verdict::Forgotten,
                 Verdict::New,
-                Verdict::Duplicate(451)
+                Verdict::Duplicate(OperationIndex(451))
             ]
         );
         append(&mut log, stamp(0, 4_002, 4_001));
@@ -306,7 +308,10 @@ mod tests {
         for sequence in 0..2_000 {
             append(&mut log, stamp(0, sequence, 0));
         }
-        assert_eq!(log.verdict(&stamp(0, 5, 0)), Verdict::Duplicate(6));
+        assert_eq!(
+            log.verdict(&stamp(0, 5, 0)),
+            Verdict::Duplicate(OperationIndex(6))
+        );
         append(&mut log, stamp(1, 0, 0));
         assert_eq!((log.sessions_evicted(), log.older_answers_bytes()), (1, 0));
         assert_eq!(log.verdict(&stamp(0, 5, 0)), Verdict::New);

@@ -51,7 +51,7 @@ impl Replicator {
     pub fn open(config: Config, disk: &mut dyn Disk, random: &mut dyn rand::Rng) -> Result<Self, OpenError> {
         let (pairing, mut log, state) = recovery::open(&config, disk, random)?;
         let mut effects = Vec::new();
-        if log.commit().index > 0 {
+        if log.commit().index > OperationIndex(0) {
             log.finish_commit(&mut effects);
         }
         Ok(Self {
@@ -181,7 +181,11 @@ impl Replicator {
         Position {
             cluster_id: self.pairing.cluster(),
             member_id: self.pairing.member(),
-            first_index: if last.index < first { 0 } else { first },
+            first_index: if last.index < first {
+                OperationIndex(0)
+            } else {
+                first
+            },
             last,
             commit: self.log.commit(),
             executed: self.execution.executed(),

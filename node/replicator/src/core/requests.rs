@@ -43,7 +43,7 @@ impl Fetches {
         let (first, commit) = (log.first_index(), log.commit());
         let last = to.min(commit);
         let last_cached = last.min(from.saturating_add(self.operations_max));
-        let result = if from == 0 || from > last {
+        let result = if from == OperationIndex(0) || from > last {
             Ok(Vec::new())
         } else if from < first {
             Err(FetchError::Compacted { first })

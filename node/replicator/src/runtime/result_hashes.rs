@@ -93,17 +93,17 @@ impl RecentHashes {
             return None;
         }
         let first = applied.saturating_sub(hashes.len() as u64).saturating_add(1);
-        let gap = usize::try_from(first.saturating_sub(self.end())).unwrap_or(usize::MAX);
+        let gap = usize::try_from(first.since(self.end())).unwrap_or(usize::MAX);
         if self.hashes.is_empty() || gap >= OPERATIONS_MAX {
             self.hashes.clear();
             self.first = first;
         } else {
             self.hashes.extend(std::iter::repeat_n(UNKNOWN, gap));
         }
-        let again = usize::try_from(self.end().saturating_sub(first)).unwrap_or(usize::MAX);
+        let again = usize::try_from(self.end().since(first)).unwrap_or(usize::MAX);
         let (again, new) = hashes.split_at(again.min(hashes.len()));
         let mut changed = None;
-        for (index, &hash) in (first..=applied).zip(again) {
+        for (index, &hash) in first.through(applied).zip(again) {
             // Earlier operations are too old to be remembered.
             let Some(kept) = self.at(index) else { continue };
             let before = std::mem::replace(kept, hash);
@@ -119,13 +119,13 @@ impl RecentHashes {
     }
 
     fn at(&mut self, index: OperationIndex) -> Option<&mut u64> {
-        let place = usize::try_from(index.checked_sub(self.first)?).ok()?;
+        let place = usize::try_from(index.checked_since(self.first)?).ok()?;
         self.hashes.get_mut(place)
     }
 
     /// Operations were applied without results.
     fn forget(&mut self, from: OperationIndex, to: OperationIndex) {
-        for index in from.max(self.first)..=to.min(self.end()) {
+        for index in from.max(self.first).through(to.min(self.end())) {
             if let Some(kept) = self.at(index) {
                 *kept = UNKNOWN;
             }
@@ -190,7 +190,7 @@ impl ResultHashes {
         for run in hashes.chunk_by(|left, right| (*left == UNKNOWN) == (*right == UNKNOWN)) {
             if !run.contains(&UNKNOWN) {
                 results.push(v1::ResultHashes {
-                    first_index: next,
+                    first_index: next.0,
                     hashes: run.to_vec(),
                 });
             }
@@ -228,7 +228,7 @@ mod tests {
         results: &[&'static str],
     ) -> Option<OperationIndex> {
         let results = results.iter().map(|text| Bytes::from_static(text.as_bytes()));
-        let results: Vec<_> = (applied + 1..).zip(results).collect();
+        let results: Vec<_> = (applied.0 + 1..).map(OperationIndex).zip(results).collect();
         let last = results.last().map_or(applied, |(index, _)| *index);
         hashes.put(last, &results)
     }
@@ -237,7 +237,7 @@ mod tests {
         let known = hashes.known(Some(cluster(7)), from).results;
         known
             .into_iter()
-            .map(|run| (run.first_index, run.hashes))
+            .map(|run| (OperationIndex(run.first_index), run.hashes))
             .collect()
     }
 
@@ -248,63 +248,99 @@ mod tests {
     #[test]
     fn operations_without_results_are_left_out() {
         let hashes = ResultHashes::default();
-        assert_eq!(hashes.known(None, 0), Known::default());
-        hashes.attach(attached(4));
-        put(&hashes, 4, &["a", "b"]);
-        assert_eq!(hashes.put(9, &[]), None);
-        put(&hashes, 9, &["c"]);
-        assert_eq!(runs(&hashes, 0), [(5, hashed(&["a", "b"])), (10, hashed(&["c"]))]);
-        assert_eq!(runs(&hashes, 6), [(6, hashed(&["b"])), (10, hashed(&["c"]))]);
-        assert_eq!(runs(&hashes, 8), [(10, hashed(&["c"]))]);
-        assert_eq!(runs(&hashes, 11), []);
-        assert_eq!(runs(&hashes, u64::MAX), []);
-        assert_eq!(hashes.known(Some(cluster(8)), 0), Known::default());
+        assert_eq!(hashes.known(None, OperationIndex(0)), Known::default());
+        hashes.attach(attached(OperationIndex(4)));
+        put(&hashes, OperationIndex(4), &["a", "b"]);
+        assert_eq!(hashes.put(OperationIndex(9), &[]), None);
+        put(&hashes, OperationIndex(9), &["c"]);
+        assert_eq!(
+            runs(&hashes, OperationIndex(0)),
+            [
+                (OperationIndex(5), hashed(&["a", "b"])),
+                (OperationIndex(10), hashed(&["c"]))
+            ]
+        );
+        assert_eq!(
+            runs(&hashes, OperationIndex(6)),
+            [
+                (OperationIndex(6), hashed(&["b"])),
+                (OperationIndex(10), hashed(&["c"]))
+            ]
+        );
+        assert_eq!(
+            runs(&hashes, OperationIndex(8)),
+            [(OperationIndex(10), hashed(&["c"]))]
+        );
+        assert_eq!(runs(&hashes, OperationIndex(11)), []);
+        assert_eq!(runs(&hashes, OperationIndex::MAX), []);
+        assert_eq!(
+            hashes.known(Some(cluster(8)), OperationIndex(0)),
+            Known::default()
+        );
         // The results of operations that the state machine applied and did not answer before it was killed.
-        hashes.attach(attached(12));
-        put(&hashes, 12, &["d"]);
-        assert_eq!(runs(&hashes, 9), [(10, hashed(&["c"])), (13, hashed(&["d"]))]);
+        hashes.attach(attached(OperationIndex(12)));
+        put(&hashes, OperationIndex(12), &["d"]);
+        assert_eq!(
+            runs(&hashes, OperationIndex(9)),
+            [
+                (OperationIndex(10), hashed(&["c"])),
+                (OperationIndex(13), hashed(&["d"]))
+            ]
+        );
     }
 
     #[test]
     fn results_of_operations_that_are_applied_again_replace_the_results_before() {
         let hashes = ResultHashes::default();
-        hashes.attach(attached(0));
-        put(&hashes, 0, &["a", "b", "c", "d"]);
-        hashes.attach(attached(1));
+        hashes.attach(attached(OperationIndex(0)));
+        put(&hashes, OperationIndex(0), &["a", "b", "c", "d"]);
+        hashes.attach(attached(OperationIndex(1)));
         assert_eq!(
-            runs(&hashes, 0),
-            [(1, hashed(&["a"]))],
+            runs(&hashes, OperationIndex(0)),
+            [(OperationIndex(1), hashed(&["a"]))],
             "the state has lost the others"
         );
-        assert_eq!(put(&hashes, 1, &["b"]), None);
-        assert_eq!(put(&hashes, 2, &["x", "y"]), Some(3));
-        assert_eq!(runs(&hashes, 0), [(1, hashed(&["a", "b", "x", "y"]))]);
+        assert_eq!(put(&hashes, OperationIndex(1), &["b"]), None);
+        assert_eq!(
+            put(&hashes, OperationIndex(2), &["x", "y"]),
+            Some(OperationIndex(3))
+        );
+        assert_eq!(
+            runs(&hashes, OperationIndex(0)),
+            [(OperationIndex(1), hashed(&["a", "b", "x", "y"]))]
+        );
         assert_eq!(hashes.metrics.changed.get(), 1);
-        hashes.attach(attached(2));
-        hashes.put(3, &[]);
-        assert_eq!(put(&hashes, 3, &["y"]), None);
-        assert_eq!(runs(&hashes, 0), [(1, hashed(&["a", "b"])), (4, hashed(&["y"]))]);
+        hashes.attach(attached(OperationIndex(2)));
+        hashes.put(OperationIndex(3), &[]);
+        assert_eq!(put(&hashes, OperationIndex(3), &["y"]), None);
+        assert_eq!(
+            runs(&hashes, OperationIndex(0)),
+            [
+                (OperationIndex(1), hashed(&["a", "b"])),
+                (OperationIndex(4), hashed(&["y"]))
+            ]
+        );
     }
 
     #[test]
     fn results_of_another_state_are_forgotten() {
         let foreign = Attached {
             is_foreign: true,
-            ..attached(1)
+            ..attached(OperationIndex(1))
         };
         let other_cluster = Attached {
             cluster: cluster(8),
-            ..attached(1)
+            ..attached(OperationIndex(1))
         };
         for replaced in [Some(foreign), Some(other_cluster), None] {
             let hashes = ResultHashes::default();
-            hashes.attach(attached(0));
-            put(&hashes, 0, &["a"]);
+            hashes.attach(attached(OperationIndex(0)));
+            put(&hashes, OperationIndex(0), &["a"]);
             match replaced {
                 Some(attached) => hashes.attach(attached),
                 None => hashes.clear(),
             }
-            let known = hashes.known(replaced.map(|attached| attached.cluster), 0);
+            let known = hashes.known(replaced.map(|attached| attached.cluster), OperationIndex(0));
             assert_eq!(known, Known::default(), "{replaced:?}");
         }
     }
@@ -313,26 +349,29 @@ mod tests {
     fn the_last_operations_are_remembered() {
         let max = OPERATIONS_MAX as u64;
         let mut kept = RecentHashes::default();
-        kept.attach(attached(0));
-        let mut last = 0;
+        kept.attach(attached(OperationIndex(0)));
+        let mut last = OperationIndex(0);
         for count in [1, max - 1, 1, 77, max, 3 * max, 5] {
-            let hashes: Vec<u64> = (last + 1..=last + count).collect();
+            let hashes: Vec<u64> = (last.0 + 1..=last.0 + count).collect();
             last += count;
             assert_eq!(kept.put(last, &hashes), None);
             let first = last.saturating_sub(max) + 1;
-            assert_eq!(kept.since(0), (first, (first..=last).collect()));
+            assert_eq!(
+                kept.since(OperationIndex(0)),
+                (first, (first.0..=last.0).collect())
+            );
         }
         // An earlier operation than any that is remembered.
-        kept.attach(attached(5));
-        assert_eq!(kept.put(6, &[99]), None);
-        assert_eq!(kept.since(0).1, Vec::<u64>::new());
+        kept.attach(attached(OperationIndex(5)));
+        assert_eq!(kept.put(OperationIndex(6), &[99]), None);
+        assert_eq!(kept.since(OperationIndex(0)).1, Vec::<u64>::new());
         // Later operations, after a gap.
         for (gap, length) in [(max - 1, max), (max, 1), (u64::MAX - 9 * max, 1)] {
             kept.attach(attached(last + gap));
             last += gap + 1;
-            kept.put(last, &[last]);
+            kept.put(last, &[last.0]);
             assert_eq!(
-                kept.since(0).1.len() as u64,
+                kept.since(OperationIndex(0)).1.len() as u64,
                 length,
                 "after {gap} unknown results"
             );

@@ -9,6 +9,7 @@ use raftlog_access::{AccessFiles, Guard};
 use raftlog_net::listener::{self, Connections};
 use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::{FileDisk, IN_USE_MAX, OpenError, quarantine};
 use raftlog_telemetry::http;
 use raftlog_telemetry::logging::Logging;
@@ -258,9 +259,9 @@ impl Listeners {
             serves.push(format!("{who} on {}", listener.address()?));
         }
         info!(
-            last_index = status.last.index,
-            commit_index = status.commit.index,
-            executed_index = status.executed.index,
+            last_index = status.last.index.0,
+            commit_index = status.commit.index.0,
+            executed_index = status.executed.index.0,
             "Node {}: its replicator {} serves {}, HTTP on {}, from {}: total entries={}, commitIndex={}, executed={}",
             config.node,
             config.name,
@@ -281,7 +282,7 @@ fn start_executor(
     handle: &Handle,
     registry: &mut Registry,
     runs_max: usize,
-    executed: u64,
+    executed: OperationIndex,
 ) -> Result<Executor, String> {
     let whose = (config.node, config.executor.kind());
     let (mut executor, link) = executor::link(whose, handle, runs_max, executed);

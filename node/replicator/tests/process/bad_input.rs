@@ -11,6 +11,7 @@ use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{Feed, ReplicatedOperation};
+use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::mock_node::{Log, MockNode, NODE_1};
 use crate::program::{Program, command, executed, output};
@@ -206,7 +207,9 @@ fn garbage_on_a_port_does_not_affect_the_replicator() {
 async fn an_invalid_feed_ends_only_its_stream() {
     let directory = tempfile::tempdir().unwrap();
     let program = Program::start(directory.path());
-    let hash = |index: u64, data: &[u8]| raftlog_raft::replicated_state::running_hash(0, index, 1, data);
+    let hash = |index: u64, data: &[u8]| {
+        raftlog_raft::replicated_state::running_hash(0, OperationIndex(index), Term(1), data)
+    };
     let operation = |index: u64, data: Vec<u8>| ReplicatedOperation {
         index,
         term: 1,

@@ -11,6 +11,7 @@ use raftlog_proto::v1::{
     ReadIndexAnswer, ReplicateLogRequest, ReplicateLogResponse, ReplicatedOperation, ResultsWanted, Snapshot,
     SnapshotChunk, Start, TakeSnapshot, start,
 };
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
@@ -36,7 +37,7 @@ impl Log {
     pub(crate) fn push(&mut self, data: impl Into<Bytes>) {
         let (index, data) = (self.0.len() as u64 + 1, data.into());
         let previous = self.0.last().map_or(0, |last| last.running_hash);
-        let running_hash = running_hash(previous, index, 1, &data);
+        let running_hash = running_hash(previous, OperationIndex(index), Term(1), &data);
         self.0.push(ReplicatedOperation {
             index,
             term: 1,

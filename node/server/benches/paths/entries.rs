@@ -13,7 +13,7 @@ use raftlog_raft::replicated_state::ReplicatedState;
 const OPERATION_BYTES: usize = 256;
 
 /// The term of all entries.
-pub(super) const TERM: Term = 1;
+pub(super) const TERM: Term = Term(1);
 /// The leader of that term.
 pub(super) const LEADER: u64 = 1;
 
@@ -30,7 +30,7 @@ pub(super) fn configuration() -> Configuration {
         client_address: format!("node{number}:5001"),
         voter: true,
     };
-    Configuration::new(0, (1..=5).map(member).collect())
+    Configuration::new(LogIndex(0), (1..=5).map(member).collect())
 }
 
 /// An empty log with the bounds of the programs.
@@ -80,7 +80,7 @@ impl Entries {
     pub(super) fn new() -> Self {
         Self {
             replicated_state: ReplicatedState::new(configuration()),
-            last: 0,
+            last: LogIndex(0),
             operations: Operations::new(),
         }
     }
@@ -89,13 +89,13 @@ impl Entries {
     pub(super) fn last(&self) -> LogPosition {
         LogPosition {
             index: self.last,
-            term: if self.last == 0 { 0 } else { TERM },
+            term: if self.last == LogIndex(0) { Term(0) } else { TERM },
         }
     }
 
     pub(super) fn next(&mut self) -> Entry {
         let payload = match self.last {
-            0 => Payload::Noop,
+            LogIndex(0) => Payload::Noop,
             _ => Payload::Operation(self.operations.next()),
         };
         self.last += 1;

@@ -6,6 +6,7 @@ use std::time::Duration;
 use raftlog_raft::effect::Effect;
 use raftlog_raft::entry::HardState;
 use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::LogIndex;
 use raftlog_raft::message::{AppendEntries, Body, Message};
 use raftlog_raft::{Config, Raft};
 use raftlog_time::Time;
@@ -48,7 +49,7 @@ impl Appends {
         self.round += 1;
         let request = AppendEntries {
             previous,
-            previous_hash: (previous.index > 0).then_some(self.running_hash),
+            previous_hash: (previous.index > LogIndex(0)).then_some(self.running_hash),
             commit: previous.index,
             round: self.round,
             heartbeat: false,

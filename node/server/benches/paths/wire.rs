@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::ClusterId;
+use raftlog_raft::ids::{ClusterId, LogIndex};
 use raftlog_raft::message::{AppendEntries, LogPosition};
 use raftlog_server::fuzzing::{self, PeerMessage};
 
@@ -20,7 +20,7 @@ fn request() -> AppendEntries {
         previous: LogPosition::default(),
         previous_hash: None,
         entries: Entries::new().take(ENTRIES),
-        commit: 0,
+        commit: LogIndex(0),
         round: 1,
         heartbeat: false,
         minimum_election_timeout: Duration::from_millis(1_500),

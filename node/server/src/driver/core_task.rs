@@ -9,6 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_process::clock;
 use raftlog_proto::v1;
+use raftlog_raft::Raft;
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::{AppendEntriesResponse, Body, Message};
@@ -428,7 +429,9 @@ impl Core {
                 if let Notice::SnapshotTaken { took, .. } = &notice {
                     self.edges.metrics.observe_snapshot(*took);
                 }
-                tracing::info!("{notice}");
+                let term = notice.term().or(self.node.raft().map(Raft::term));
+                let (term, index) = (term.map(u64::from), notice.index().map(u64::from));
+                tracing::info!(term, peer = notice.peer(), index, "{notice}");
             }
             Output::Stop(why) => self.stop_reason = Some(why),
         }
@@ -472,13 +475,13 @@ impl Core {
         );
         match body {
             Body::RequestVote(vote) => {
-                lines::sends_request_vote(own, receiver);
+                lines::sends_request_vote(own, receiver, term);
                 let request = wire::request_vote_to_wire(envelope, vote);
                 self.send_to_peer(to, Outgoing::RequestVote(request));
             }
             Body::AppendEntries(append) => {
                 if append.heartbeat {
-                    lines::sends_heartbeat(own, receiver);
+                    lines::sends_heartbeat(own, receiver, term);
                 }
                 let request = wire::append_entries_to_wire(envelope, append, &mut self.packer);
                 self.send_to_peer(to, Outgoing::AppendEntries(request));
@@ -533,7 +536,7 @@ impl Core {
         let configuration = &self.status.configuration;
         let committed = configuration.version <= self.status.commit_log_index;
         if committed && configuration.member(member).is_none() {
-            configuration.version
+            configuration.version.0
         } else {
             0
         }

@@ -46,7 +46,10 @@ impl Formation {
             let report = match tokio::time::timeout(CALL_TIMEOUT, status_of(&dialer, &address)).await {
                 Ok(Ok(report)) => report,
                 Ok(Err(why)) => {
-                    tracing::debug!("asked Node {node} at {address} for its status: {why}");
+                    tracing::debug!(
+                        peer = node,
+                        "asked Node {node} at {address} for its status: {why}"
+                    );
                     PeerReport::Unreachable
                 }
                 Err(_) => PeerReport::Unreachable,
@@ -75,8 +78,13 @@ impl Formation {
         let call = self.calls.spawn(async move {
             match tokio::time::timeout(CALL_TIMEOUT, send_bootstrap(&dialer, &address, request)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(why)) => tracing::warn!("Node {node} at {address} refuses Bootstrap: {why}"),
-                Err(_) => tracing::debug!("Node {node} at {address} did not answer Bootstrap in time"),
+                Ok(Err(why)) => {
+                    tracing::warn!(peer = node, "Node {node} at {address} refuses Bootstrap: {why}")
+                }
+                Err(_) => tracing::debug!(
+                    peer = node,
+                    "Node {node} at {address} did not answer Bootstrap in time"
+                ),
             }
         });
         if let Some(previous) = self.bootstrap_calls.insert(node, call) {

@@ -58,7 +58,7 @@ impl ClusterService {
                 let transferred = self.core.transfer(target).await.map_err(refusal::transfer)?;
                 Ok(v1::TransferLeadershipResponse {
                     leader: Some(wire::leader_to_wire(&transferred.leader)),
-                    term: transferred.term,
+                    term: transferred.term.0,
                 })
             }
             (Some(leader), _) if !origin.is_forwarded => {
@@ -215,8 +215,8 @@ impl Cluster for ClusterService {
         let TakenSnapshot { manifest, place } = taken.map_err(refusal::snapshot)?;
         Ok(Response::new(v1::TakeSnapshotResponse {
             snapshot: Some(wire::manifest_to_wire(manifest)),
-            index: place.index,
-            term: place.term,
+            index: place.index.0,
+            term: place.term.0,
             running_hash: place.running_hash,
         }))
     }

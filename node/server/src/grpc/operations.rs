@@ -195,8 +195,8 @@ impl OperationsService {
         };
         let result_available = result.is_some();
         Ok(v1::SubmitClientRequestResponse {
-            index: committed.operation_index,
-            term: committed.term,
+            index: committed.operation_index.0,
+            term: committed.term.0,
             leader_node: self.config.node,
             leader_address: self.config.client_address.clone(),
             result: result.unwrap_or_default(),

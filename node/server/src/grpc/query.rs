@@ -72,7 +72,11 @@ impl OperationsService {
             until: clock::now() + timeout.unwrap_or(WAIT_DEFAULT).min(WAIT_MAX),
         };
         match self.core.query(query).await {
-            Some(Ok(QueryResult { result, index, term })) => Ok(QueryResponse { result, index, term }),
+            Some(Ok(QueryResult { result, index, term })) => Ok(QueryResponse {
+                result,
+                index: index.0,
+                term: term.0,
+            }),
             Some(Err(refusal)) => Err(refusal::query(refusal)),
             None => Err(error::status(
                 Code::Unavailable,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::{self, raft_server::Raft};
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::MemberId;
+use raftlog_raft::ids::{MemberId, Term};
 use tokio::sync::{Semaphore, mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status, Streaming};
@@ -106,7 +106,11 @@ impl RaftService {
         self.addresses.set_accepts_identities(from, accepts);
         if request.heartbeat {
             let own = self.core.published();
-            lines::runs_append_entries(own.node, lines::member_name(&own.configuration, from));
+            lines::runs_append_entries(
+                own.node,
+                lines::member_name(&own.configuration, from),
+                Term(request.term),
+            );
         }
         raftlog_trace::operations::receive(&request.traces);
         let message =
@@ -132,7 +136,11 @@ impl RaftService {
             wire::install_snapshot_from_wire(from, to, request).map_err(|error| self.malformed(error))?;
         if is_offer {
             let own = self.core.published();
-            lines::runs_install_snapshot(own.node, lines::member_name(&own.configuration, from));
+            lines::runs_install_snapshot(
+                own.node,
+                lines::member_name(&own.configuration, from),
+                message.term,
+            );
             self.core
                 .command(Command::SnapshotStreamOpened {
                     member: from,
@@ -222,7 +230,11 @@ impl Raft for RaftService {
         let request = request.into_inner();
         let (from, to) = self.check(request.header.as_ref())?;
         let own = self.core.published();
-        lines::runs_request_vote(own.node, lines::member_name(&own.configuration, from));
+        lines::runs_request_vote(
+            own.node,
+            lines::member_name(&own.configuration, from),
+            Term(request.term),
+        );
         let message =
             wire::request_vote_from_wire(from, to, &request).map_err(|error| self.malformed(error))?;
         let (answer, vote) = oneshot::channel();

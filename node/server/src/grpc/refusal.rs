@@ -45,7 +45,7 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
             "the session no longer holds the answer to this sequence; the operation may have been appended long ago",
         ),
         Refusal::SequenceReused(first) => error::sequence_reused(
-            first,
+            first.0,
             format!(
                 "the client_id has used this sequence for another operation, at index {first}; continue with a higher sequence, or choose \
                  another client_id"
@@ -62,14 +62,14 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
 /// The error for a submission that is committed at `index`, while its execution could not be waited for.
 pub(crate) fn maybe_executed(index: OperationIndex, why: &str) -> Status {
     let message = format!("operation {index} is committed, but it is unknown whether it was executed: {why}");
-    error::committed_not_executed(Code::Aborted, index, message)
+    error::committed_not_executed(Code::Aborted, index.0, message)
 }
 
 /// The error for a submission that is committed at `index` and was not executed before the caller's deadline.
 pub(crate) fn not_executed_in_time(index: OperationIndex, name: &str, replicator: &ReplicatorView) -> Status {
     let why = execution_obstacle(name, replicator);
     let message = format!("operation {index} is committed, but was not executed in time: {why}");
-    error::committed_not_executed(Code::DeadlineExceeded, index, message)
+    error::committed_not_executed(Code::DeadlineExceeded, index.0, message)
 }
 
 /// Why the replicator `name` has not executed an operation yet.
@@ -297,6 +297,7 @@ pub(crate) fn bootstrap(refusal: BootstrapRefusal) -> Status {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_raft::ids::LogIndex;
     use std::sync::Arc;
 
     use raftlog_proto::v1;
@@ -349,7 +350,7 @@ mod tests {
             ),
         ] {
             let progress = Progress {
-                executed_index: 6,
+                executed_index: OperationIndex(6),
                 ..Default::default()
             };
             let replicator = ReplicatorView {
@@ -358,7 +359,7 @@ mod tests {
                 executor,
                 client_port: 6001,
             };
-            let status = not_executed_in_time(9, "r", &replicator);
+            let status = not_executed_in_time(OperationIndex(9), "r", &replicator);
             assert_eq!(
                 status.message(),
                 format!("operation 9 is committed, but was not executed in time: {expected}")
@@ -378,7 +379,7 @@ mod tests {
             ),
             (Refusal::NotNow("busy"), Code::Unavailable, reason::NOT_APPENDED),
             (
-                Refusal::OtherVersion(7),
+                Refusal::OtherVersion(LogIndex(7)),
                 Code::FailedPrecondition,
                 reason::CONFIGURATION_CHANGED,
             ),
@@ -443,7 +444,10 @@ mod tests {
             let message = "no".to_owned();
             Refusal::Executor(QueryRefused { why, message })
         };
-        let late = |executed| Refusal::NotExecutedInTime { index: 9, executed };
+        let late = |executed| Refusal::NotExecutedInTime {
+            index: OperationIndex(9),
+            executed,
+        };
         for (refusal, code, reason) in [
             (
                 Refusal::NoLeader { leader: None },
@@ -462,7 +466,11 @@ mod tests {
             ),
             (Refusal::NoReplicator, Code::Unavailable, reason::NO_REPLICATOR),
             (Refusal::NotReadInTime, Code::DeadlineExceeded, reason::NO_LEADER),
-            (late(Some(4)), Code::DeadlineExceeded, reason::NOT_EXECUTED),
+            (
+                late(Some(OperationIndex(4))),
+                Code::DeadlineExceeded,
+                reason::NOT_EXECUTED,
+            ),
             (late(None), Code::DeadlineExceeded, reason::NOT_EXECUTED),
             (
                 Refusal::NotAnsweredInTime,
@@ -549,7 +557,7 @@ mod tests {
                 false,
             ),
             (
-                Refusal::SequenceReused(3),
+                Refusal::SequenceReused(OperationIndex(3)),
                 Code::FailedPrecondition,
                 reason::SEQUENCE_REUSED,
                 true,

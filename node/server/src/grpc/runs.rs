@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftlog_proto::v1::IndexRun;
+use raftlog_raft::ids::{OperationIndex, Term};
 
 use crate::handle::StreamResult;
 use raftlog_core::{Committed, Refusal};
@@ -20,8 +21,8 @@ pub(crate) struct Reorder {
 pub(crate) struct Ready {
     pub(crate) runs: Vec<IndexRun>,
     /// Highest index in `runs`, and the term of the last result.
-    pub(crate) highest: u64,
-    pub(crate) term: u64,
+    pub(crate) highest: OperationIndex,
+    pub(crate) term: Term,
     /// Why the first operation failed; no results follow it.
     pub(crate) failed: Option<Refusal>,
 }
@@ -69,9 +70,9 @@ impl Ready {
         self.highest = self.highest.max(index);
         self.term = committed.term;
         match self.runs.last_mut() {
-            Some(run) if run.first_index + run.count == index => run.count += 1,
+            Some(run) if run.first_index + run.count == index.0 => run.count += 1,
             _ => self.runs.push(IndexRun {
-                first_index: index,
+                first_index: index.0,
                 count: 1,
             }),
         }
@@ -81,12 +82,13 @@ impl Ready {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raftlog_raft::ids::LogIndex;
 
     fn committed(position: u64, index: u64) -> StreamResult {
         let result = Ok(Committed {
-            operation_index: index,
-            log_index: index,
-            term: 2,
+            operation_index: OperationIndex(index),
+            log_index: LogIndex(index),
+            term: Term(2),
         });
         StreamResult { position, result }
     }
@@ -102,7 +104,10 @@ mod tests {
             reorder.take(committed(at, 10 + at));
         }
         let ready = reorder.take_ready();
-        assert_eq!((ready.runs, ready.highest, ready.term), (vec![run(10, 4)], 13, 2));
+        assert_eq!(
+            (ready.runs, ready.highest, ready.term),
+            (vec![run(10, 4)], OperationIndex(13), Term(2))
+        );
         // A duplicate that was appended long ago breaks the run.
         reorder.take(committed(4, 3));
         reorder.take(committed(5, 14));

@@ -101,8 +101,8 @@ impl OperationsService {
             match result {
                 Ok(committed) => {
                     response.sequences.push(position);
-                    response.indexes.push(committed.operation_index);
-                    response.term = committed.term;
+                    response.indexes.push(committed.operation_index.0);
+                    response.term = committed.term.0;
                 }
                 Err(refused) => {
                     let status = self.refused(refused, origin);

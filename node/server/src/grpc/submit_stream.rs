@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::entry::Operation;
+use raftlog_raft::ids::Term;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
@@ -405,9 +406,9 @@ impl<'a> LocalStream<'a> {
     }
 
     /// A response of this leader without operations.
-    fn response(&self, term: u64) -> v1::SubmitStreamResponse {
+    fn response(&self, term: Term) -> v1::SubmitStreamResponse {
         v1::SubmitStreamResponse {
-            term,
+            term: term.0,
             leader_node: self.service.config.node,
             leader_address: self.service.config.client_address.clone(),
             ..Default::default()

@@ -149,6 +149,7 @@ fn unreachable(member: &Member, why: &str) -> Unreachable {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raftlog_raft::ids::LogIndex;
 
     fn member(id: u64) -> Member {
         Member {
@@ -172,7 +173,7 @@ mod tests {
         ] {
             assert_eq!(addresses.candidates(&member(id)), expected);
         }
-        addresses.retain(&Configuration::new(1, vec![member(2)]));
+        addresses.retain(&Configuration::new(LogIndex(1), vec![member(2)]));
         assert_eq!(addresses.candidates(&member(1)), ["old1:1"]);
     }
 
@@ -193,7 +194,7 @@ mod tests {
         assert_eq!(told(), ["2: refused by a stranger"]);
         addresses.clear(member(2).id);
         assert_eq!(told(), ["2: no such name"]);
-        addresses.retain(&Configuration::new(1, vec![member(1)]));
+        addresses.retain(&Configuration::new(LogIndex(1), vec![member(1)]));
         assert!(told().is_empty());
     }
 }

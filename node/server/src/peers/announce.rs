@@ -131,7 +131,10 @@ impl Announcer {
                 Ok((_, Answer::Accepted)) => is_accepted = true,
                 Ok((node, Answer::Refused(why))) if reported.get(&node) != Some(&why) => {
                     let own = self.config.node;
-                    tracing::warn!("Node {node} does not accept the new addresses of Node {own}: {why}");
+                    tracing::warn!(
+                        peer = node,
+                        "Node {node} does not accept the new addresses of Node {own}: {why}"
+                    );
                     reported.insert(node, why);
                 }
                 _ => {}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_proto::{error, reason};
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use tonic::transport::Channel;
 
 use crate::peers::header;
@@ -31,7 +31,7 @@ pub(super) async fn request_vote(
     let vote = wire::vote_from_wire(from, to, &response).map_err(|error| error.to_string())?;
     let mut inputs = vec![Input::Message(vote)];
     if response.removed_by > 0 {
-        let version = response.removed_by;
+        let version = LogIndex(response.removed_by);
         inputs.push(Input::Removed { version });
     }
     Ok(inputs)

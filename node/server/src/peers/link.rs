@@ -98,6 +98,7 @@ impl Link {
             if let Some(why) = why {
                 self.metrics.peer_breaks.get_or_create(&self.label()).inc();
                 tracing::debug!(
+                    peer = listed.node,
                     "connection to Node {} at {}: {why}",
                     listed.node,
                     listed.peer_address

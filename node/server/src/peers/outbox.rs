@@ -172,6 +172,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use raftlog_process::volume::Volume;
+    use raftlog_raft::ids::LogIndex;
     use tokio::sync::watch;
 
     use super::*;
@@ -186,7 +187,10 @@ mod tests {
             client_address: "127.0.0.1:1".into(),
             voter: true,
         };
-        Arc::new(Configuration::new(version, members.iter().map(member).collect()))
+        Arc::new(Configuration::new(
+            LogIndex(version),
+            members.iter().map(member).collect(),
+        ))
     }
 
     #[tokio::test]

@@ -151,7 +151,7 @@ fn has_old_data(found: &v1::NodeStatus, configuration: &Configuration, member: &
     found.configuration.as_ref().is_some_and(|theirs| {
         let mut members = theirs.members.iter();
         let itself = members.find(|listed| listed.member_id == found.member_id);
-        theirs.version < configuration.version
+        theirs.version < configuration.version.0
             && itself.is_some_and(|listed| listed.peer_address != member.peer_address)
     })
 }
@@ -180,7 +180,7 @@ pub(crate) async fn status(channel: Channel) -> Result<v1::NodeStatus, String> {
 mod tests {
     use std::sync::Arc;
 
-    use raftlog_raft::ids::MemberId;
+    use raftlog_raft::ids::{LogIndex, MemberId};
 
     use super::*;
     use crate::telemetry::readiness::tests::follower;
@@ -197,7 +197,7 @@ mod tests {
     }
 
     fn at(version: u64, peer_address: &str) -> Configuration {
-        Configuration::new(version, vec![member(peer_address)])
+        Configuration::new(LogIndex(version), vec![member(peer_address)])
     }
 
     #[test]

@@ -124,7 +124,7 @@ impl Results {
     /// A new stream to the replicator is open. It is not known yet whether the replicator supports results.
     pub(crate) fn begin(&self) {
         let mut waiting = self.waiting();
-        (waiting.has_results, waiting.executed) = (false, 0);
+        (waiting.has_results, waiting.executed) = (false, OperationIndex(0));
         waiting.unrequested = waiting.answers.keys().copied().collect();
         waiting.remove_disconnected_clients();
         self.publish(&waiting);
@@ -199,33 +199,33 @@ mod tests {
     #[test]
     fn result_is_requested_once_per_stream_and_passed_to_all_clients() {
         let results = results();
-        let mut first = results.wait_for(5).unwrap();
+        let mut first = results.wait_for(OperationIndex(5)).unwrap();
         results.begin();
         assert!(
             results.take_unrequested().is_empty(),
             "it is not known yet whether the replicator supports results"
         );
         results.has_results();
-        let mut second = results.wait_for(5).unwrap();
-        let mut third = results.wait_for(3).unwrap();
-        assert_eq!(results.take_unrequested(), [3, 5]);
+        let mut second = results.wait_for(OperationIndex(5)).unwrap();
+        let mut third = results.wait_for(OperationIndex(3)).unwrap();
+        assert_eq!(results.take_unrequested(), [OperationIndex(3), OperationIndex(5)]);
         assert!(results.take_unrequested().is_empty());
-        results.executed(9);
+        results.executed(OperationIndex(9));
         assert_eq!(
             first.try_recv(),
             Err(TryRecvError::Empty),
             "the result has not arrived yet"
         );
-        results.answer(5, Some(&"done".into()));
-        results.answer(4, None);
+        results.answer(OperationIndex(5), Some(&"done".into()));
+        results.answer(OperationIndex(4), None);
         for result in [&mut first, &mut second] {
             assert_eq!(result.try_recv(), Ok(Some("done".into())));
         }
         // Outstanding results are requested again on the next stream.
         results.begin();
         results.has_results();
-        assert_eq!(results.take_unrequested(), [3]);
-        results.answer(3, None);
+        assert_eq!(results.take_unrequested(), [OperationIndex(3)]);
+        results.answer(OperationIndex(3), None);
         assert_eq!(third.try_recv(), Ok(None));
         assert_eq!(results.count.get(), 0);
     }
@@ -234,14 +234,20 @@ mod tests {
     fn clients_get_no_result_from_a_replicator_without_results() {
         let results = results();
         results.begin();
-        let (mut first, mut second) = (results.wait_for(5).unwrap(), results.wait_for(6).unwrap());
-        results.executed(5);
+        let (mut first, mut second) = (
+            results.wait_for(OperationIndex(5)).unwrap(),
+            results.wait_for(OperationIndex(6)).unwrap(),
+        );
+        results.executed(OperationIndex(5));
         assert_eq!(first.try_recv(), Ok(None));
         assert_eq!(second.try_recv(), Err(TryRecvError::Empty));
         // A later client is answered at once, until a new stream opens and nothing is known to be executed.
-        assert_eq!(results.wait_for(4).unwrap().try_recv(), Ok(None));
+        assert_eq!(results.wait_for(OperationIndex(4)).unwrap().try_recv(), Ok(None));
         results.begin();
-        assert_eq!(results.wait_for(4).unwrap().try_recv(), Err(TryRecvError::Empty));
+        assert_eq!(
+            results.wait_for(OperationIndex(4)).unwrap().try_recv(),
+            Err(TryRecvError::Empty)
+        );
     }
 
     #[test]
@@ -249,9 +255,11 @@ mod tests {
         let results = results();
         results.begin();
         results.has_results();
-        let last = u64::try_from(WAITING_MAX).unwrap();
-        let mut waiting: Vec<_> = (1..=last).map(|index| results.wait_for(index).unwrap()).collect();
-        assert!(results.wait_for(1).is_none());
+        let last = OperationIndex(u64::try_from(WAITING_MAX).unwrap());
+        let mut waiting: Vec<_> = (1..=last.0)
+            .map(|index| results.wait_for(OperationIndex(index)).unwrap())
+            .collect();
+        assert!(results.wait_for(OperationIndex(1)).is_none());
         assert_eq!(
             results.take_unrequested().len(),
             REQUESTED_MAX,
@@ -268,11 +276,11 @@ mod tests {
         let results = results();
         results.begin();
         results.has_results();
-        let most = u64::try_from(OUTSTANDING_MAX).unwrap();
+        let most = OperationIndex(u64::try_from(OUTSTANDING_MAX).unwrap());
         let mut requested = 0;
-        for index in 1..=most {
+        for index in 1..=most.0 {
             // The client disconnects at once.
-            assert!(results.wait_for(index).is_some(), "{index}");
+            assert!(results.wait_for(OperationIndex(index)).is_some(), "{index}");
             requested += results.take_unrequested().len();
         }
         assert_eq!(requested, OUTSTANDING_MAX);
@@ -282,7 +290,7 @@ mod tests {
             "that result is already requested"
         );
         assert!(results.take_unrequested().is_empty());
-        results.answer(1, None);
+        results.answer(OperationIndex(1), None);
         let mut waiting = results.wait_for(most + 1).unwrap();
         assert_eq!(results.take_unrequested(), [most + 1]);
         // A new stream requests only the results for which clients still wait.

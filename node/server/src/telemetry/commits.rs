@@ -20,9 +20,9 @@ pub(crate) struct Commits {
 
 /// The index that the next operation in the log will have.
 pub(crate) fn next_index(node: &Node) -> OperationIndex {
-    node.raft()
-        .map_or(0, |raft| raft.log().replicated_state().operation_index)
-        + 1
+    node.raft().map_or(OperationIndex(0), |raft| {
+        raft.log().replicated_state().operation_index
+    }) + 1
 }
 
 impl Commits {
@@ -35,9 +35,9 @@ impl Commits {
             && let Some(mut span) = Span::start("commit", Kind::Producer, Some(parent))
         {
             let (term, last) = (raft.term(), next - 1);
-            span.operation(term, first);
+            span.operation(term.0, first.0);
             span.number("raftlog.operations", next - first);
-            operations::remember((term, first), last, span.context().clone());
+            operations::remember((term.0, first.0), last.0, span.context().clone());
             self.spans.push_back((term, last, span));
         }
     }

@@ -2,9 +2,9 @@
 
 use std::fmt;
 
-use raftlog_raft::ids::{MemberId, NodeNumber};
+use raftlog_raft::ids::{MemberId, NodeNumber, Term};
 use raftlog_raft::membership::Configuration;
-use raftlog_telemetry::story::{Story, Suppressed};
+use raftlog_telemetry::story::{Story, StoryLine, Suppressed};
 use tokio::runtime::Handle;
 
 /// The `tracing` target of lines about messages between nodes. It does not change with the module, because filters in `RUST_LOG` name it:
@@ -23,6 +23,15 @@ pub(crate) fn member_name(configuration: &Configuration, member: MemberId) -> Me
     configuration
         .member(member)
         .map_or(MemberName::Member(member), |member| MemberName::Node(member.node))
+}
+
+impl MemberName {
+    fn node(self) -> Option<NodeNumber> {
+        match self {
+            Self::Node(node) => Some(node),
+            Self::Member(_) => None,
+        }
+    }
 }
 
 impl fmt::Display for MemberName {
@@ -66,6 +75,8 @@ pub(crate) struct Submit {
     pub(crate) method: &'static str,
 }
 
+impl StoryLine for Submit {}
+
 impl fmt::Display for Submit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -81,6 +92,12 @@ impl fmt::Display for Submit {
 pub(crate) struct Forward {
     pub(crate) node: NodeNumber,
     pub(crate) leader: NodeNumber,
+}
+
+impl StoryLine for Forward {
+    fn peer(&self) -> Option<NodeNumber> {
+        Some(self.leader)
+    }
 }
 
 impl fmt::Display for Forward {
@@ -100,6 +117,8 @@ pub(crate) struct Replicate {
     pub(crate) replicator: std::sync::Arc<str>,
 }
 
+impl StoryLine for Replicate {}
+
 impl fmt::Display for Replicate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
@@ -111,28 +130,28 @@ impl fmt::Display for Replicate {
 }
 
 /// This node sends a heartbeat as leader.
-pub(crate) fn sends_heartbeat(leader: NodeNumber, to: MemberName) {
-    tracing::info!(target: TARGET, "Leader Node {leader} sends AppendEntries (Heartbeat) to Node {to}");
+pub(crate) fn sends_heartbeat(leader: NodeNumber, to: MemberName, term: Term) {
+    tracing::info!(target: TARGET, peer = to.node(), term = term.0, "Leader Node {leader} sends AppendEntries (Heartbeat) to Node {to}");
 }
 
 /// This node receives a heartbeat.
-pub(crate) fn runs_append_entries(node: NodeNumber, by: MemberName) {
-    tracing::info!(target: TARGET, "Node {node} runs RPC AppendEntries called by Node {by}");
+pub(crate) fn runs_append_entries(node: NodeNumber, by: MemberName, term: Term) {
+    tracing::info!(target: TARGET, peer = by.node(), term = term.0, "Node {node} runs RPC AppendEntries called by Node {by}");
 }
 
 /// This node receives the offer of a leader's snapshot.
-pub(crate) fn runs_install_snapshot(node: NodeNumber, by: MemberName) {
-    tracing::info!(target: TARGET, "Node {node} runs RPC InstallSnapshot called by Node {by}");
+pub(crate) fn runs_install_snapshot(node: NodeNumber, by: MemberName, term: Term) {
+    tracing::info!(target: TARGET, peer = by.node(), term = term.0, "Node {node} runs RPC InstallSnapshot called by Node {by}");
 }
 
 /// This node requests a vote as candidate.
-pub(crate) fn sends_request_vote(node: NodeNumber, to: MemberName) {
-    tracing::info!(target: TARGET, "Node {node} sends RPC RequestVote to Node {to}");
+pub(crate) fn sends_request_vote(node: NodeNumber, to: MemberName, term: Term) {
+    tracing::info!(target: TARGET, peer = to.node(), term = term.0, "Node {node} sends RPC RequestVote to Node {to}");
 }
 
 /// This node receives a request for its vote.
-pub(crate) fn runs_request_vote(node: NodeNumber, by: MemberName) {
-    tracing::info!(target: TARGET, "Node {node} runs RPC RequestVote called by Node {by}");
+pub(crate) fn runs_request_vote(node: NodeNumber, by: MemberName, term: Term) {
+    tracing::info!(target: TARGET, peer = by.node(), term = term.0, "Node {node} runs RPC RequestVote called by Node {by}");
 }
 
 #[cfg(test)]
@@ -174,11 +193,11 @@ mod tests {
     fn log_filters_find_lines_about_messages_by_their_module() {
         let targets = Arc::new(Targets::default());
         tracing::subscriber::with_default(Arc::clone(&targets), || {
-            sends_heartbeat(1, MemberName::Node(2));
-            runs_append_entries(2, MemberName::Node(1));
-            runs_install_snapshot(2, MemberName::Node(1));
-            sends_request_vote(1, MemberName::Node(2));
-            runs_request_vote(2, MemberName::Node(1));
+            sends_heartbeat(1, MemberName::Node(2), Term(1));
+            runs_append_entries(2, MemberName::Node(1), Term(1));
+            runs_install_snapshot(2, MemberName::Node(1), Term(1));
+            sends_request_vote(1, MemberName::Node(2), Term(1));
+            runs_request_vote(2, MemberName::Node(1), Term(1));
         });
         assert_eq!(*targets.0.lock().unwrap(), ["raftlog_server::lines"; 5]);
     }

@@ -186,7 +186,7 @@ impl Metrics {
 
     /// Sets the gauges from a status, and counts elections, leader changes and reads since the previous status.
     pub(crate) fn observe_status(&self, before: &Status, now: &Status) {
-        self.term.set(now.term);
+        self.term.set(now.term.0);
         let level = now.feature_level.map_or(0, |level| level.get().into());
         self.feature_level.set(level);
         self.feature_level_supported.set(now.supports.max().get().into());
@@ -195,20 +195,20 @@ impl Metrics {
         let unreachable = u64::try_from(now.unreachable.len()).unwrap_or(u64::MAX);
         self.unreachable_members.set(unreachable);
         self.replicator_connected.set(u64::from(now.replicator.connected));
-        self.commit_index.set(now.commit_index);
-        self.progress_mark_index.set(now.execution_mark);
-        self.last_index.set(now.last_index);
-        self.persisted_index.set(now.persisted_index);
+        self.commit_index.set(now.commit_index.0);
+        self.progress_mark_index.set(now.execution_mark.0);
+        self.last_index.set(now.last_index.0);
+        self.persisted_index.set(now.persisted_index.0);
         self.replicator_executed_index
-            .set(now.replicator.progress.executed_index);
+            .set(now.replicator.progress.executed_index.0);
         self.memory_bytes.set(now.memory_bytes);
         self.disk_bytes.set(now.disk_bytes);
         self.disk_segments.set(now.disk_segments);
         self.pending_bytes.set(now.pending_bytes);
         self.log_bytes.set(now.kept.log_bytes);
         self.log_full.set(u64::from(now.kept.log_full));
-        self.log_first_index.set(now.kept.first_index);
-        self.snapshot_index.set(now.kept.snapshot_index);
+        self.log_first_index.set(now.kept.first_index.0);
+        self.snapshot_index.set(now.kept.snapshot_index.0);
         self.snapshot_bytes.set(now.kept.snapshot_bytes);
         self.sessions.set(now.sessions.count);
         self.session_bytes.set(now.sessions.bytes);
@@ -319,6 +319,7 @@ fn reason_of(status: &tonic::Status) -> String {
 mod tests {
     use super::*;
     use crate::telemetry::readiness::tests::{catching_up, follower, snapshot_failure};
+    use raftlog_raft::ids::Term;
 
     #[test]
     fn events_are_counted_once() {
@@ -327,9 +328,9 @@ mod tests {
         metrics.register(&mut registry);
         let follows = follower();
         let mut stands = follower();
-        (stands.role, stands.term, stands.leader) = (Role::Candidate, 4, None);
+        (stands.role, stands.term, stands.leader) = (Role::Candidate, Term(4), None);
         let mut leads = follower();
-        (leads.role, leads.term) = (Role::Leader, 4);
+        (leads.role, leads.term) = (Role::Leader, Term(4));
         leads.reads.by_lease = 3;
         (leads.sessions.evicted, leads.sessions.answers_forgotten) = (2, 5);
         leads.snapshot_failure = Some(snapshot_failure());

@@ -29,7 +29,7 @@ pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) 
     };
     let behind = status
         .commit_index
-        .saturating_sub(status.replicator.progress.executed_index);
+        .since(status.replicator.progress.executed_index);
     let execution = match behind {
         0 => String::new(),
         behind => format!("; {replicator_name} has {behind} operations left to execute"),
@@ -176,7 +176,7 @@ pub(crate) mod tests {
     use std::time::Duration;
 
     use raftlog_raft::feature::{FeatureLevel, Supports};
-    use raftlog_raft::ids::{ClusterId, MemberId};
+    use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 
     use super::*;
     use raftlog_core::{Leader, Progress, ReadCounts, ReplicatorView};
@@ -187,19 +187,19 @@ pub(crate) mod tests {
             member_id: MemberId::new(1).unwrap(),
             node: 1,
             role: Role::Follower,
-            term: 3,
+            term: Term(3),
             leader: Some(Leader {
                 member_id: MemberId::new(2).unwrap(),
                 node: 2,
                 client_address: "b:5001".into(),
             }),
             leader_is_live: true,
-            commit_index: 5,
-            execution_mark: 0,
-            last_index: 6,
-            persisted_index: 6,
-            commit_log_index: 7,
-            last_log_index: 8,
+            commit_index: OperationIndex(5),
+            execution_mark: OperationIndex(0),
+            last_index: OperationIndex(6),
+            persisted_index: OperationIndex(6),
+            commit_log_index: LogIndex(7),
+            last_log_index: LogIndex(8),
             running_hash: 9,
             commit_hash: Some(8),
             feature_level: Some(FeatureLevel::FIRST),
@@ -213,7 +213,7 @@ pub(crate) mod tests {
             replicator: ReplicatorView {
                 connected: true,
                 progress: Progress {
-                    executed_index: 5,
+                    executed_index: OperationIndex(5),
                     ..Progress::default()
                 },
                 executor: None,
@@ -246,7 +246,7 @@ pub(crate) mod tests {
         MemberProgress {
             member_id: MemberId::new(4).unwrap(),
             node: 4,
-            match_log_index: 5,
+            match_log_index: LogIndex(5),
             last_contact: Duration::from_millis(20),
             in_flight_bytes: 0,
             caught_up: false,
@@ -312,7 +312,7 @@ pub(crate) mod tests {
                 "waits for node 3",
             ),
             (
-                with(|s| s.replicator.progress.executed_index = 2),
+                with(|s| s.replicator.progress.executed_index = OperationIndex(2)),
                 true,
                 "3 operations left to execute",
             ),

@@ -4,7 +4,7 @@ use raftlog_proto::v1::{self, entry::Kind};
 use raftlog_raft::entry::{
     CLIENT_ID_BYTES_MAX, Entry, OPERATION_BYTES_MAX, Operation, Payload, SessionStamp,
 };
-use raftlog_raft::ids::ClusterId;
+use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 
 use super::Malformed;
 use super::member::{configuration_from_wire, configuration_to_wire};
@@ -19,9 +19,9 @@ pub(super) fn entry_to_wire(entry: Entry) -> v1::Entry {
         }
         Payload::Configuration(configuration) => Kind::Configuration(configuration_to_wire(&configuration)),
         Payload::SessionOpened => Kind::SessionOpened(v1::SessionOpened {}),
-        Payload::ExecutionProgress { executed_through } => {
-            Kind::ExecutionProgress(v1::ExecutionProgress { executed_through })
-        }
+        Payload::ExecutionProgress { executed_through } => Kind::ExecutionProgress(v1::ExecutionProgress {
+            executed_through: executed_through.0,
+        }),
         Payload::Recovered {
             parent,
             configuration,
@@ -34,9 +34,9 @@ pub(super) fn entry_to_wire(entry: Entry) -> v1::Entry {
         }),
     };
     v1::Entry {
-        log_index: entry.log_index,
-        term: entry.term,
-        operation_index: entry.operation_index,
+        log_index: entry.log_index.0,
+        term: entry.term.0,
+        operation_index: entry.operation_index.0,
         running_hash: entry.running_hash,
         kind: Some(kind),
     }
@@ -51,7 +51,7 @@ pub(super) fn entry_from_wire(entry: v1::Entry) -> Result<Entry, Malformed> {
         }
         Kind::SessionOpened(v1::SessionOpened {}) => Payload::SessionOpened,
         Kind::ExecutionProgress(progress) => Payload::ExecutionProgress {
-            executed_through: progress.executed_through,
+            executed_through: OperationIndex(progress.executed_through),
         },
         Kind::Recovered(recovered) => Payload::Recovered {
             parent: ClusterId::new(recovered.parent_cluster_id).ok_or(Malformed("recovered: parent"))?,
@@ -69,9 +69,9 @@ pub(super) fn entry_from_wire(entry: v1::Entry) -> Result<Entry, Malformed> {
         return Err(Malformed("entry: log_index"));
     }
     Ok(Entry {
-        log_index: entry.log_index,
-        term: entry.term,
-        operation_index: entry.operation_index,
+        log_index: LogIndex(entry.log_index),
+        term: Term(entry.term),
+        operation_index: OperationIndex(entry.operation_index),
         running_hash: entry.running_hash,
         payload,
     })

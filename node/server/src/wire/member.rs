@@ -1,7 +1,7 @@
 //! Members and configurations.
 
 use raftlog_proto::v1;
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId};
 use raftlog_raft::membership::change::{Change, MEMBERS_MAX};
 use raftlog_raft::membership::{Configuration, Member, OldVoter};
 
@@ -105,7 +105,7 @@ pub(crate) fn addresses_from_wire(request: v1::AnnounceAddressesRequest) -> Resu
 
 pub(crate) fn configuration_to_wire(configuration: &Configuration) -> v1::Configuration {
     v1::Configuration {
-        version: configuration.version,
+        version: configuration.version.0,
         members: members_to_wire(configuration.members()),
         old_voters: configuration
             .old_voters()
@@ -127,7 +127,7 @@ pub(crate) fn configuration_from_wire(configuration: v1::Configuration) -> Resul
     // While a node that lost its disk is being replaced, two members have its number.
     let members = distinct_members(members, |left, right| left.id == right.id)?;
     if old_voters.is_empty() {
-        return Ok(Configuration::new(version, members));
+        return Ok(Configuration::new(LogIndex(version), members));
     }
     let bad = Malformed("configuration: old_voters");
     let old_voters = old_voters
@@ -136,7 +136,7 @@ pub(crate) fn configuration_from_wire(configuration: v1::Configuration) -> Resul
         .map(|voter| voter.map(|(id, leaves)| OldVoter { id, leaves }))
         .collect::<Option<Vec<OldVoter>>>()
         .ok_or(bad.clone())?;
-    Configuration::joint(version, members, old_voters).ok_or(bad)
+    Configuration::joint(LogIndex(version), members, old_voters).ok_or(bad)
 }
 
 /// The change that a call of `ChangeMembership` requests, with the ID `id`.
@@ -146,7 +146,7 @@ pub(crate) fn membership_change_from_wire(
 ) -> Result<MembershipChange, Malformed> {
     Ok(MembershipChange {
         id,
-        expected_version: request.expected_version,
+        expected_version: LogIndex(request.expected_version),
         changes: changes_from_wire(request.changes)?,
         force: request.force,
         dry_run: request.dry_run,

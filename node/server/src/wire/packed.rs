@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::{Buf, BufMut, Bytes, TryGetError};
 use raftlog_proto::v1;
 use raftlog_raft::entry::{Entry, Operation, Payload, SessionStamp};
-use raftlog_raft::ids::{LogIndex, Term};
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
 use super::Malformed;
 use super::entry::{check_lengths, entry_to_wire};
@@ -49,8 +49,8 @@ fn encode(entries: &[Entry]) -> Option<Bytes> {
             (&stamp.client_id, stamp.sequence, stamp.acknowledged_through)
         });
         for number in [
-            entry.term,
-            entry.operation_index,
+            entry.term.0,
+            entry.operation_index.0,
             entry.running_hash,
             sequence,
             acknowledged_through,
@@ -100,8 +100,8 @@ pub(super) fn decode(
         let payload = Payload::Operation(Operation { data, session });
         entries.push(Entry {
             log_index: previous,
-            term,
-            operation_index,
+            term: Term(term),
+            operation_index: OperationIndex(operation_index),
             running_hash,
             payload,
         });
@@ -134,7 +134,8 @@ fn header(from: &mut &[u8]) -> Result<([u64; 5], usize, usize), TryGetError> {
 /// Moves the packed operations of this node's own request to `entries`, for a follower of a version that would ignore them.
 pub(crate) fn unpack(request: &mut v1::AppendEntriesRequest) {
     let (packed, mut entries) = (std::mem::take(&mut request.packed_operations), Vec::new());
-    decode(&packed, request.previous_log_index, &mut entries).expect("the entries of a log are valid");
+    decode(&packed, LogIndex(request.previous_log_index), &mut entries)
+        .expect("the entries of a log are valid");
     request.entries.extend(entries.into_iter().map(entry_to_wire));
 }
 
@@ -154,9 +155,9 @@ mod tests {
                 session,
             });
             Entry {
-                log_index,
+                log_index: LogIndex(log_index),
                 term,
-                operation_index: log_index - 1,
+                operation_index: OperationIndex(log_index - 1),
                 running_hash: !log_index,
                 payload,
             }
@@ -168,16 +169,16 @@ mod tests {
     fn followers_of_both_versions_get_the_same_entries() {
         let mut packer = Packer::default();
         for (term, range) in [(1, 0..6), (1, 0..6), (2, 0..6), (2, 1..6), (2, 0..5)] {
-            let sent = entries(term)[range].to_vec();
+            let sent = entries(Term(term))[range].to_vec();
             let mut request = v1::AppendEntriesRequest {
-                previous_log_index: sent[0].log_index - 1,
+                previous_log_index: (sent[0].log_index - 1).0,
                 packed_operations: packer.pack(&sent).unwrap(),
                 ..Default::default()
             };
             let mut received = Vec::new();
             decode(
                 &request.packed_operations,
-                request.previous_log_index,
+                LogIndex(request.previous_log_index),
                 &mut received,
             )
             .unwrap();
@@ -190,16 +191,19 @@ mod tests {
 
     #[test]
     fn other_kinds_are_not_packed() {
-        let mut entries = entries(1);
+        let mut entries = entries(Term(1));
         entries[2].payload = Payload::SessionOpened;
         assert_eq!(Packer::default().pack(&entries), None);
     }
 
     #[test]
     fn truncated_or_invalid_entry_is_refused() {
-        let packed = encode(&entries(1)[1..2]).unwrap();
+        let packed = encode(&entries(Term(1))[1..2]).unwrap();
         for length in 1..packed.len() {
-            assert_eq!(decode(&packed.slice(..length), 1, &mut Vec::new()), Err(SHORT));
+            assert_eq!(
+                decode(&packed.slice(..length), LogIndex(1), &mut Vec::new()),
+                Err(SHORT)
+            );
         }
         for (at, byte, field) in [
             (41, 1, "client_id"),
@@ -209,7 +213,7 @@ mod tests {
         ] {
             let mut corrupt = packed.to_vec();
             corrupt[at] = byte;
-            let Malformed(why) = decode(&corrupt.into(), 1, &mut Vec::new()).unwrap_err();
+            let Malformed(why) = decode(&corrupt.into(), LogIndex(1), &mut Vec::new()).unwrap_err();
             assert_eq!(why, format!("operation: {field}"));
         }
         assert!(decode(&packed, LogIndex::MAX, &mut Vec::new()).is_err());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftlog_proto::v1;
 use raftlog_raft::feature::{FeatureLevel, Supports};
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::message::{
     AppendEntries, AppendEntriesResponse, Body, Comparison, Conflict, Full, LogPosition, Message, READS_MAX,
     ReadAnswer, RequestVote, VoteAnswer,
@@ -20,7 +20,7 @@ pub(crate) struct Envelope {
     pub(crate) cluster: ClusterId,
     pub(crate) from: MemberId,
     pub(crate) to: MemberId,
-    pub(crate) term: u64,
+    pub(crate) term: Term,
     pub(crate) level: FeatureLevel,
 }
 
@@ -68,9 +68,9 @@ fn supports_from_wire(min: u32, max: u32) -> Result<Supports, Malformed> {
 pub(crate) fn request_vote_to_wire(envelope: Envelope, vote: RequestVote) -> v1::RequestVoteRequest {
     v1::RequestVoteRequest {
         header: Some(envelope.header()),
-        term: envelope.term,
-        last_log_index: vote.last.index,
-        last_log_term: vote.last.term,
+        term: envelope.term.0,
+        last_log_index: vote.last.index.0,
+        last_log_term: vote.last.term.0,
         pre_vote: vote.pre_vote,
         transfer: vote.transfer,
     }
@@ -105,7 +105,7 @@ pub(crate) fn vote_to_wire(
 ) -> v1::RequestVoteResponse {
     v1::RequestVoteResponse {
         header: Some(envelope.header()),
-        term: envelope.term,
+        term: envelope.term.0,
         granted: answer == VoteAnswer::Granted,
         pre_vote,
         removed_by: 0,
@@ -130,7 +130,7 @@ pub(crate) fn vote_from_wire(
     Ok(Message {
         from,
         to,
-        term: response.term,
+        term: Term(response.term),
         level: level_from_wire(response.header.as_ref())?,
         body,
     })
@@ -140,7 +140,7 @@ pub(crate) fn vote_from_wire(
 pub(crate) fn timeout_now_to_wire(envelope: Envelope) -> v1::TimeoutNowRequest {
     v1::TimeoutNowRequest {
         header: Some(envelope.header()),
-        term: envelope.term,
+        term: envelope.term.0,
     }
 }
 
@@ -163,8 +163,8 @@ pub(crate) fn timeout_now_from_wire(
 pub(crate) fn compare_hash_to_wire(envelope: Envelope, own: Comparison) -> v1::CompareHashRequest {
     v1::CompareHashRequest {
         header: Some(envelope.header()),
-        log_index: own.position.index,
-        log_term: own.position.term,
+        log_index: own.position.index.0,
+        log_term: own.position.term.0,
         running_hash: own.running_hash,
     }
 }
@@ -182,7 +182,7 @@ pub(crate) fn compare_hash_from_wire(
     Ok(Message {
         from,
         to,
-        term: 0,
+        term: Term(0),
         level: level_from_wire(request.header.as_ref())?,
         body: Body::Compare(theirs),
     })
@@ -192,8 +192,8 @@ pub(crate) fn compare_hash_from_wire(
 pub(crate) fn compared_to_wire(envelope: Envelope, own: Comparison) -> v1::CompareHashResponse {
     v1::CompareHashResponse {
         header: Some(envelope.header()),
-        log_index: own.position.index,
-        log_term: own.position.term,
+        log_index: own.position.index.0,
+        log_term: own.position.term.0,
         running_hash: own.running_hash,
     }
 }
@@ -211,7 +211,7 @@ pub(crate) fn compared_from_wire(
     Ok(Message {
         from,
         to,
-        term: 0,
+        term: Term(0),
         level: level_from_wire(response.header.as_ref())?,
         body: Body::Compared(theirs),
     })
@@ -227,22 +227,22 @@ pub(crate) fn append_entries_to_wire(
     let micros = append.minimum_election_timeout.as_micros();
     let read_answers = append.read_answers.iter().map(|answer| v1::ReadAnswer {
         id: answer.id,
-        operation_index: answer.index.unwrap_or(0),
+        operation_index: answer.index.unwrap_or(OperationIndex(0)).0,
         refused: answer.index.is_none(),
     });
     v1::AppendEntriesRequest {
         header: Some(envelope.header()),
-        term: envelope.term,
-        previous_log_index: append.previous.index,
-        previous_log_term: append.previous.term,
+        term: envelope.term.0,
+        previous_log_index: append.previous.index.0,
+        previous_log_term: append.previous.term.0,
         read_answers: read_answers.collect(),
-        traces: raftlog_trace::operations::to_send(&append.entries, |it| (it.term, it.operation_index)),
+        traces: raftlog_trace::operations::to_send(&append.entries, |it| (it.term.0, it.operation_index.0)),
         entries: match packed {
             Some(_) => Vec::new(),
             None => append.entries.into_iter().map(entry_to_wire).collect(),
         },
         packed_operations: packed.unwrap_or_default(),
-        commit_log_index: append.commit,
+        commit_log_index: append.commit.0,
         round: append.round,
         heartbeat: append.heartbeat,
         minimum_election_timeout_micros: u64::try_from(micros).unwrap_or(u64::MAX),
@@ -280,13 +280,13 @@ pub(crate) fn append_entries_from_wire(
     }
     let read_answers = request.read_answers.iter().map(|answer| ReadAnswer {
         id: answer.id,
-        index: (!answer.refused).then_some(answer.operation_index),
+        index: (!answer.refused).then_some(OperationIndex(answer.operation_index)),
     });
     let body = AppendEntries {
         previous,
         previous_hash: request.previous_running_hash,
         entries,
-        commit: request.commit_log_index,
+        commit: LogIndex(request.commit_log_index),
         round: request.round,
         heartbeat: request.heartbeat,
         minimum_election_timeout: Duration::from_micros(request.minimum_election_timeout_micros),
@@ -307,23 +307,23 @@ pub(crate) fn append_response_to_wire(
     response: AppendEntriesResponse,
 ) -> v1::AppendEntriesResponse {
     let conflict = response.conflict.map(|conflict| v1::Conflict {
-        previous_log_index: conflict.previous,
-        hint_log_index: conflict.hint.index,
-        hint_term: conflict.hint.term,
+        previous_log_index: conflict.previous.0,
+        hint_log_index: conflict.hint.index.0,
+        hint_term: conflict.hint.term.0,
     });
     v1::AppendEntriesResponse {
         header: Some(envelope.header()),
-        term: envelope.term,
+        term: envelope.term.0,
         round: response.round,
-        match_log_index: response.match_index,
-        received_log_index: response.received,
+        match_log_index: response.match_index.0,
+        received_log_index: response.received.0,
         conflict,
         read_requests: response.read_requests,
         disk_full: response.full.disk,
         log_full: response.full.log,
         feature_level_min: response.supports.min().get().into(),
         feature_level_max: response.supports.max().get().into(),
-        wants_snapshot_behind: response.wants_snapshot,
+        wants_snapshot_behind: response.wants_snapshot.map(u64::from),
         execution_fails: response.execution_fails,
     }
 }
@@ -343,15 +343,15 @@ pub(crate) fn append_response_from_wire(
             return Err(Malformed("conflict: hint_log_index"));
         }
         Some(conflict) => Some(Conflict {
-            previous: conflict.previous_log_index,
+            previous: LogIndex(conflict.previous_log_index),
             hint: position(conflict.hint_log_index, conflict.hint_term)?,
         }),
     };
     let level = level_from_wire(response.header.as_ref())?;
     let body = AppendEntriesResponse {
         round: response.round,
-        match_index: response.match_log_index,
-        received: response.received_log_index,
+        match_index: LogIndex(response.match_log_index),
+        received: LogIndex(response.received_log_index),
         conflict,
         read_requests: response.read_requests,
         full: Full {
@@ -359,24 +359,24 @@ pub(crate) fn append_response_from_wire(
             log: response.log_full,
         },
         supports: supports_from_wire(response.feature_level_min, response.feature_level_max)?,
-        wants_snapshot: response.wants_snapshot_behind,
+        wants_snapshot: response.wants_snapshot_behind.map(LogIndex),
         execution_fails: response.execution_fails,
     };
     Ok(Message {
         from,
         to,
-        term: response.term,
+        term: Term(response.term),
         level,
         body: Body::AppendEntriesResponse(body),
     })
 }
 
 /// Checks a term: elections and leaders have terms from 1 on.
-pub(super) fn term(term: u64) -> Result<u64, Malformed> {
+pub(super) fn term(term: u64) -> Result<Term, Malformed> {
     if term == 0 {
         Err(Malformed("term"))
     } else {
-        Ok(term)
+        Ok(Term(term))
     }
 }
 
@@ -384,7 +384,10 @@ fn position(index: u64, term: u64) -> Result<LogPosition, Malformed> {
     if index == 0 && term != 0 {
         return Err(Malformed("log term at index 0"));
     }
-    Ok(LogPosition { index, term })
+    Ok(LogPosition {
+        index: LogIndex(index),
+        term: Term(term),
+    })
 }
 
 #[cfg(test)]
@@ -407,7 +410,7 @@ mod tests {
             cluster,
             from,
             to,
-            term: TERM,
+            term: Term(TERM),
             level: LEVEL,
         }
     }
@@ -442,18 +445,20 @@ mod tests {
         prop_oneof![
             Just(Payload::Noop),
             Just(Payload::SessionOpened),
-            any::<u64>().prop_map(|executed_through| Payload::ExecutionProgress { executed_through }),
+            any::<u64>().prop_map(|executed_through| Payload::ExecutionProgress {
+                executed_through: OperationIndex(executed_through)
+            }),
             operation.prop_map(|(data, session)| Payload::Operation(Operation {
                 data: Bytes::from(data),
                 session
             })),
             (any::<u64>(), member()).prop_map(|(version, member)| {
-                Payload::Configuration(Configuration::new(version, vec![member]))
+                Payload::Configuration(Configuration::new(LogIndex(version), vec![member]))
             }),
             (1..=u8::MAX).prop_map(|level| Payload::FeatureLevel(FeatureLevel::new(level).unwrap())),
             (1..u64::MAX, any::<u64>(), member()).prop_map(|(parent, version, member)| Payload::Recovered {
                 parent: ClusterId::new(parent).unwrap(),
-                configuration: Configuration::new(version, vec![member]),
+                configuration: Configuration::new(LogIndex(version), vec![member]),
             }),
         ]
     }
@@ -473,17 +478,17 @@ mod tests {
             |(entries, numbers, answers, (heartbeat, previous_hash))| {
                 let (index, term, commit, round, micros) = numbers;
                 let previous = LogPosition {
-                    index,
-                    term: if index == 0 { 0 } else { term },
+                    index: LogIndex(index),
+                    term: if index == 0 { Term(0) } else { Term(term) },
                 };
                 let entries =
                     entries
                         .into_iter()
                         .zip(index + 1..)
                         .map(|((payload, operation, hash), log_index)| Entry {
-                            log_index,
-                            term,
-                            operation_index: operation,
+                            log_index: LogIndex(log_index),
+                            term: Term(term),
+                            operation_index: OperationIndex(operation),
                             running_hash: hash,
                             payload,
                         });
@@ -491,13 +496,16 @@ mod tests {
                     previous,
                     previous_hash,
                     entries: entries.collect(),
-                    commit,
+                    commit: LogIndex(commit),
                     round,
                     heartbeat,
                     minimum_election_timeout: Duration::from_micros(micros),
                     read_answers: answers
                         .into_iter()
-                        .map(|(id, index)| ReadAnswer { id, index })
+                        .map(|(id, index)| ReadAnswer {
+                            id,
+                            index: index.map(OperationIndex),
+                        })
                         .collect(),
                 }
             },
@@ -512,7 +520,7 @@ mod tests {
             let wire = v1::AppendEntriesRequest::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(
                 append_entries_from_wire(from, to, wire),
-                Ok(Message { from, to, term: TERM, level: LEVEL, body: Body::AppendEntries(append) })
+                Ok(Message { from, to, term: Term(TERM), level: LEVEL, body: Body::AppendEntries(append) })
             );
         }
 
@@ -540,7 +548,10 @@ mod tests {
     #[test]
     fn all_other_messages_round_trip() {
         let (_, from, to) = ids();
-        let last = LogPosition { index: 7, term: 2 };
+        let last = LogPosition {
+            index: LogIndex(7),
+            term: Term(2),
+        };
         let vote = RequestVote {
             pre_vote: true,
             transfer: false,
@@ -549,7 +560,7 @@ mod tests {
         let message = Message {
             from,
             to,
-            term: TERM,
+            term: Term(TERM),
             level: LEVEL,
             body: Body::RequestVote(vote),
         };
@@ -564,7 +575,7 @@ mod tests {
             let message = Message {
                 from,
                 to,
-                term: TERM,
+                term: Term(TERM),
                 level: LEVEL,
                 body,
             };
@@ -577,7 +588,7 @@ mod tests {
         let message = |body| Message {
             from,
             to,
-            term: 0,
+            term: Term(0),
             level: LEVEL,
             body,
         };
@@ -590,14 +601,17 @@ mod tests {
         for conflict in [
             None,
             Some(Conflict {
-                previous: 9,
-                hint: LogPosition { index: 4, term: 1 },
+                previous: LogIndex(9),
+                hint: LogPosition {
+                    index: LogIndex(4),
+                    term: Term(1),
+                },
             }),
         ] {
             let response = AppendEntriesResponse {
                 round: 3,
-                match_index: 4,
-                received: 5,
+                match_index: LogIndex(4),
+                received: LogIndex(5),
                 conflict,
                 read_requests: vec![8],
                 full: Full {
@@ -615,7 +629,7 @@ mod tests {
                 Ok(Message {
                     from,
                     to,
-                    term: TERM,
+                    term: Term(TERM),
                     level: LEVEL,
                     body
                 })
@@ -713,10 +727,13 @@ mod tests {
     fn messages_of_earlier_and_later_versions_are_accepted() {
         let (_, from, to) = ids();
         let append = AppendEntries {
-            previous: LogPosition { index: 7, term: 2 },
+            previous: LogPosition {
+                index: LogIndex(7),
+                term: Term(2),
+            },
             previous_hash: None,
             entries: Vec::new(),
-            commit: 3,
+            commit: LogIndex(3),
             round: 4,
             heartbeat: true,
             minimum_election_timeout: Duration::from_secs(1),

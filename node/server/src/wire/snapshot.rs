@@ -3,7 +3,7 @@
 use raftlog_proto::v1;
 use raftlog_proto::v1::install_snapshot_request::Part;
 use raftlog_proto::v1::install_snapshot_response::{Answer, Installed, Refused};
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, Term};
 use raftlog_storage::snapshots::{DATA_BYTES_MAX, METADATA_BYTES_MAX, Manifest, Whole};
 
 use super::Malformed;
@@ -23,7 +23,7 @@ pub(crate) fn install_snapshot_to_wire(
     let part = match message.part {
         SnapshotPart::Offer(manifest) => Part::Offer(manifest_to_wire(manifest)),
         SnapshotPart::Data { id, offset, data } => Part::Data(v1::SnapshotPart {
-            last_log_index: id.index,
+            last_log_index: id.index.0,
             crc: id.crc,
             offset,
             data,
@@ -31,7 +31,7 @@ pub(crate) fn install_snapshot_to_wire(
     };
     v1::InstallSnapshotRequest {
         header: Some(header(cluster, message.from, message.to)),
-        term: message.term,
+        term: message.term.0,
         part: Some(part),
     }
 }
@@ -62,19 +62,19 @@ pub(crate) fn install_snapshot_from_wire(
 /// The manifest of a snapshot.
 pub(crate) fn manifest_to_wire(manifest: Manifest) -> v1::SnapshotManifest {
     v1::SnapshotManifest {
-        last_log_index: manifest.index,
-        last_log_term: manifest.term,
+        last_log_index: manifest.index.0,
+        last_log_term: manifest.term.0,
         metadata: manifest.metadata,
         bytes: manifest.whole.bytes,
         crc: manifest.whole.crc,
     }
 }
 
-fn manifest_from_wire(offer: v1::SnapshotManifest, term: u64) -> Result<Manifest, Malformed> {
+fn manifest_from_wire(offer: v1::SnapshotManifest, term: Term) -> Result<Manifest, Malformed> {
     if offer.last_log_index == 0 {
         return Err(Malformed("last_log_index"));
     }
-    if offer.last_log_term == 0 || offer.last_log_term > term {
+    if offer.last_log_term == 0 || offer.last_log_term > term.0 {
         return Err(Malformed("last_log_term"));
     }
     if offer.metadata.len() > METADATA_BYTES_MAX {
@@ -84,8 +84,8 @@ fn manifest_from_wire(offer: v1::SnapshotManifest, term: u64) -> Result<Manifest
         return Err(Malformed("bytes"));
     }
     Ok(Manifest {
-        index: offer.last_log_index,
-        term: offer.last_log_term,
+        index: LogIndex(offer.last_log_index),
+        term: Term(offer.last_log_term),
         metadata: offer.metadata,
         whole: Whole {
             bytes: offer.bytes,
@@ -107,8 +107,8 @@ pub(crate) fn snapshot_response_to_wire(
     };
     v1::InstallSnapshotResponse {
         header: Some(header(cluster, response.from, response.to)),
-        term: response.term,
-        last_log_index: response.id.index,
+        term: response.term.0,
+        last_log_index: response.id.index.0,
         crc: response.id.crc,
         answer: Some(answer),
     }
@@ -130,7 +130,7 @@ pub(crate) fn snapshot_response_from_wire(
     Ok(InstallSnapshotResponse {
         from,
         to,
-        term: response.term,
+        term: Term(response.term),
         id: id(response.last_log_index, response.crc)?,
         answer,
     })
@@ -147,7 +147,10 @@ fn id(index: u64, crc: u32) -> Result<SnapshotId, Malformed> {
     if index == 0 {
         return Err(Malformed("last_log_index"));
     }
-    Ok(SnapshotId { index, crc })
+    Ok(SnapshotId {
+        index: LogIndex(index),
+        crc,
+    })
 }
 
 #[cfg(test)]
@@ -170,8 +173,8 @@ mod tests {
 
     fn manifest() -> Manifest {
         Manifest {
-            index: 7,
-            term: TERM,
+            index: LogIndex(7),
+            term: Term(TERM),
             metadata: Bytes::from_static(b"m"),
             whole: Whole { bytes: 5, crc: 11 },
         }
@@ -184,7 +187,7 @@ mod tests {
         let data = Bytes::from_static(b"data");
         let data = SnapshotPart::Data { id, offset: 3, data };
         for part in [SnapshotPart::Offer(manifest()), data] {
-            let term = TERM;
+            let term = Term(TERM);
             let message = InstallSnapshot { from, to, term, part };
             let bytes = install_snapshot_to_wire(cluster, message.clone()).encode_to_vec();
             let wire = v1::InstallSnapshotRequest::decode(bytes.as_slice()).unwrap();
@@ -205,7 +208,7 @@ mod tests {
             let response = InstallSnapshotResponse {
                 from,
                 to,
-                term,
+                term: Term(term),
                 id,
                 answer,
             };
@@ -218,7 +221,7 @@ mod tests {
     #[test]
     fn malformed_requests_are_refused() {
         let (cluster, from, to) = ids();
-        let term = TERM;
+        let term = Term(TERM);
         let wire = |part| install_snapshot_to_wire(cluster, InstallSnapshot { from, to, term, part });
         let offer = |change: fn(&mut Manifest)| {
             let mut manifest = manifest();
@@ -227,7 +230,10 @@ mod tests {
         };
         let data = |length: usize, index: u64| {
             wire(SnapshotPart::Data {
-                id: SnapshotId { index, crc: 0 },
+                id: SnapshotId {
+                    index: LogIndex(index),
+                    crc: 0,
+                },
                 offset: 0,
                 data: vec![1; length].into(),
             })
@@ -243,9 +249,9 @@ mod tests {
         for (request, field) in [
             (none, "part"),
             (no_term, "term"),
-            (offer(|manifest| manifest.index = 0), "last_log_index"),
-            (offer(|manifest| manifest.term = 0), "last_log_term"),
-            (offer(|manifest| manifest.term = TERM + 1), "last_log_term"),
+            (offer(|manifest| manifest.index = LogIndex(0)), "last_log_index"),
+            (offer(|manifest| manifest.term = Term(0)), "last_log_term"),
+            (offer(|manifest| manifest.term = Term(TERM + 1)), "last_log_term"),
             (
                 offer(|manifest| manifest.metadata = vec![0; METADATA_BYTES_MAX + 1].into()),
                 "metadata",
@@ -270,7 +276,7 @@ mod tests {
             let (cluster, from, to) = ids();
             let data = SnapshotPart::Data { id: SnapshotId::of(&manifest()), offset: 8, data: vec![1; 8].into() };
             for part in [SnapshotPart::Offer(manifest()), data] {
-                let request = install_snapshot_to_wire(cluster, InstallSnapshot { from, to, term: TERM, part });
+                let request = install_snapshot_to_wire(cluster, InstallSnapshot { from, to, term: Term(TERM), part });
                 if let Some(request) = crate::wire::changes::apply(&request, &changes) {
                     let _ = install_snapshot_from_wire(from, to, request);
                 }

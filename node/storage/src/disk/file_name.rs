@@ -1,5 +1,6 @@
 //! Names of files in the data directory.
 
+use raftlog_raft::ids::LogIndex;
 use std::fmt;
 
 /// The name of a file in the data directory. It is made only from numbers and constants of the program, never from input.
@@ -40,14 +41,14 @@ impl FileName {
     }
 
     /// The name of the snapshot at a log index: `snapshot-` and the index in 16 hex digits.
-    pub(crate) const fn snapshot(index: u64) -> Self {
-        Self(Name::Snapshot(index))
+    pub(crate) const fn snapshot(index: LogIndex) -> Self {
+        Self(Name::Snapshot(index.0))
     }
 
     /// The index of a snapshot from the name of its file; `None` for any other file.
-    pub(crate) fn parse_snapshot(name: &str) -> Option<u64> {
+    pub(crate) fn parse_snapshot(name: &str) -> Option<LogIndex> {
         let digits = name.strip_prefix("snapshot-")?;
-        let index = u64::from_str_radix(digits, 16).ok()?;
+        let index = LogIndex(u64::from_str_radix(digits, 16).ok()?);
         (Self::snapshot(index).to_string() == name).then_some(index)
     }
 

@@ -223,11 +223,11 @@ mod tests {
         let from = RecoveredFrom {
             cluster: ClusterId::new(0xc0).unwrap(),
             log_owner: MemberId::new(7).unwrap(),
-            after: 9,
+            after: LogIndex(9),
         };
         Identity {
             recovered: Some(from),
-            removed_by: Some(12),
+            removed_by: Some(LogIndex(12)),
             ..formed()
         }
     }

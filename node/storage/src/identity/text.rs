@@ -3,6 +3,7 @@
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
 
+use raftlog_raft::ids::LogIndex;
 use raftlog_raft::membership::Member;
 
 use super::{DIRECTORY_VERSION, Identity, Program, RecoveredFrom};
@@ -110,7 +111,7 @@ pub(super) fn parse(data: &[u8]) -> Result<Identity, Problem> {
         paired: lines.value_or_none("paired")?,
         bootstrap: lines.members()?,
         recovered: lines.recovered()?,
-        removed_by: lines.value_if_there("removed")?,
+        removed_by: lines.value_if_there("removed")?.map(LogIndex),
     };
     let covered = lines.offset;
     let crc = u32::from_str_radix(lines.text("crc")?, 16).ok();
@@ -229,7 +230,7 @@ fn parse_recovered(text: &str) -> Option<RecoveredFrom> {
     let recovered = RecoveredFrom {
         cluster: fields.next()?.parse().ok()?,
         log_owner: fields.next()?.parse().ok()?,
-        after: fields.next()?.parse().ok()?,
+        after: LogIndex(fields.next()?.parse().ok()?),
     };
     fields.next().is_none().then_some(recovered)
 }

@@ -1,6 +1,7 @@
 //! The types that the callers of [`Snapshots`](super::Snapshots) use.
 
 use bytes::Bytes;
+use raftlog_raft::ids::{LogIndex, Term};
 
 /// The length and CRC-32 of a snapshot's data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -15,9 +16,9 @@ pub struct Whole {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     /// The index of the last entry in the snapshot.
-    pub index: u64,
+    pub index: LogIndex,
     /// The term of that entry.
-    pub term: u64,
+    pub term: Term,
     /// Metadata of the caller, at most [`METADATA_BYTES_MAX`](super::METADATA_BYTES_MAX).
     pub metadata: Bytes,
     /// The length and CRC of its data.
@@ -31,7 +32,7 @@ pub enum Refused {
     #[error("a snapshot at index {newest} is here already")]
     Old {
         /// The index of the newest snapshot.
-        newest: u64,
+        newest: LogIndex,
     },
     /// The metadata or data exceed their maximum length.
     #[error("the snapshot exceeds the maximum size")]
@@ -60,7 +61,7 @@ pub enum Refused {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Corruption {
     /// The index of the snapshot.
-    pub index: u64,
+    pub index: LogIndex,
     /// The file, including its directory.
     pub file: String,
     /// The offset in bytes.
@@ -90,7 +91,7 @@ pub enum SnapshotEvent {
     /// This many bytes of the incoming snapshot survive a power failure.
     Synced(u64),
     /// The snapshot at this index is complete and survives a power failure.
-    Saved(u64),
+    Saved(LogIndex),
     /// The answer to [`Snapshots::read`](super::Snapshots::read): data from the requested offset to the end of its
     /// chunk.
     Read {

@@ -12,7 +12,49 @@ use super::chunk::{data_of, locate};
 use super::format::{self, DecodedStart, SNAPSHOT_VERSION, START_BYTES_MAX};
 use super::{Manifest, Whole};
 
-/// The file, open for reading. Each error is one line: the failure, the file, and what to do.
+/// A snapshot file cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// The system cannot read it. Its content may be fine.
+    #[error("cannot read {file}: {source}")]
+    Io {
+        /// The file.
+        file: String,
+        /// The error of the system.
+        source: io::Error,
+    },
+    /// It was a snapshot, and has changed or lost bytes.
+    #[error("{file} is corrupt at offset {offset}: {problem}: use another copy")]
+    Corrupt {
+        /// The file.
+        file: String,
+        /// The offset in bytes.
+        offset: u64,
+        /// The problem at that offset.
+        problem: String,
+    },
+    /// Another version wrote it.
+    #[error(
+        "{file} has format version {found}, this binary reads version {SNAPSHOT_VERSION}: use the binary that wrote it"
+    )]
+    Version {
+        /// The file.
+        file: String,
+        /// The version in the file.
+        found: u32,
+    },
+    /// It is a directory, a pipe or a device.
+    #[error("{0} is not a regular file: give the file of a snapshot")]
+    NotAFile(String),
+    /// It has other content.
+    #[error("{0} is not a snapshot of this system: check the name")]
+    NotASnapshot(String),
+    /// Its writer stopped before the end.
+    #[error("{0} is a snapshot that was never finished: use another")]
+    Unfinished(String),
+}
+
+/// The file, open for reading.
 #[derive(Debug)]
 pub struct SnapshotFile {
     file: File,
@@ -22,32 +64,25 @@ pub struct SnapshotFile {
 
 impl SnapshotFile {
     /// Opens the file and checks its header, metadata and length.
-    pub fn open(path: &Path) -> Result<Self, String> {
+    pub fn open(path: &Path) -> Result<Self, FileError> {
         let name = path.display().to_string();
-        let cannot = |error: io::Error| format!("cannot read {name}: {error}");
+        let cannot = |source| FileError::Io {
+            file: name.clone(),
+            source,
+        };
         let file = File::open(path).map_err(cannot)?;
         let metadata = file.metadata().map_err(cannot)?;
         if !metadata.is_file() {
-            return Err(format!(
-                "{name} is not a regular file: give the file of a snapshot"
-            ));
+            return Err(FileError::NotAFile(name));
         }
         let bytes = metadata.len();
         let start = read(&file, 0, START_BYTES_MAX).map_err(cannot)?;
         let manifest = match format::decode_start(&start) {
             DecodedStart::Good(manifest, Some(_)) => manifest,
-            DecodedStart::Good(_, None) => {
-                return Err(format!(
-                    "{name} is a snapshot that was never finished: use another"
-                ));
-            }
-            DecodedStart::Version(found) => {
-                return Err(format!(
-                    "{name} has format version {found}, this program reads version {SNAPSHOT_VERSION}: use the program that wrote it"
-                ));
-            }
+            DecodedStart::Good(_, None) => return Err(FileError::Unfinished(name)),
+            DecodedStart::Version(found) => return Err(FileError::Version { file: name, found }),
             DecodedStart::Bad(..) if !format::is_snapshot(&start) => {
-                return Err(format!("{name} is not a snapshot of this system: check the name"));
+                return Err(FileError::NotASnapshot(name));
             }
             DecodedStart::Bad(offset, problem) => return Err(corrupt(&name, offset, problem)),
         };
@@ -70,17 +105,19 @@ impl SnapshotFile {
     }
 
     /// Reads and checks the data from this offset to the end of its chunk. Empty only at the end of the data.
-    pub fn read(&self, offset: u64) -> Result<Bytes, String> {
+    pub fn read(&self, offset: u64) -> Result<Bytes, FileError> {
         let (number, _) = locate(offset);
         let length = format::chunk_length(self.manifest.whole.bytes, number);
         let at = format::frame_offset(self.manifest.metadata.len(), number);
-        let chunk = read(&self.file, at, format::frame_bytes(length))
-            .map_err(|error| format!("cannot read {} at offset {at}: {error}", self.name))?;
+        let chunk = read(&self.file, at, format::frame_bytes(length)).map_err(|source| FileError::Io {
+            file: format!("{} at offset {at}", self.name),
+            source,
+        })?;
         data_of(&self.manifest, offset, &chunk).map_err(|(at, problem)| corrupt(&self.name, at, &problem))
     }
 
     /// Reads and checks all data. Calls `seen` with the number of bytes that are checked so far.
-    pub fn check(&self, seen: &mut dyn FnMut(u64)) -> Result<(), String> {
+    pub fn check(&self, seen: &mut dyn FnMut(u64)) -> Result<(), FileError> {
         let whole = self.manifest.whole;
         let (mut crc, mut offset) = (Hasher::new(), 0);
         while offset < whole.bytes {
@@ -117,6 +154,10 @@ fn read(file: &File, offset: u64, length: usize) -> io::Result<Bytes> {
     Ok(buffer.into())
 }
 
-fn corrupt(name: &str, offset: u64, problem: &str) -> String {
-    format!("{name} is corrupt at offset {offset}: {problem}: use another copy")
+fn corrupt(name: &str, offset: u64, problem: &str) -> FileError {
+    FileError::Corrupt {
+        file: name.to_owned(),
+        offset,
+        problem: problem.to_owned(),
+    }
 }

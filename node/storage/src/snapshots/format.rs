@@ -1,6 +1,7 @@
 //! The bytes of a snapshot's file; the tables are in the documentation of the parent module.
 
 use bytes::{Buf, BufMut, Bytes};
+use raftlog_raft::ids::{LogIndex, Term};
 
 use super::{DATA_BYTES_MAX, METADATA_BYTES_MAX, Manifest, Whole};
 use crate::disk::SECTOR;
@@ -56,8 +57,8 @@ pub(super) fn encode_header(manifest: &Manifest, whole: Option<Whole>) -> Bytes 
     let mut out = Vec::with_capacity(SECTOR);
     out.put_slice(&MAGIC);
     out.put_u32_le(SNAPSHOT_VERSION);
-    out.put_u64_le(manifest.index);
-    out.put_u64_le(manifest.term);
+    out.put_u64_le(manifest.index.0);
+    out.put_u64_le(manifest.term.0);
     out.put_u32_le(u32::try_from(manifest.metadata.len()).expect("metadata are bounded"));
     out.put_u32_le(crc32fast::hash(&manifest.metadata));
     out.put_u8(u8::from(whole.is_some()));
@@ -124,8 +125,8 @@ pub(super) fn decode_start(from: &Bytes) -> DecodedStart {
         return DecodedStart::Bad(SECTOR as u64, "its metadata do not match their CRC");
     }
     let manifest = Manifest {
-        index,
-        term,
+        index: LogIndex(index),
+        term: Term(term),
         metadata,
         whole,
     };
@@ -135,8 +136,8 @@ pub(super) fn decode_start(from: &Bytes) -> DecodedStart {
 /// The identity of a chunk, which its CRC covers in addition to its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ChunkId {
-    pub(super) index: u64,
-    pub(super) term: u64,
+    pub(super) index: LogIndex,
+    pub(super) term: Term,
     pub(super) number: u64,
 }
 
@@ -177,7 +178,7 @@ pub(super) fn frame_bytes(length: usize) -> usize {
 
 fn frame_crc(chunk_id: ChunkId, length: u32, running: u32, data: &[u8]) -> u32 {
     let mut crc = crc32fast::Hasher::new();
-    for field in [chunk_id.index, chunk_id.term, chunk_id.number] {
+    for field in [chunk_id.index.0, chunk_id.term.0, chunk_id.number] {
         crc.update(&field.to_le_bytes());
     }
     crc.update(&length.to_le_bytes());
@@ -192,8 +193,8 @@ mod tests {
 
     fn manifest() -> Manifest {
         Manifest {
-            index: 9,
-            term: 2,
+            index: LogIndex(9),
+            term: Term(2),
             metadata: Bytes::from(vec![7; 600]),
             whole: Whole { bytes: 5, crc: 1 },
         }
@@ -249,8 +250,8 @@ mod tests {
     #[test]
     fn chunk_is_valid_only_at_its_place_in_its_snapshot() {
         let chunk_id = ChunkId {
-            index: 9,
-            term: 2,
+            index: LogIndex(9),
+            term: Term(2),
             number: 3,
         };
         let data = vec![5; 1000];
@@ -258,8 +259,14 @@ mod tests {
         assert_eq!(decode_frame(chunk_id, 1000, &bytes), Some((data.into(), 77)));
         assert_eq!(decode_frame(chunk_id, 999, &bytes), None);
         for other in [
-            ChunkId { index: 8, ..chunk_id },
-            ChunkId { term: 1, ..chunk_id },
+            ChunkId {
+                index: LogIndex(8),
+                ..chunk_id
+            },
+            ChunkId {
+                term: Term(1),
+                ..chunk_id
+            },
             ChunkId {
                 number: 2,
                 ..chunk_id

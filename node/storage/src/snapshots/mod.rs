@@ -48,16 +48,17 @@ mod saving;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
+use raftlog_raft::ids::LogIndex;
 
 use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
 use crate::error::{Fatal, OpenError};
 use crate::wal::OpId;
 pub use api::{Corruption, Manifest, Refused, SnapshotEvent, Whole};
 use chunk::{data_of, read_op};
-pub use file::SnapshotFile;
+pub use file::{FileError, SnapshotFile};
 pub use format::CHUNK_BYTES;
 use incoming::{Incoming, Step};
-pub use saving::Saving;
+pub use saving::{SaveError, SaveFailure, Saving};
 
 /// Maximum number of snapshots: the newest, and the previous snapshot in case the newest turns out to be
 /// corrupt.
@@ -81,7 +82,7 @@ const OP_BIT: u64 = 1 << 63;
 #[derive(Debug)]
 struct Reading {
     id: u64,
-    index: u64,
+    index: LogIndex,
     offset: u64,
 }
 
@@ -98,8 +99,8 @@ enum Purpose {
 #[derive(Debug)]
 pub struct Snapshots {
     directory: String,
-    kept: BTreeMap<u64, Manifest>,
-    corrupt: BTreeSet<u64>,
+    kept: BTreeMap<LogIndex, Manifest>,
+    corrupt: BTreeSet<LogIndex>,
     incoming: Option<Incoming>,
     /// Number of snapshots begun since the start. It identifies operations that belong to an earlier snapshot.
     begun: u64,
@@ -147,7 +148,7 @@ impl Snapshots {
     }
 
     /// The path of the snapshot at this index.
-    pub fn file(&self, index: u64) -> String {
+    pub fn file(&self, index: LogIndex) -> String {
         format!("{}/{}", self.directory, FileName::snapshot(index))
     }
 
@@ -162,7 +163,7 @@ impl Snapshots {
     }
 
     /// The index of the incoming snapshot, and the number of bytes received.
-    pub fn incoming(&self) -> Option<(u64, u64)> {
+    pub fn incoming(&self) -> Option<(LogIndex, u64)> {
         let incoming = self.incoming.as_ref()?;
         Some((incoming.manifest().index, incoming.received()))
     }
@@ -212,7 +213,7 @@ impl Snapshots {
     }
 
     /// Reads data from this offset to the end of its chunk. An event with this `id` follows.
-    pub fn read(&mut self, id: u64, index: u64, offset: u64) -> Result<(), Refused> {
+    pub fn read(&mut self, id: u64, index: LogIndex, offset: u64) -> Result<(), Refused> {
         let manifest = self.kept.get(&index).ok_or(Refused::Missing)?;
         if offset > manifest.whole.bytes {
             return Err(Refused::Missing);
@@ -229,7 +230,7 @@ impl Snapshots {
     }
 
     /// Like [`Snapshots::read`], but reads at once, for use during a start. No operation may be in flight.
-    pub fn read_now(&self, disk: &mut dyn Disk, index: u64, offset: u64) -> Result<Bytes, OpenError> {
+    pub fn read_now(&self, disk: &mut dyn Disk, index: LogIndex, offset: u64) -> Result<Bytes, OpenError> {
         let Some(manifest) = self
             .kept
             .get(&index)
@@ -254,8 +255,7 @@ impl Snapshots {
     pub fn write_now(&mut self, disk: &mut dyn Disk) -> Result<(), OpenError> {
         while let Some((id, op)) = self.next_op() {
             let outcome = disk.execute(&op)?;
-            self.complete(id, Ok(outcome))
-                .map_err(|fatal| OpenError::Identity(fatal.0))?;
+            self.complete(id, Ok(outcome))?;
         }
         Ok(())
     }
@@ -320,9 +320,7 @@ impl Snapshots {
             (Purpose::Read(reading), Err(_)) if !self.kept.contains_key(&reading.index) => {
                 Ok(vec![SnapshotEvent::Gone { id: reading.id }])
             }
-            (_, Err(error)) => Err(Fatal(format!(
-                "{error}: the content of the disk is unknown until the next start; check the disk and start again"
-            ))),
+            (_, Err(error)) => Err(Fatal::Disk(error)),
         }
     }
 

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use raftlog_raft::ids::LogIndex;
 
 use super::chunk::chunk_id;
 use super::format::{self, CHUNK_BYTES, DecodedStart, FRAME_BYTES, SNAPSHOT_VERSION, START_BYTES_MAX};
@@ -14,7 +15,7 @@ use crate::error::OpenError;
 
 /// The snapshots that a start finds.
 pub(super) struct Opened {
-    pub(super) kept: BTreeMap<u64, Manifest>,
+    pub(super) kept: BTreeMap<LogIndex, Manifest>,
     pub(super) corruptions: Vec<Corruption>,
     pub(super) incoming: Option<Incoming>,
 }
@@ -42,7 +43,7 @@ pub(super) fn open(disk: &mut dyn Disk) -> Result<Opened, OpenError> {
             Err(corruption) => corruptions.push(corruption),
         }
     }
-    let newest = kept.keys().next_back().copied().unwrap_or(0);
+    let newest = kept.keys().next_back().copied().unwrap_or(LogIndex(0));
     let incoming = match incoming {
         Some(bytes) => files.resume(bytes, newest)?,
         None => None,
@@ -61,7 +62,7 @@ struct Files<'a> {
 
 impl Files<'_> {
     /// The snapshots by index and the incomplete snapshot, with the lengths of their files.
-    fn list(&mut self) -> Result<(BTreeMap<u64, u64>, Option<u64>), OpenError> {
+    fn list(&mut self) -> Result<(BTreeMap<LogIndex, u64>, Option<u64>), OpenError> {
         let files = match self.disk.execute(&Op::List)? {
             Outcome::Files(files) => files,
             other => unreachable!("expected files, not {other:?}"),
@@ -105,7 +106,11 @@ impl Files<'_> {
     }
 
     /// Checks header, metadata, length and last chunk.
-    fn check_snapshot(&mut self, index: u64, bytes: u64) -> Result<Result<Manifest, Corruption>, OpenError> {
+    fn check_snapshot(
+        &mut self,
+        index: LogIndex,
+        bytes: u64,
+    ) -> Result<Result<Manifest, Corruption>, OpenError> {
         let file = FileName::snapshot(index);
         let name = format!("{}/{file}", self.directory);
         let corruption = |offset, problem: &str| {
@@ -163,7 +168,7 @@ impl Files<'_> {
     }
 
     /// Continues an announced snapshot after the last chunk that is known to be on disk, or removes the file.
-    fn resume(&mut self, bytes: u64, newest: u64) -> Result<Option<Incoming>, OpenError> {
+    fn resume(&mut self, bytes: u64, newest: LogIndex) -> Result<Option<Incoming>, OpenError> {
         let incoming = match self.read_start(INCOMING) {
             Ok(DecodedStart::Good(manifest, Some(whole))) if manifest.index > newest => {
                 self.resume_at(manifest, whole, bytes)?

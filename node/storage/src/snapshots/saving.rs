@@ -3,44 +3,85 @@
 //! name remains.
 
 use std::fs::{self, File};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use super::{INCOMING, Manifest, Snapshots};
+use super::{INCOMING, Manifest, Refused, Snapshots};
 use crate::disk::{Disk as _, FileDisk, FileName, LOCK_FILE, Op, Outcome};
 use crate::error::OpenError;
+use raftlog_raft::ids::LogIndex;
 
 /// The suffix of the temporary directory beside the file.
 const TEMPORARY_SUFFIX: &str = "part";
 
-/// A snapshot that is being saved. If it is dropped before the end, it leaves no files. Each error is one line: the
-/// failure, the file, and what to do.
+/// A snapshot cannot be saved.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot save {}: {source}", path.display())]
+pub struct SaveError {
+    /// The file.
+    pub path: PathBuf,
+    /// Why.
+    pub source: SaveFailure,
+}
+
+/// Why a snapshot cannot be saved.
+#[derive(Debug, thiserror::Error)]
+pub enum SaveFailure {
+    /// The path has no file name.
+    #[error("it is a directory: name a file in it")]
+    IsDirectory,
+    /// The directory of the file is missing.
+    #[error("there is no directory {}; make it first", .0.display())]
+    NoDirectory(PathBuf),
+    /// This process saves to the same file.
+    #[error("it is being saved by {0}: wait for it, or choose another name")]
+    InUse(String),
+    /// The temporary directory cannot be created.
+    #[error("{directory}: {problem}; choose a directory that this user can write")]
+    Unwritable {
+        /// The temporary directory.
+        directory: String,
+        /// The error of the system.
+        problem: String,
+    },
+    /// The data do not fit their manifest. The disk is fine, so another download may succeed.
+    #[error("{0}; nothing was saved")]
+    Refused(#[from] Refused),
+    /// The temporary file cannot be written or read back.
+    #[error("{0}; nothing was saved")]
+    Disk(#[source] OpenError),
+    /// The file cannot get its name.
+    #[error("{0}; nothing was saved")]
+    Rename(#[from] io::Error),
+}
+
+impl From<OpenError> for SaveFailure {
+    fn from(error: OpenError) -> Self {
+        match error {
+            OpenError::InUse { holder, .. } => Self::InUse(holder),
+            OpenError::Directory { directory, problem } => Self::Unwritable { directory, problem },
+            other => Self::Disk(other),
+        }
+    }
+}
+
+/// A snapshot that is being saved. If it is dropped before the end, it leaves no files.
 #[derive(Debug)]
 pub struct Saving {
     path: PathBuf,
     temporary: PathBuf,
     disk: FileDisk,
     snapshots: Snapshots,
-    index: u64,
+    index: LogIndex,
 }
 
 impl Saving {
     /// Begins to save a snapshot, or continues after a process that was killed. Returns the offset from which data are
     /// needed.
-    pub fn begin(path: &Path, manifest: &Manifest) -> Result<(Self, u64), String> {
-        let temporary = temporary_directory(path)?;
-        let name = path.display();
-        let mut disk = FileDisk::open(&temporary).map_err(|error| match error {
-            OpenError::InUse { holder, .. } => {
-                format!("{name} is being saved by {holder}: wait for it, or choose another name")
-            }
-            OpenError::Directory { directory, problem } => {
-                format!(
-                    "cannot save {name}: {directory}: {problem}; choose a directory that this user can write"
-                )
-            }
-            other => cannot_save(path, &other),
-        })?;
-        let opened = begin(&mut disk, manifest).map_err(|error| cannot_save(path, &error));
+    pub fn begin(path: &Path, manifest: &Manifest) -> Result<(Self, u64), SaveError> {
+        let temporary = temporary_directory(path).map_err(|error| cannot_save(path, error))?;
+        let mut disk = FileDisk::open(&temporary).map_err(|error| cannot_save(path, error))?;
+        let opened = begin(&mut disk, manifest).map_err(|error| cannot_save(path, error));
         let (path, index) = (path.to_owned(), manifest.index);
         match opened {
             Ok((snapshots, offset)) => {
@@ -61,16 +102,16 @@ impl Saving {
     }
 
     /// Takes the next data, in order and without gaps.
-    pub fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), String> {
+    pub fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), SaveError> {
         let taken = self.snapshots.receive(offset, data);
-        taken.map_err(|refused| cannot_save(&self.path, &refused))?;
+        taken.map_err(|refused| cannot_save(&self.path, refused))?;
         self.write()
     }
 
     /// Completes the file after all data were received. On success, the file is on disk under its final name.
-    pub fn finish(mut self) -> Result<(), String> {
+    pub fn finish(mut self) -> Result<(), SaveError> {
         let whole = self.snapshots.finish();
-        whole.map_err(|refused| cannot_save(&self.path, &refused))?;
+        whole.map_err(|refused| cannot_save(&self.path, refused))?;
         self.write()?;
         let named = fs::rename(self.snapshots.file(self.index), &self.path).and_then(|()| {
             let directory = self
@@ -79,12 +120,12 @@ impl Saving {
                 .filter(|directory| !directory.as_os_str().is_empty());
             File::open(directory.unwrap_or(Path::new(".")))?.sync_all()
         });
-        named.map_err(|error| cannot_save(&self.path, &error))
+        named.map_err(|error| cannot_save(&self.path, error))
     }
 
-    fn write(&mut self) -> Result<(), String> {
+    fn write(&mut self) -> Result<(), SaveError> {
         let written = self.snapshots.write_now(&mut self.disk);
-        written.map_err(|error| cannot_save(&self.path, &error))
+        written.map_err(|error| cannot_save(&self.path, error))
     }
 }
 
@@ -94,25 +135,22 @@ impl Drop for Saving {
     }
 }
 
-fn cannot_save(path: &Path, error: &impl std::fmt::Display) -> String {
-    format!("cannot save {}: {error}; nothing was saved", path.display())
+fn cannot_save(path: &Path, failure: impl Into<SaveFailure>) -> SaveError {
+    SaveError {
+        path: path.to_owned(),
+        source: failure.into(),
+    }
 }
 
 /// The temporary directory for a file.
-fn temporary_directory(path: &Path) -> Result<PathBuf, String> {
+fn temporary_directory(path: &Path) -> Result<PathBuf, SaveFailure> {
     let name = path.file_name().filter(|_| !path.is_dir());
-    let Some(name) = name else {
-        return Err(format!("{} is a directory: name a file in it", path.display()));
-    };
+    let name = name.ok_or(SaveFailure::IsDirectory)?;
     let directory = path
         .parent()
         .filter(|directory| !directory.as_os_str().is_empty());
     if let Some(directory) = directory.filter(|directory| !directory.is_dir()) {
-        return Err(format!(
-            "cannot save {}: there is no directory {}; make it first",
-            path.display(),
-            directory.display()
-        ));
+        return Err(SaveFailure::NoDirectory(directory.to_owned()));
     }
     let mut temporary = name.to_owned();
     temporary.push(".");
@@ -134,7 +172,7 @@ fn begin(disk: &mut FileDisk, manifest: &Manifest) -> Result<(Snapshots, u64), O
     Ok((snapshots, offset))
 }
 
-fn finished(disk: &mut FileDisk) -> Vec<u64> {
+fn finished(disk: &mut FileDisk) -> Vec<LogIndex> {
     let Ok(Outcome::Files(files)) = disk.execute(&Op::List) else {
         return Vec::new();
     };
@@ -157,7 +195,9 @@ fn remove(disk: &mut FileDisk, temporary: &Path) {
 
 #[cfg(test)]
 mod tests {
+    use crate::snapshots::FileError;
     use bytes::Bytes;
+    use raftlog_raft::ids::Term;
 
     use super::*;
     use crate::snapshots::{SnapshotFile, Whole};
@@ -169,8 +209,8 @@ mod tests {
     fn manifest() -> Manifest {
         let data = data();
         Manifest {
-            index: 9,
-            term: 2,
+            index: LogIndex(9),
+            term: Term(2),
             metadata: Bytes::from_static(b"whose"),
             whole: Whole {
                 bytes: data.len() as u64,
@@ -205,7 +245,7 @@ mod tests {
         let (mut saving, offset) = Saving::begin(&path, &manifest()).unwrap();
         assert_eq!(offset, 0);
         let busy = Saving::begin(&path, &manifest()).unwrap_err();
-        assert!(busy.contains("is being saved by process"), "{busy}");
+        assert!(busy.to_string().contains("is being saved by process"), "{busy}");
         receive(&mut saving, 0, 700_000);
         assert_eq!(fs::read(&path).unwrap(), b"the previous file");
         saving.finish().unwrap();
@@ -225,12 +265,21 @@ mod tests {
         let (mut saving, _) = Saving::begin(&path, &manifest()).unwrap();
         receive(&mut saving, 0, 600_000);
         let why = saving.finish().unwrap_err();
-        assert!(why.contains("data at offset 600000 come next"), "{why}");
+        assert!(
+            matches!(
+                why.source,
+                SaveFailure::Refused(Refused::OutOfOrder { expected: 600_000 })
+            ),
+            "{why}"
+        );
         let (mut saving, _) = Saving::begin(&path, &manifest()).unwrap();
         receive(&mut saving, 0, 600_000);
         saving.receive(600_000, &vec![0; 100_000]).unwrap();
         let why = saving.finish().unwrap_err();
-        assert!(why.contains("do not match"), "{why}");
+        assert!(
+            matches!(why.source, SaveFailure::Refused(Refused::Mismatch)),
+            "{why}"
+        );
         assert_eq!(names(directory.path()), [""; 0]);
         for (path, part) in [
             (directory.path().to_owned(), "is a directory"),
@@ -240,7 +289,7 @@ mod tests {
             ),
         ] {
             let why = Saving::begin(&path, &manifest()).unwrap_err();
-            assert!(why.contains(part), "{why}");
+            assert!(why.to_string().contains(part), "{why}");
         }
     }
 
@@ -274,7 +323,9 @@ mod tests {
             fs::write(&path, content).unwrap();
             let opened = SnapshotFile::open(&path);
             let why = opened.and_then(|file| file.check(&mut |_| {})).unwrap_err();
-            assert!(!why.contains('\n') && why.contains("backup"), "{why}");
+            let line = why.to_string();
+            assert!(!line.contains('\n') && line.contains("backup"), "{why}");
+            assert!(!matches!(why, FileError::Io { .. }), "{why}");
             why
         };
         for at in [0, 9, 20, 30, 45, 514, 1_100, 300_000, whole.len() - 1] {
@@ -285,11 +336,17 @@ mod tests {
         for length in [0, 8, 100, 512, 1_024, 1_100, 500_000, whole.len() - 1] {
             problem(&whole[..length]);
         }
-        assert!(problem(b"#!/bin/sh").contains("is not a snapshot"));
-        assert!(problem(&whole[..500_000]).contains("is cut short"));
+        assert!(matches!(problem(b"#!/bin/sh"), FileError::NotASnapshot(_)));
+        assert!(matches!(
+            problem(&whole[..500_000]),
+            FileError::Corrupt { offset: 500_000, .. }
+        ));
         let none = SnapshotFile::open(&directory.path().join("none")).unwrap_err();
-        assert!(none.contains("cannot read"), "{none}");
+        assert!(
+            matches!(&none, FileError::Io { source, .. } if source.kind() == io::ErrorKind::NotFound),
+            "{none}"
+        );
         let directory = SnapshotFile::open(directory.path()).unwrap_err();
-        assert!(directory.contains("is not a regular file"), "{directory}");
+        assert!(matches!(directory, FileError::NotAFile(_)), "{directory}");
     }
 }

@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::Record;
+
 /// The number of an append since the log was opened: 1, 2, 3, ...
 pub type Ticket = u64;
 
@@ -13,16 +15,16 @@ pub struct OpId(pub u64);
 /// to the records, for example with a commit index, and never refers to records that do not exist. An append longer
 /// than [`crate::BATCH_BYTES_MAX`] may become durable piece by piece, in the same order.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Append<R> {
+pub struct Append<R: Record> {
     /// Removes all records from this index on.
-    pub truncate_from: Option<u64>,
+    pub truncate_from: Option<R::Index>,
     /// Consecutive records. The first follows the last remaining record.
     pub records: Vec<R>,
     /// Replaces the previous state. For Raft, it contains the term and the vote.
     pub state: Option<Bytes>,
 }
 
-impl<R> Default for Append<R> {
+impl<R: Record> Default for Append<R> {
     fn default() -> Self {
         Self {
             truncate_from: None,
@@ -34,9 +36,9 @@ impl<R> Default for Append<R> {
 
 /// An item of the log, passed in log order while the log is opened.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Visit<R> {
+pub enum Visit<R: Record> {
     /// All records from this index on are removed.
-    Truncate(u64),
+    Truncate(R::Index),
     /// A record.
     Record(R),
     /// A state, which replaces the previous state.

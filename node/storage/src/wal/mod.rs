@@ -138,8 +138,8 @@ impl<R: Record> Wal<R> {
 
     /// The index up to which records of the log on this disk were compacted; 0 if none were. Does not open the log, so
     /// that the caller can first look for the snapshot that replaces these records.
-    pub fn compacted_through_of(disk: &mut dyn Disk, owner: u64) -> Result<u64, OpenError> {
-        Ok(LogStart::load(disk, owner)?.through)
+    pub fn compacted_through_of(disk: &mut dyn Disk, owner: u64) -> Result<R::Index, OpenError> {
+        Ok(LogStart::load(disk, owner)?.through.into())
     }
 
     /// Queues the records for the next batch. They are durable after [`WalEvent::Persisted`] with this or a later
@@ -147,12 +147,14 @@ impl<R: Record> Wal<R> {
     ///
     /// Panics if the records are not consecutive, or longer than [`crate::RECORD_BYTES_MAX`].
     pub fn append(&mut self, mut append: Append<R>) -> Ticket {
-        append.truncate_from = append.truncate_from.filter(|&from| from <= self.last_index);
+        append.truncate_from = append
+            .truncate_from
+            .filter(|&from| from.into() <= self.last_index);
         if let Some(from) = append.truncate_from {
-            self.truncate(from);
+            self.truncate(from.into());
         }
         for record in &append.records {
-            let index = record.index();
+            let index: u64 = record.index().into();
             let anywhere = self.is_empty() && self.compaction.through() == 0;
             assert!(
                 index == self.last_index + 1 || (anywhere && index > 0),
@@ -193,7 +195,8 @@ impl<R: Record> Wal<R> {
     ///
     /// Call this regularly, because segments in use are not dropped. A `through` below that of an earlier call has no
     /// effect.
-    pub fn compact(&mut self, through: u64) {
+    pub fn compact(&mut self, through: R::Index) {
+        let through: u64 = through.into();
         if through == 0 || through < self.compaction.through() {
             return;
         }
@@ -210,24 +213,29 @@ impl<R: Record> Wal<R> {
     /// The index to pass to [`Wal::compact`] so that whole segments are dropped which contain no record beyond
     /// `through`, while at least `keep_bytes` of the log remain. `None` if no segment can be dropped, or while others
     /// are being dropped. It is pointless to compact up to any other index, because the records would remain on disk.
-    pub fn droppable(&self, through: u64, keep_bytes: u64) -> Option<u64> {
+    pub fn droppable(&self, through: R::Index, keep_bytes: u64) -> Option<R::Index> {
         let in_use = self.synced.segment.min(self.allocator.first_in_use());
         self.compaction
-            .droppable(through, self.allocator.kept_from(keep_bytes).min(in_use))
+            .droppable(through.into(), self.allocator.kept_from(keep_bytes).min(in_use))
+            .map(R::Index::from)
     }
 
     /// Total size of the segments that contain records beyond `index`. These cannot be dropped while those records are
     /// needed.
-    pub fn bytes_beyond(&self, index: u64) -> u64 {
-        let segments = self.compaction.summaries.beyond(index);
+    pub fn bytes_beyond(&self, index: R::Index) -> u64 {
+        let segments = self.compaction.summaries.beyond(index.into());
         segments.map(|segment| self.allocator.segment(segment).used).sum()
     }
 
     /// The average number of bytes on disk for each record from this index on, including the overhead of batches; 0 if
     /// there are none. The average may include a few earlier records, because the sparse index does not list every
     /// record.
-    pub fn bytes_per_record_from(&self, index: u64) -> u64 {
-        let Some((first, at)) = self.sparse_index.find_first(index).filter(|_| !self.is_empty()) else {
+    pub fn bytes_per_record_from(&self, index: R::Index) -> u64 {
+        let Some((first, at)) = self
+            .sparse_index
+            .find_first(index.into())
+            .filter(|_| !self.is_empty())
+        else {
             return 0;
         };
         let records = (self.last_index + 1).saturating_sub(first);
@@ -244,8 +252,8 @@ impl<R: Record> Wal<R> {
     /// Reads the records from `first` to `last`: at least one, and no more once they have `max_bytes`. Returns records
     /// that are not on disk yet at once. Also returns at once, without records, if the first record does not exist
     /// because it was compacted or is beyond the last. Otherwise [`WalEvent::Read`] follows.
-    pub fn read(&mut self, id: u64, first: u64, last: u64, max_bytes: usize) -> Option<Vec<R>> {
-        let last = last.min(self.last_index);
+    pub fn read(&mut self, id: u64, first: R::Index, last: R::Index, max_bytes: usize) -> Option<Vec<R>> {
+        let (first, last): (u64, u64) = (first.into(), self.last_index.min(last.into()));
         if self.is_empty() || first < self.first_index || first > last {
             return Some(Vec::new());
         }
@@ -395,9 +403,7 @@ impl<R: Record> Wal<R> {
                 Ok(self.disk_is_full())
             }
             (Purpose::Read(_), Ok(other)) => unreachable!("expected data, not {other:?}"),
-            (_, Err(error)) => Err(Fatal(format!(
-                "{error}: the content of the disk is unknown until the next start; check the disk and start again"
-            ))),
+            (_, Err(error)) => Err(Fatal::Disk(error)),
         }
     }
 
@@ -417,10 +423,11 @@ impl<R: Record> Wal<R> {
         {
             Ok(Progress::More) => Ok(Vec::new()),
             Ok(Progress::Done(records)) => Ok(vec![WalEvent::Read { id, records }]),
-            Err(bad) => Err(Fatal(format!(
-                "{}/{} is corrupt at offset {}: {}: check the disk and start again",
-                self.directory, bad.file, bad.offset, bad.problem
-            ))),
+            Err(bad) => Err(Fatal::Corrupt {
+                file: format!("{}/{}", self.directory, bad.file),
+                offset: bad.offset,
+                problem: bad.problem,
+            }),
         }
     }
 
@@ -472,8 +479,8 @@ impl<R: Record> Wal<R> {
     }
 
     /// The index up to which [`Wal::compact`] dropped records; 0 if none were dropped.
-    pub fn compacted_through(&self) -> u64 {
-        self.compaction.through()
+    pub fn compacted_through(&self) -> R::Index {
+        self.compaction.through().into()
     }
 
     /// Whether the log contains no records.
@@ -482,13 +489,13 @@ impl<R: Record> Wal<R> {
     }
 
     /// The index of the first record, on disk or not; 0 if there is none.
-    pub fn first_index(&self) -> u64 {
-        self.first_index
+    pub fn first_index(&self) -> R::Index {
+        self.first_index.into()
     }
 
     /// The index of the last record, on disk or not, dropped or not; 0 if there never was a record.
-    pub fn last_index(&self) -> u64 {
-        self.last_index
+    pub fn last_index(&self) -> R::Index {
+        self.last_index.into()
     }
 
     /// The number of appended bytes that are not on disk yet.

@@ -67,19 +67,19 @@ impl Queue {
             let bytes = buffer.len() - std::mem::replace(&mut end, buffer.len());
             items.push_back(Encoded { change, bytes });
         };
-        if let Some(from) = append.truncate_from {
+        if let Some(from) = append.truncate_from.map(Into::into) {
             put_truncate(from, &mut buffer);
             added(Change::Truncate(from), &buffer);
             self.pending.truncate(from);
         }
         let records_start = buffer.len();
         for record in &append.records {
-            let length = put_record(record.index(), &mut buffer, |out| record.encode(out));
+            let length = put_record(record.index().into(), &mut buffer, |out| record.encode(out));
             assert!(
                 length <= RECORD_BYTES_MAX,
                 "a record has at most {RECORD_BYTES_MAX} bytes"
             );
-            added(Change::Record(record.index()), &buffer);
+            added(Change::Record(record.index().into()), &buffer);
         }
         if let Some(state) = &append.state {
             assert!(
@@ -93,7 +93,7 @@ impl Queue {
         if let Some(first) = append.records.first() {
             let count = append.records.len() as u64;
             self.pending
-                .push(first.index(), count, buffer.slice(records_start..));
+                .push(first.index().into(), count, buffer.slice(records_start..));
         }
         self.waiting_bytes += buffer.len();
         self.waiting.push_back(QueuedAppend {

@@ -105,7 +105,7 @@ impl<R: Record> Reads<R> {
         for reading in self.readings.values_mut() {
             if reading.last >= from {
                 reading.last = from - 1;
-                reading.records.retain(|record| record.index() < from);
+                reading.records.retain(|record| record.index().into() < from);
             }
         }
     }

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use raftlog_raft::entry::{Entry, Operation, Payload};
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_storage::{
     Append, Disk, DiskErrorKind, FileDisk, Op, OpenError, Recovery, Visit, Wal, WalEvent, WalOptions,
 };
@@ -26,9 +27,9 @@ fn entry(log_index: u64) -> Entry {
     let data = Bytes::from(format!("operation-{log_index}").repeat(100));
     let payload = Payload::Operation(Operation { data, session: None });
     Entry {
-        log_index,
-        term: 1,
-        operation_index: log_index,
+        log_index: LogIndex(log_index),
+        term: Term(1),
+        operation_index: OperationIndex(log_index),
         running_hash: log_index,
         payload,
     }
@@ -90,7 +91,7 @@ fn refusal(directory: &Path) -> String {
 
 fn records(visits: &[Visit<Entry>]) -> Vec<u64> {
     let index = |visit: &Visit<Entry>| match visit {
-        Visit::Record(entry) => entry.log_index,
+        Visit::Record(entry) => entry.log_index.0,
         other => panic!("{other:?} was never appended"),
     };
     visits.iter().map(index).collect()
@@ -119,7 +120,7 @@ fn log_survives_restarts_and_spans_segments() {
     }
     let (mut disk, mut wal, recovery, _) = open(directory.path()).unwrap();
     assert!(recovery.segments >= 3, "{recovery:?}");
-    assert_eq!(wal.read(1, 1400, 1600, usize::MAX), None);
+    assert_eq!(wal.read(1, LogIndex(1400), LogIndex(1600), usize::MAX), None);
     let events = drive(&mut wal, &mut disk);
     let read = WalEvent::Read {
         id: 1,
@@ -252,7 +253,7 @@ fn error_of_the_visitor_is_reported_with_the_position() {
     let directory = with_log(3);
     let mut disk = FileDisk::open(directory.path()).unwrap();
     let refused = Wal::<Entry>::open(&mut disk, options(), &mut |visit| match visit {
-        Visit::Record(entry) if entry.log_index == 2 => Err("its hash is wrong".to_owned()),
+        Visit::Record(entry) if entry.log_index == LogIndex(2) => Err("its hash is wrong".to_owned()),
         _ => Ok(()),
     });
     let line = refused.unwrap_err().to_string();
@@ -330,13 +331,13 @@ impl Drop for Tmpfs {
 #[test_support::test]
 fn size_of_a_compacted_log_in_real_files_is_limited() {
     let directory = tempfile::tempdir().expect("a temporary directory");
-    let mut index = 0;
+    let mut index = LogIndex(0);
     for _ in 0..3 {
         let (mut disk, mut wal, recovery, visits) = open(directory.path()).expect("it opens");
-        assert_eq!(recovery.last_index, index);
-        assert_eq!(visits.len() as u64, index - recovery.compacted_through);
+        assert_eq!(recovery.last_index, index.0);
+        assert_eq!(visits.len() as u64, index.0 - recovery.compacted_through);
         for _ in 0..20 {
-            let records: Vec<Entry> = (index + 1..=index + 200).map(entry).collect();
+            let records: Vec<Entry> = (index.0 + 1..=index.0 + 200).map(entry).collect();
             index += 200;
             wal.append(Append {
                 records,
@@ -347,7 +348,7 @@ fn size_of_a_compacted_log_in_real_files_is_limited() {
         }
         assert_eq!(wal.first_index(), index - 199);
         wal.read(1, index - 199, index, usize::MAX);
-        let read: Vec<Entry> = (index - 199..=index).map(entry).collect();
+        let read: Vec<Entry> = (index.0 - 199..=index.0).map(entry).collect();
         assert_eq!(
             drive(&mut wal, &mut disk),
             [WalEvent::Read { id: 1, records: read }]

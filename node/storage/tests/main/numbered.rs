@@ -24,6 +24,8 @@ impl fmt::Debug for Numbered {
 }
 
 impl Record for Numbered {
+    type Index = u64;
+
     fn index(&self) -> u64 {
         self.index
     }

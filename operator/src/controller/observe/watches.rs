@@ -250,7 +250,7 @@ impl Watch {
         };
         let is_new = last.is_none_or(|last| last.why != failure.why);
         if is_new && code != Some(EXPIRED) {
-            tracing::warn!("{}; trying again", describe(&self.subject, &failure));
+            tracing::warn!(kind = %self.subject.kind, "{}; trying again", describe(&self.subject, &failure));
         }
         if last.is_none() {
             self.watches

@@ -170,8 +170,12 @@ impl Reporter {
     pub async fn publish(&self, about: &ObjectReference, kind: EventType, reason: &str, message: &str) {
         let Key { namespace, name } = &self.key;
         match kind {
-            EventType::Normal => tracing::info!("RaftCluster {namespace}/{name}: {message}"),
-            EventType::Warning => tracing::warn!("RaftCluster {namespace}/{name}: {reason}: {message}"),
+            EventType::Normal => {
+                tracing::info!(%namespace, raftcluster = %name, %reason, "RaftCluster {namespace}/{name}: {message}")
+            }
+            EventType::Warning => {
+                tracing::warn!(%namespace, raftcluster = %name, %reason, "RaftCluster {namespace}/{name}: {reason}: {message}")
+            }
         }
         if let Err(error) = self.events.publish(about, kind, reason, message).await {
             tracing::debug!("RaftCluster {namespace}/{name}: cannot publish an Event: {error}");

@@ -45,19 +45,33 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     installed.kubectl(&["scale", "statefulset/demo", "--replicas=4"]);
     installed.kubectl(&["wait", "pod/demo-4", "--for=delete", "--timeout=2m"]);
     let endpoints = cluster.endpoints(4);
-    toolbox.raftctl(&["--endpoints", &endpoints, "submit", LATE]).unwrap();
+    toolbox
+        .raftctl(&["--endpoints", &endpoints, "submit", LATE])
+        .unwrap();
     eventually("the survivor to hold the operation", || {
         let held = toolbox.held(&cluster, 4);
-        held.iter().any(|(_, operation)| operation == LATE).then_some(()).ok_or_else(|| format!("it holds {}", held.len()))
+        held.iter()
+            .any(|(_, operation)| operation == LATE)
+            .then_some(())
+            .ok_or_else(|| format!("it holds {}", held.len()))
     });
-    let lost = installed.kubectl(&["get", "pods", "demo-0", "demo-1", "demo-2", "--output=jsonpath={.items[*].metadata.uid}"]);
+    let lost = installed.kubectl(&[
+        "get",
+        "pods",
+        "demo-0",
+        "demo-1",
+        "demo-2",
+        "--output=jsonpath={.items[*].metadata.uid}",
+    ]);
     cluster.delete_volumes(1..=3);
     eventually("the majority to be gone", || {
         let pods = installed.try_kubectl(&["get", "pods", "--output=jsonpath={.items[*].metadata.uid}"])?;
         if lost.split_whitespace().any(|uid| pods.contains(uid)) {
             return Err("an old pod runs".to_owned());
         }
-        toolbox.leader(&cluster, 4).map_or(Ok(()), |leader| Err(format!("{leader} leads")))
+        toolbox
+            .leader(&cluster, 4)
+            .map_or(Ok(()), |leader| Err(format!("{leader} leads")))
     });
     cluster.patch(&json!({"paused": false}));
     let degraded = cluster.until_degraded("QuorumLost");
@@ -76,7 +90,10 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     assert!(said.contains("that were read, data-demo-3 hold most"), "{said}");
     refuses(keep, "PVC is no PVC of RaftCluster demo");
     for worse in ["data-demo-0", "data-demo-4"] {
-        refuses(&keep.replace("PVC", worse), "does not hold most, and no PVC was deleted: give data-demo-3");
+        refuses(
+            &keep.replace("PVC", worse),
+            "does not hold most, and no PVC was deleted: give data-demo-3",
+        );
     }
     terminal.run(&keep.replace("PVC", "data-demo-3")).unwrap();
 
@@ -108,7 +125,12 @@ pub(crate) fn a_pvc_that_cannot_be_read_is_given_up_only_with_discard(images: &I
     unreadable["spec"]["volumeName"] = json!("gone");
     installed.apply(&unreadable).unwrap();
     let keep = |rest: &str| format!("export RECOVER_START_SECONDS=45; {}", keep.replace("PVC", rest));
-    refuses(&terminal, &cluster, &keep("data-demo-2"), "data-demo-3 cannot be read, and no PVC was deleted");
+    refuses(
+        &terminal,
+        &cluster,
+        &keep("data-demo-2"),
+        "data-demo-3 cannot be read, and no PVC was deleted",
+    );
     terminal.run(&keep("data-demo-2 --discard")).unwrap();
 
     assert!(installed.object("pvc", "data-demo-3").is_err());

@@ -7,6 +7,7 @@ use processes::history::Logged;
 use processes::process::{self, Finished};
 use processes::volume::Volume;
 use processes::wait::eventually;
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 use serde_json::Value;
 use std::fs;
@@ -51,7 +52,12 @@ async fn add(cluster: &mut Cluster, node: u32) {
 
 fn hash_of(log: &[Logged]) -> String {
     let hash = log.iter().fold(0, |before, logged| {
-        running_hash(before, logged.index, logged.term, &logged.data)
+        running_hash(
+            before,
+            OperationIndex(logged.index),
+            Term(logged.term),
+            &logged.data,
+        )
     });
     format!("{hash:016x}")
 }

@@ -2,6 +2,7 @@
 
 use processes::cluster::{Cluster, Options};
 use raftlog_raft::entry::{Entry, Payload};
+use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::replicated_state::ReplicatedState;
 use std::path::Path;
 
@@ -15,7 +16,9 @@ fn forge(directory: &Path, index: u64) -> u64 {
         let mut replicated_state = ReplicatedState::default();
         for entry in entries.iter_mut() {
             let mut payload = entry.payload.clone();
-            if let (true, Payload::Operation(operation)) = (entry.operation_index == index, &mut payload) {
+            if let (true, Payload::Operation(operation)) =
+                (entry.operation_index == OperationIndex(index), &mut payload)
+            {
                 operation.data = "forged".into();
             }
             *entry = replicated_state.next_entry(entry.log_index, entry.term, payload);

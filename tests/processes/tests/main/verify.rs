@@ -3,6 +3,7 @@
 use bytes::{Buf, Bytes};
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_replicator::core::OperationRecord;
 use std::path::Path;
@@ -20,7 +21,7 @@ fn forge(directory: &Path, index: u64) {
     forged::rewrite(directory, |operations: &mut Vec<OperationRecord>, state| {
         let mut hash = 0;
         for OperationRecord(operation) in operations.iter_mut() {
-            if operation.index == index {
+            if operation.index == OperationIndex(index) {
                 operation.data = "forged".into();
             }
             hash = running_hash(hash, operation.index, operation.term, &operation.data);
@@ -40,7 +41,7 @@ fn with_hashes_of(operations: &[OperationRecord], state: &Bytes) -> Bytes {
         let (index, term, _) = (places.get_u64_le(), places.get_u64_le(), places.get_u64_le());
         let hash = operations
             .iter()
-            .find(|OperationRecord(operation)| operation.index == index)
+            .find(|OperationRecord(operation)| operation.index == OperationIndex(index))
             .map_or(0, |OperationRecord(operation)| operation.running_hash);
         for number in [index, term, hash] {
             forged.extend(number.to_le_bytes());

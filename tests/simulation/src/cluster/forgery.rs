@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::entry::{Entry, Payload};
-use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
+use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_storage::identity::Identity;
 use raftlog_storage::simulated::MemoryDisk;
@@ -49,10 +49,14 @@ impl Cluster {
             return;
         };
         let last = (last.log_index, last.operation_index);
-        if first.log_index != 1 || last.1 >= committed || executed == 0 || executed > last.1 {
+        if first.log_index != LogIndex(1)
+            || last.1 >= committed
+            || executed == OperationIndex(0)
+            || executed > last.1
+        {
             return;
         }
-        let changed = self.random.random_range(1..=executed);
+        let changed = OperationIndex(self.random.random_range(1..=executed.0));
         change(&mut entries, changed);
         write(&mut pod.node_disk.content, entries, state);
         pod.forged = Some(last.0);

@@ -358,6 +358,6 @@ impl Cluster {
             .queried_machine(number, executed, applied, (register, value));
         self.judge(verdict);
         self.count(Seen::MachineQueried);
-        Ok(Bytes::copy_from_slice(&value.to_le_bytes()))
+        Ok(Bytes::copy_from_slice(&value.0.to_le_bytes()))
     }
 }

@@ -33,7 +33,7 @@ impl Cluster {
         if !self.is_reasonable(&configuration, &changes) {
             return;
         }
-        let stale = u64::from(self.one_in(10) && configuration.version > 0);
+        let stale = u64::from(self.one_in(10) && configuration.version > LogIndex(0));
         let change = MembershipChange {
             id: 0,
             expected_version: configuration.version - stale,

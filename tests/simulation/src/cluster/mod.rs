@@ -138,7 +138,7 @@ impl Cluster {
             last_request: 0,
             last_stream: 0,
             measured: Vec::new(),
-            known: 0,
+            known: OperationIndex(0),
             invariants: Invariants::default(),
             coverage: Coverage::default(),
             violation: None,

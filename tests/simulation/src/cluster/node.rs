@@ -9,7 +9,7 @@ use raftlog_core::{
 use raftlog_raft::Raft;
 use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::{AppendEntries, Body, Message, VoteAnswer};
 use raftlog_storage::Op;
 use raftlog_time::Time;
@@ -432,7 +432,7 @@ impl Cluster {
                 self.agenda.add(at, target, Happening::Said);
             }
             ToReplicator::Leading(leading) => {
-                if leading.leads.is_some() && leading.execute_after > 0 {
+                if leading.leads.is_some() && leading.execute_after > OperationIndex(0) {
                     self.count(Seen::ExecutionMarked);
                 }
             }

@@ -1,7 +1,7 @@
 //! Observes the changes of a node after each event, and passes them to the invariants.
 
 use raftlog_raft::entry::{Entry, Payload};
-use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber};
+use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, Term};
 use raftlog_raft::log::Log;
 use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_raft::{Raft, RoleName};
@@ -43,7 +43,7 @@ impl Cluster {
         };
         let base = raft.log().base().position;
         let (level_before, level) = (self.invariants.known_level(member), raft.feature_level());
-        if base.index > 0 && self.invariants.known_term(member, base.index) != Some(base.term) {
+        if base.index > LogIndex(0) && self.invariants.known_term(member, base.index) != Some(base.term) {
             self.coverage.count(Seen::StartedFromSnapshot);
             if level_before < Some(level) && level == raft.log().committed_feature_level() {
                 self.coverage.count(Seen::LevelFromSnapshot);
@@ -54,7 +54,7 @@ impl Cluster {
         let before = self.invariants.known(member).0;
         let configuration = self.invariants.configuration(member);
         let (version, joined) = (raft.configuration().version, raft.configuration().is_joint());
-        let (earlier, was_joint) = configuration.map_or((0, false), |c| (c.version, c.is_joint()));
+        let (earlier, was_joint) = configuration.map_or((LogIndex(0), false), |c| (c.version, c.is_joint()));
         let verdict = observe_changes(&mut self.invariants, member, number, raft);
         let is_truncated = match &verdict {
             Ok(kept) => *kept < before,
@@ -172,7 +172,7 @@ impl Cluster {
         let found = process.node.status(self.shown(number)).kept.log_bytes;
         let operation = (self.options.operation_bytes_max + ENTRY_OVERHEAD_BYTES) as u64;
         let in_transit = (every / ENTRY_BYTES_MIN + 2) * operation;
-        let limit = every * LOG_PER_SNAPSHOT + in_transit + raft.term() * TERM_BYTES;
+        let limit = every * LOG_PER_SNAPSHOT + in_transit + raft.term().0 * TERM_BYTES;
         self.judge(bounded("bytes of the log", found, limit));
     }
 
@@ -191,7 +191,10 @@ impl Cluster {
         let every = self.options.snapshot_every;
         let Some(pod) = self.pods.get(&number) else { return };
         let raft = pod.node.as_ref().and_then(|process| process.node.raft());
-        let Some(log) = raft.map(Raft::log).filter(|log| log.base().position.index > 0) else {
+        let Some(log) = raft
+            .map(Raft::log)
+            .filter(|log| log.base().position.index > LogIndex(0))
+        else {
             return;
         };
         // A full disk, or a queue of operations, delays the release of segments.
@@ -226,7 +229,7 @@ fn observe_changes(
         seen.not_leading(member);
     }
     let base = log.base().position;
-    if base.index > 0 && seen.known_term(member, base.index) != Some(base.term) {
+    if base.index > LogIndex(0) && seen.known_term(member, base.index) != Some(base.term) {
         seen.starts_from_snapshot(member, base.index, base.term)?;
     }
     if base.index != seen.base(member) {
@@ -236,7 +239,7 @@ fn observe_changes(
     if kept < seen.known(member).0 {
         seen.truncated(member, kept + 1)?;
     }
-    for index in kept + 1..=log.last().index {
+    for index in (kept + 1).through(log.last().index) {
         seen.appended(member, &seen_entry(log, index))?;
         if let Some(Payload::FeatureLevel(level)) = log.entry(index).map(|entry| &entry.payload)
             && leads
@@ -273,8 +276,8 @@ fn observe_changes(
 /// The last entry of the known log that is unchanged. An equal term is sufficient, as log matching has been checked.
 fn unchanged_through(seen: &Invariants, member: MemberId, log: &Log) -> LogIndex {
     let mut index = seen.known(member).0.min(log.last().index);
-    while index > 0 && log.term_at(index) != seen.known_term(member, index) {
-        index -= 1;
+    while index > LogIndex(0) && log.term_at(index) != seen.known_term(member, index) {
+        index = index - 1;
     }
     index
 }
@@ -316,7 +319,7 @@ fn seen_entry(log: &Log, index: LogIndex) -> SeenEntry {
     SeenEntry {
         index,
         term: entry.term,
-        previous_term: log.term_at(index - 1).unwrap_or(0),
+        previous_term: log.term_at(index - 1).unwrap_or(Term(0)),
         operation_index: entry.operation_index,
         running_hash: entry.running_hash,
         operation: operation(entry),
@@ -339,7 +342,7 @@ pub(super) fn observe_restart(
     let kept = unchanged_through(seen, member, log).max(log.base().position.index);
     seen.restarted(member, kept, is_aware)?;
     // From the last entry back to the first entry in memory.
-    for index in (1..=log.last().index).rev() {
+    for index in LogIndex(1).through(log.last().index).rev() {
         if log.entry(index).is_none() {
             break;
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_core::ReplicatorEvent;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
 use raftlog_replicator::core::{
     Effect, Event, FetchId, Notice, ReadIndexId, Refusal, Run, Snapshot, SnapshotState, StreamId,
 };
@@ -272,7 +272,7 @@ impl Cluster {
         number: NodeNumber,
         stream: StreamId,
         id: u64,
-        executed: (OperationIndex, u64),
+        executed: (OperationIndex, Term),
     ) {
         let (index, term) = executed;
         let result = if self.options.state_machine {
@@ -293,11 +293,13 @@ impl Cluster {
 
     /// Continues a read once its read index is committed at the replicator: the client fetches the operation
     /// at that index.
-    fn may_fetch(&mut self, number: NodeNumber, id: ReadIndexId, index: Option<u64>) {
+    fn may_fetch(&mut self, number: NodeNumber, id: ReadIndexId, index: Option<OperationIndex>) {
         self.read_ready(id.0, index, Seen::ReadByReplicator);
-        if let (Some(index @ 1..), Some(replicator)) = (index, &mut self.pod(number).replicator) {
+        if let (Some(index @ OperationIndex(1..)), Some(replicator)) =
+            (index, &mut self.pod(number).replicator)
+        {
             let fetch = Event::Fetch {
-                id: FetchId(index),
+                id: FetchId(index.0),
                 from: index,
                 to: index,
                 bytes_max: 1,
@@ -308,7 +310,9 @@ impl Cluster {
 
     fn fetched(&mut self, id: FetchId, first: Option<&Operation>) {
         if let Some(operation) = first {
-            let verdict = self.invariants.acknowledged(&operation.data, id.0);
+            let verdict = self
+                .invariants
+                .acknowledged(&operation.data, OperationIndex(id.0));
             self.judge(verdict);
         }
     }

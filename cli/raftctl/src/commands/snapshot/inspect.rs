@@ -73,17 +73,17 @@ impl SnapshotView {
                 .configuration
                 .member(saved.member)
                 .map_or(0, |member| member.node),
-            index: saved.place.index,
-            term: saved.place.term,
+            index: saved.place.index.0,
+            term: saved.place.term.0,
             running_hash: format!("{:016x}", saved.place.running_hash),
-            last_log_index: saved.last.index,
-            last_log_term: saved.last.term,
-            configuration_version: saved.configuration.version,
+            last_log_index: saved.last.index.0,
+            last_log_term: saved.last.term.0,
+            configuration_version: saved.configuration.version.0,
             members: members.iter().map(MemberView::new).collect(),
             sessions: saved.sessions,
             recovered_from: saved.parent.map(|parent| Parent {
                 cluster_id: parent.cluster.to_string(),
-                index: parent.operation_index,
+                index: parent.operation_index.0,
                 running_hash: format!("{:016x}", parent.running_hash),
             }),
             state_bytes: saved.state_bytes,

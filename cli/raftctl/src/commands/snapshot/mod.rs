@@ -64,7 +64,7 @@ fn open(file: &Path) -> Result<SavedSnapshot, Failure> {
     let bar = progress_bar("checking", length);
     let opened = SavedSnapshot::open(file, &mut |bytes| bar.set_position(bytes));
     bar.finish_and_clear();
-    opened.map_err(Failure::failed)
+    opened.map_err(|error| Failure::failed(error.to_string()))
 }
 
 /// Shown on stderr if that is a terminal.

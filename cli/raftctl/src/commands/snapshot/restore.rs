@@ -206,7 +206,7 @@ fn print(
         node: arguments.id,
         member_id: alone.member.to_string(),
         cluster_id: alone.cluster.to_string(),
-        index: saved.place.index,
+        index: saved.place.index.0,
     };
     Output::stdout().result(
         common.output,

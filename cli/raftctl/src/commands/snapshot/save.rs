@@ -9,6 +9,7 @@ use std::{
 use indicatif::ProgressBar;
 use raftlog_client::{Client, Endpoint, Options};
 use raftlog_proto::{error, reason, v1};
+use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::snapshots::{Manifest, Saving, Whole};
 use tonic::{Code, Status};
 
@@ -38,21 +39,21 @@ impl Target {
         if is_standard_output(file) {
             Ok((Self::StandardOutput(Printing::begin(manifest)?), 0))
         } else {
-            let (saving, offset) = Saving::begin(file, manifest)?;
+            let (saving, offset) = Saving::begin(file, manifest).map_err(|error| error.to_string())?;
             Ok((Self::File(saving), offset))
         }
     }
 
     fn receive(&mut self, offset: u64, data: &[u8]) -> Result<(), String> {
         match self {
-            Self::File(saving) => saving.receive(offset, data),
+            Self::File(saving) => saving.receive(offset, data).map_err(|error| error.to_string()),
             Self::StandardOutput(printing) => printing.receive(offset, data),
         }
     }
 
     fn finish(self) -> Result<(), String> {
         match self {
-            Self::File(saving) => saving.finish(),
+            Self::File(saving) => saving.finish().map_err(|error| error.to_string()),
             Self::StandardOutput(printing) => printing.finish(),
         }
     }
@@ -116,8 +117,8 @@ fn check_target(file: &Path) -> Result<(), String> {
 fn manifest_of(taken: v1::TakeSnapshotResponse) -> Option<Manifest> {
     let snapshot = taken.snapshot?;
     Some(Manifest {
-        index: snapshot.last_log_index,
-        term: snapshot.last_log_term,
+        index: LogIndex(snapshot.last_log_index),
+        term: Term(snapshot.last_log_term),
         metadata: snapshot.metadata,
         whole: Whole {
             bytes: snapshot.bytes,
@@ -202,7 +203,7 @@ impl Download<'_> {
     /// Receives data until the stream ends.
     async fn receive_stream(&mut self, timeout: Duration) -> Result<(), StreamError> {
         let request = v1::DownloadSnapshotRequest {
-            last_log_index: self.manifest.index,
+            last_log_index: self.manifest.index.0,
             crc: self.manifest.whole.crc,
             offset: self.offset,
         };

@@ -88,6 +88,7 @@ impl<W: Write> Disk for Pipe<W> {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_raft::ids::{LogIndex, Term};
     use raftlog_storage::snapshots::{CHUNK_BYTES, Saving, Whole};
 
     use super::*;
@@ -98,8 +99,8 @@ mod tests {
         for (bytes, crc) in CASES {
             let data = vec![b'x'; bytes];
             let manifest = Manifest {
-                index: 9,
-                term: 2,
+                index: LogIndex(9),
+                term: Term(2),
                 metadata: vec![7; 600].into(),
                 whole: Whole {
                     bytes: bytes as u64,

@@ -18,8 +18,8 @@ fn leading_messages(steps: &[Step]) -> Vec<(Option<Term>, OperationIndex)> {
 /// The progress of a replicator that has received five operations.
 fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Progress {
     Progress {
-        last_index: 5,
-        commit_index: 5,
+        last_index: OperationIndex(5),
+        commit_index: OperationIndex(5),
         executed_index,
         durable_executed_index: executed_index,
         leading_term,
@@ -38,27 +38,45 @@ fn leadership_is_reported_at_once_and_a_mark_after_the_previous_mark_is_reached(
         mark,
         ..view(&log, committed)
     };
-    let (mut feed, steps) = started(on_leader, &log, 0);
+    let (mut feed, steps) = started(on_leader, &log, OperationIndex(0));
     assert!(
         leading_messages(&steps).is_empty(),
         "a replicator assumes that its node does not lead"
     );
     // The marked operations are not all on this node's disk yet.
-    assert_eq!(leading_messages(&feed.poll(view(2, 3, None))), [(None, 2)]);
+    assert_eq!(
+        leading_messages(&feed.poll(view(OperationIndex(2), OperationIndex(3), None))),
+        [(None, OperationIndex(2))]
+    );
     assert!(
-        leading_messages(&feed.poll(view(3, 3, None))).is_empty(),
+        leading_messages(&feed.poll(view(OperationIndex(3), OperationIndex(3), None))).is_empty(),
         "the replicator has not reached the mark before"
     );
-    feed.progress(executed(2, None));
-    assert_eq!(leading_messages(&feed.poll(view(3, 3, None))), [(None, 3)]);
-    assert_eq!(leading_messages(&feed.poll(view(5, 4, Some(2)))), [(Some(2), 4)]);
-    assert_eq!(leading_messages(&feed.poll(view(5, 4, None))), [(None, 4)]);
-    assert_eq!(leading_messages(&feed.poll(view(5, 4, Some(3)))), [(Some(3), 4)]);
+    feed.progress(executed(OperationIndex(2), None));
+    assert_eq!(
+        leading_messages(&feed.poll(view(OperationIndex(3), OperationIndex(3), None))),
+        [(None, OperationIndex(3))]
+    );
+    assert_eq!(
+        leading_messages(&feed.poll(view(OperationIndex(5), OperationIndex(4), Some(Term(2))))),
+        [(Some(Term(2)), OperationIndex(4))]
+    );
+    assert_eq!(
+        leading_messages(&feed.poll(view(OperationIndex(5), OperationIndex(4), None))),
+        [(None, OperationIndex(4))]
+    );
+    assert_eq!(
+        leading_messages(&feed.poll(view(OperationIndex(5), OperationIndex(4), Some(Term(3))))),
+        [(Some(Term(3)), OperationIndex(4))]
+    );
 
-    let (mut feed, _) = started(empty_position(), &log, 0);
-    let steps = feed.poll(view(5, 3, Some(2)));
+    let (mut feed, _) = started(empty_position(), &log, OperationIndex(0));
+    let steps = feed.poll(view(OperationIndex(5), OperationIndex(3), Some(Term(2))));
     assert!(leading_messages(&steps).is_empty(), "it executes on every node");
-    assert_eq!(feed.executed_for_all(view(5, 3, Some(2))), None);
+    assert_eq!(
+        feed.executed_for_all(view(OperationIndex(5), OperationIndex(3), Some(Term(2)))),
+        None
+    );
 }
 
 #[test]
@@ -66,28 +84,37 @@ fn only_operations_executed_in_the_leaders_own_term_are_marked() {
     let log = log(5);
     let on_leader = Position {
         on_leader: true,
-        ..position(place(&log, 5), place(&log, 5))
+        ..position(place(&log, OperationIndex(5)), place(&log, OperationIndex(5)))
     };
-    let (mut feed, _) = started(on_leader, &log, 5);
+    let (mut feed, _) = started(on_leader, &log, OperationIndex(5));
     let view = |executes_in| View {
         executes_in,
-        mark: 2,
-        ..view(&log, 5)
+        mark: OperationIndex(2),
+        ..view(&log, OperationIndex(5))
     };
     // The replicator has executed up to 4 in an earlier term.
-    feed.progress(executed(4, None));
-    feed.poll(view(Some(7)));
-    assert_eq!(feed.executed_for_all(view(Some(7))), None);
-    assert_eq!((feed.executed(), feed.executed_by_now()), (Some(2), Some(2)));
-    feed.progress(executed(3, Some(7)));
-    assert_eq!(feed.executed_for_all(view(Some(7))), Some(3));
-    assert_eq!((feed.executed(), feed.executed_by_now()), (Some(2), Some(3)));
+    feed.progress(executed(OperationIndex(4), None));
+    feed.poll(view(Some(Term(7))));
+    assert_eq!(feed.executed_for_all(view(Some(Term(7)))), None);
     assert_eq!(
-        feed.executed_for_all(view(Some(8))),
+        (feed.executed(), feed.executed_by_now()),
+        (Some(OperationIndex(2)), Some(OperationIndex(2)))
+    );
+    feed.progress(executed(OperationIndex(3), Some(Term(7))));
+    assert_eq!(
+        feed.executed_for_all(view(Some(Term(7)))),
+        Some(OperationIndex(3))
+    );
+    assert_eq!(
+        (feed.executed(), feed.executed_by_now()),
+        (Some(OperationIndex(2)), Some(OperationIndex(3)))
+    );
+    assert_eq!(
+        feed.executed_for_all(view(Some(Term(8)))),
         None,
         "the replicator does not know that term"
     );
     assert_eq!(feed.executed_for_all(view(None)), None);
     feed.closed();
-    assert_eq!(feed.executed_for_all(view(Some(7))), None);
+    assert_eq!(feed.executed_for_all(view(Some(Term(7)))), None);
 }

@@ -5,7 +5,7 @@ mod leading;
 mod start;
 
 use raftlog_raft::entry::{Operation, Payload};
-use raftlog_raft::ids::{ClusterId, OperationIndex};
+use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::log::Log;
 use raftlog_raft::planted::Planted;
 use raftlog_raft::replicated_state::ReplicatedState;
@@ -32,25 +32,25 @@ fn operation(data: impl Into<bytes::Bytes>) -> Payload {
 
 fn push(log: &mut Log, term: u64, payload: Payload) {
     let index = log.last().index + 1;
-    log.push(log.replicated_state().next_entry(index, term, payload));
+    log.push(log.replicated_state().next_entry(index, Term(term), payload));
 }
 
 /// The whole log is on disk, and this many operations are committed.
 fn view(log: &Log, committed: OperationIndex) -> View<'_> {
-    let commit = if committed == 0 {
+    let commit = if committed == OperationIndex(0) {
         0
     } else {
-        log.log_index_of(committed).unwrap()
+        log.log_index_of(committed).unwrap().0
     };
     View {
         log,
-        commit,
+        commit: LogIndex(commit),
         persisted: log.last().index,
         snapshot: None,
         may_wait: false,
         planted: Planted::default(),
         executes_in: None,
-        mark: 0,
+        mark: OperationIndex(0),
     }
 }
 
@@ -68,7 +68,7 @@ fn place(log: &Log, index: OperationIndex) -> OperationPosition {
 fn other_place(index: OperationIndex) -> OperationPosition {
     OperationPosition {
         index,
-        term: 1,
+        term: Term(1),
         running_hash: 7,
     }
 }
@@ -82,7 +82,7 @@ fn position(last: OperationPosition, commit: OperationPosition) -> Position {
     Position {
         cluster_id: Some(cluster(1)),
         member_id: None,
-        first_index: 1,
+        first_index: OperationIndex(1),
         last,
         commit,
         executed: commit,

@@ -1,7 +1,7 @@
 //! The operation after which a replicator continues.
 
 use bytes::Bytes;
-use raftlog_raft::ids::MemberId;
+use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_raft::log::Log;
 use raftlog_raft::replicated_state::ReplicatedState;
 
@@ -15,7 +15,7 @@ use crate::snapshot::{Contents, Origin};
 /// The contents of a snapshot up to this operation.
 fn contents(log: &Log, index: u64) -> Contents {
     Contents {
-        place: place(log, index),
+        place: place(log, OperationIndex(index)),
         state_bytes: 4,
         origin: Origin {
             cluster: cluster(1),
@@ -27,7 +27,10 @@ fn contents(log: &Log, index: u64) -> Contents {
 /// All operations are committed, and there is a snapshot up to this operation.
 fn view_with_snapshot(log: &Log, index: u64) -> View<'_> {
     View {
-        snapshot: Some((log.log_index_of(index).unwrap(), contents(log, index))),
+        snapshot: Some((
+            log.log_index_of(OperationIndex(index)).unwrap(),
+            contents(log, index),
+        )),
         ..view(log, log.replicated_state().operation_index)
     }
 }
@@ -43,44 +46,51 @@ fn start_action(steps: &[Step]) -> Option<StartAction> {
 fn replicator_continues_after_the_last_operation_that_both_logs_share() {
     let log = log(5);
     let cases = [
-        ("empty", empty_position(), StartAction::ResumeFrom(1)),
+        (
+            "empty",
+            empty_position(),
+            StartAction::ResumeFrom(OperationIndex(1)),
+        ),
         (
             "shorter log",
-            position(place(&log, 3), place(&log, 2)),
-            StartAction::ResumeFrom(4),
+            position(place(&log, OperationIndex(3)), place(&log, OperationIndex(2))),
+            StartAction::ResumeFrom(OperationIndex(4)),
         ),
         (
             "equal log",
-            position(place(&log, 5), place(&log, 5)),
-            StartAction::ResumeFrom(6),
+            position(place(&log, OperationIndex(5)), place(&log, OperationIndex(5))),
+            StartAction::ResumeFrom(OperationIndex(6)),
         ),
         (
             "other uncommitted operations",
-            position(other_place(4), place(&log, 2)),
-            StartAction::CutTo(2),
+            position(other_place(OperationIndex(4)), place(&log, OperationIndex(2))),
+            StartAction::CutTo(OperationIndex(2)),
         ),
         (
             "more uncommitted operations",
-            position(other_place(9), place(&log, 2)),
-            StartAction::CutTo(2),
+            position(other_place(OperationIndex(9)), place(&log, OperationIndex(2))),
+            StartAction::CutTo(OperationIndex(2)),
         ),
         (
             "more committed operations",
-            position(other_place(9), other_place(8)),
-            StartAction::WaitUntil(8),
+            position(other_place(OperationIndex(9)), other_place(OperationIndex(8))),
+            StartAction::WaitUntil(OperationIndex(8)),
         ),
         (
             "needs a state that the leader has not sent to this new member",
             Position {
                 needs_state: true,
-                ..position(other_place(9), other_place(8))
+                ..position(other_place(OperationIndex(9)), other_place(OperationIndex(8)))
             },
-            StartAction::WaitUntil(8),
+            StartAction::WaitUntil(OperationIndex(8)),
         ),
     ];
     for (name, position, action) in cases {
-        let (_, steps) = started(position, &log, 5);
-        let start = Step::Send(ToReplicator::Start { action, commit: 5 });
+        let (_, steps) = started(position, &log, OperationIndex(5));
+        let start = Step::Send(ToReplicator::Start {
+            action,
+            commit: OperationIndex(5),
+        });
         assert_eq!(steps.first(), Some(&start), "{name}");
     }
 }
@@ -90,27 +100,30 @@ fn executor_without_its_state_gets_a_snapshot_and_the_replicator_keeps_its_log()
     let log = log(5);
     let lost = Position {
         needs_state: true,
-        ..position(place(&log, 5), place(&log, 5))
+        ..position(place(&log, OperationIndex(5)), place(&log, OperationIndex(5)))
     };
     let view_with_snapshot = view_with_snapshot(&log, 3);
     let mut feed = connected(lost);
     let restore = StartAction::Restore(StateSnapshot {
-        place: place(&log, 3),
+        place: place(&log, OperationIndex(3)),
         size: 4,
     });
     assert_eq!(start_action(&feed.poll(view_with_snapshot)), Some(restore));
     feed.state_read(Some(Bytes::from_static(b"1234")));
     feed.poll(view_with_snapshot);
     feed.restore_taken();
-    feed.position(position(place(&log, 5), place(&log, 5)));
+    feed.position(position(
+        place(&log, OperationIndex(5)),
+        place(&log, OperationIndex(5)),
+    ));
     let action = start_action(&feed.poll(view_with_snapshot));
     assert_eq!(
         action,
-        Some(StartAction::ResumeFrom(6)),
+        Some(StartAction::ResumeFrom(OperationIndex(6))),
         "no operation is fed again"
     );
 
-    let (_, steps) = started(lost, &log, 5);
+    let (_, steps) = started(lost, &log, OperationIndex(5));
     assert!(
         matches!(&steps[..], [Step::End(StreamEnd::Close { why })] if why.contains("member replace")),
         "without a snapshot: {steps:?}"
@@ -129,13 +142,13 @@ fn snapshot_that_ends_before_the_replicators_log_is_not_restored() {
     ] {
         let mut feed = connected(Position {
             needs_state: true,
-            first_index,
-            ..position(place(&log, 5), place(&log, 5))
+            first_index: OperationIndex(first_index),
+            ..position(place(&log, OperationIndex(5)), place(&log, OperationIndex(5)))
         });
         let action = start_action(&feed.poll(view_with_snapshot(&log, snapshot)));
         assert_eq!(
             (
-                action == Some(StartAction::WaitUntil(5)),
+                action == Some(StartAction::WaitUntil(OperationIndex(5))),
                 feed.waits_for_snapshot()
             ),
             (waits, waits),
@@ -149,33 +162,39 @@ fn snapshot_that_ends_before_the_replicators_log_is_not_restored() {
 fn entries_read_for_comparison_are_not_fed() {
     let whole = log(5);
     let mut evicted = Log::new(ReplicatedState::default(), 1);
-    for index in 1..=whole.last().index {
-        evicted.push(whole.entry(index).unwrap().clone());
+    for index in 1..=whole.last().index.0 {
+        evicted.push(whole.entry(LogIndex(index)).unwrap().clone());
     }
     evicted.commit_to(evicted.last().index);
     evicted.evict(evicted.last().index);
     let other = OperationPosition {
         running_hash: 7,
-        ..place(&whole, 4)
+        ..place(&whole, OperationIndex(4))
     };
-    let (mut feed, mut steps) = started(position(other, place(&whole, 3)), &evicted, 5);
+    let (mut feed, mut steps) = started(
+        position(other, place(&whole, OperationIndex(3))),
+        &evicted,
+        OperationIndex(5),
+    );
     let mut fed = Vec::new();
     while let Some(step) = steps.pop() {
         match step {
             Step::Read(first, last, _) => {
                 assert!(steps.is_empty());
                 feed.entries_read(whole.entries(first, last, 1 << 20).unwrap());
-                steps = feed.poll(view(&evicted, 5));
+                steps = feed.poll(view(&evicted, OperationIndex(5)));
                 steps.reverse();
             }
             Step::Send(ToReplicator::Feed { operations, .. }) => {
                 fed.extend(operations.iter().map(|operation| operation.index));
             }
-            Step::Send(ToReplicator::Start { action, .. }) => assert_eq!(action, StartAction::CutTo(3)),
+            Step::Send(ToReplicator::Start { action, .. }) => {
+                assert_eq!(action, StartAction::CutTo(OperationIndex(3)))
+            }
             other => panic!("{other:?}"),
         }
     }
-    assert_eq!(fed, [4, 5]);
+    assert_eq!(fed, [OperationIndex(4), OperationIndex(5)]);
 }
 
 #[test]
@@ -185,7 +204,7 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
         cluster_id: Some(cluster(2)),
         ..empty_position()
     };
-    let own_hash = format!("{:016x}", place(&log, 3).running_hash);
+    let own_hash = format!("{:016x}", place(&log, OperationIndex(3)).running_hash);
     for (name, position, parts) in [
         (
             "another cluster",
@@ -194,11 +213,11 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
         ),
         (
             "other committed operations",
-            position(other_place(3), other_place(3)),
+            position(other_place(OperationIndex(3)), other_place(OperationIndex(3))),
             ["0000000000000007", &own_hash],
         ),
     ] {
-        let (_, steps) = started(position, &log, 5);
+        let (_, steps) = started(position, &log, OperationIndex(5));
         let [Step::End(StreamEnd::Close { why })] = &steps[..] else {
             panic!("{name}: {steps:?}");
         };
@@ -211,34 +230,51 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
 #[test]
 fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
     let log = log(5);
-    let (feed, steps) = started(position(other_place(3), other_place(3)), &log, 2);
-    let action = StartAction::WaitUntil(3);
-    assert_eq!(steps, [Step::Send(ToReplicator::Start { action, commit: 2 })]);
-    assert_eq!(feed.waits_for(), Some(3));
+    let (feed, steps) = started(
+        position(other_place(OperationIndex(3)), other_place(OperationIndex(3))),
+        &log,
+        OperationIndex(2),
+    );
+    let action = StartAction::WaitUntil(OperationIndex(3));
+    assert_eq!(
+        steps,
+        [Step::Send(ToReplicator::Start {
+            action,
+            commit: OperationIndex(2)
+        })]
+    );
+    assert_eq!(feed.waits_for(), Some(OperationIndex(3)));
 }
 
 #[test]
 fn last_and_commit_place_are_compared_after_both_have_left_memory() {
     let mut log = log(5);
-    let commit = place(&log, 2);
-    let entries = log.entries(1, 6, usize::MAX).unwrap();
-    log.commit_to(6);
-    while log.entry(6).is_some() {
+    let commit = place(&log, OperationIndex(2));
+    let entries = log.entries(LogIndex(1), LogIndex(6), usize::MAX).unwrap();
+    log.commit_to(LogIndex(6));
+    while log.entry(LogIndex(6)).is_some() {
         push(&mut log, 1, operation(vec![0; 1 << 20]));
         log.commit_to(log.last().index);
         log.evict(log.last().index);
     }
-    let (mut feed, mut steps) = started(position(other_place(4), commit), &log, 5);
+    let (mut feed, mut steps) = started(
+        position(other_place(OperationIndex(4)), commit),
+        &log,
+        OperationIndex(5),
+    );
     for _ in 0..4 {
         if let [Step::Read(first, last, _)] = steps[..] {
             let read = entries
                 .iter()
                 .filter(|entry| (first..=last).contains(&entry.log_index));
             feed.entries_read(read.cloned().collect());
-            steps = feed.poll(view(&log, 5));
+            steps = feed.poll(view(&log, OperationIndex(5)));
         }
     }
-    let action = StartAction::CutTo(2);
-    let start = Step::Send(ToReplicator::Start { action, commit: 5 });
+    let action = StartAction::CutTo(OperationIndex(2));
+    let start = Step::Send(ToReplicator::Start {
+        action,
+        commit: OperationIndex(5),
+    });
     assert_eq!(steps.first(), Some(&start));
 }

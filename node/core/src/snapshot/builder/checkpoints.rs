@@ -46,7 +46,7 @@ impl Checkpoints {
         }
         let previous = self.0.back().map_or(applied_through, |(at, _)| at.index);
         let (last, state) = (log.last(), log.replicated_state());
-        let entries = last.index.saturating_sub(previous);
+        let entries = last.index.since(previous);
         let is_due = entries > interval.entries / PER_SNAPSHOT
             || log_size.between(previous, last.index) > interval.bytes / PER_SNAPSHOT;
         let is_cheap = state.sessions.len() as u64 <= entries && state.sessions.bytes() <= SESSION_BYTES_MAX;
@@ -67,6 +67,7 @@ impl Checkpoints {
 #[cfg(test)]
 mod tests {
     use raftlog_raft::entry::{Operation, Payload};
+    use raftlog_raft::ids::{OperationIndex, Term};
 
     use super::*;
     use crate::log_size::LogSize;
@@ -77,20 +78,20 @@ mod tests {
             entries: 9 * PER_SNAPSHOT,
             bytes: u64::MAX,
         };
-        for index in log.last().index + 1..=through {
+        for index in (log.last().index + 1).through(LogIndex(through)) {
             let operation = Payload::Operation(Operation {
                 data: "op".into(),
                 session: None,
             });
-            log.push(log.replicated_state().next_entry(index, term, operation));
+            log.push(log.replicated_state().next_entry(index, Term(term), operation));
             let progress = Progress {
                 log,
-                log_size: &LogSize::new(0, 1),
-                committed: 0,
-                executed: Some(executed),
+                log_size: &LogSize::new(LogIndex(0), 1),
+                committed: LogIndex(0),
+                executed: Some(OperationIndex(executed)),
                 only_requested: false,
             };
-            checkpoints.update(progress, interval, 0);
+            checkpoints.update(progress, interval, LogIndex(0));
         }
     }
 
@@ -98,18 +99,27 @@ mod tests {
     fn copies_stay_near_the_executed_operation() {
         let (mut checkpoints, mut log) = (Checkpoints::default(), Log::new(ReplicatedState::default(), 0));
         append(&mut checkpoints, &mut log, (200, 1), 55);
-        assert!(checkpoints.0.iter().map(|(at, _)| at.index).eq([50, 60, 70, 80]));
-        assert_eq!(checkpoints.take(49, &log), None);
-        let (index, state) = checkpoints.take(69, &log).unwrap();
-        assert_eq!((index, Some(state.running_hash)), (60, log.running_hash_at(60)));
+        assert!(
+            checkpoints
+                .0
+                .iter()
+                .map(|(at, _)| at.index.0)
+                .eq([50, 60, 70, 80])
+        );
+        assert_eq!(checkpoints.take(LogIndex(49), &log), None);
+        let (index, state) = checkpoints.take(LogIndex(69), &log).unwrap();
+        assert_eq!(
+            (index, Some(state.running_hash)),
+            (LogIndex(60), log.running_hash_at(LogIndex(60)))
+        );
     }
 
     #[test]
     fn copy_of_a_truncated_entry_is_not_used() {
         let (mut checkpoints, mut log) = (Checkpoints::default(), Log::new(ReplicatedState::default(), 0));
         append(&mut checkpoints, &mut log, (25, 1), 0);
-        log.truncate(15);
+        log.truncate(LogIndex(15));
         append(&mut checkpoints, &mut log, (25, 2), 0);
-        assert_eq!(checkpoints.take(25, &log).unwrap().0, 10);
+        assert_eq!(checkpoints.take(LogIndex(25), &log).unwrap().0, LogIndex(10));
     }
 }

@@ -165,7 +165,7 @@ impl SnapshotBuilder {
             self.retry_later(snapshots, now, DISK_FULL);
         }
         self.write_held(snapshots, now);
-        let newest = snapshots.newest().map_or(0, |manifest| manifest.index);
+        let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
         let mut steps = Vec::new();
         if matches!(self.state, State::Idle) && self.not_before.is_none() && self.is_due(progress, newest) {
             self.last_order += 1;
@@ -201,7 +201,7 @@ impl SnapshotBuilder {
 
     fn is_due(&self, progress: Progress<'_>, newest: LogIndex) -> bool {
         let Progress { log, log_size, .. } = progress;
-        let executed = progress.executed.filter(|&executed| executed > 0);
+        let executed = progress.executed.filter(|&executed| executed > OperationIndex(0));
         let Some(executed) = executed.filter(|&executed| progress.has_committed(executed)) else {
             return false;
         };
@@ -209,7 +209,7 @@ impl SnapshotBuilder {
             return false;
         }
         let last = progress.last_covered(executed);
-        let entries = last.saturating_sub(newest);
+        let entries = last.since(newest);
         // Operations that were executed when a request arrived may not be durable yet.
         let is_requested = self.requests.wants(executed);
         let is_due =
@@ -335,7 +335,7 @@ impl SnapshotBuilder {
                 place.index
             ));
         }
-        let newest = snapshots.newest().map_or(0, |manifest| manifest.index);
+        let newest = snapshots.newest().map_or(LogIndex(0), |manifest| manifest.index);
         let last = progress.last_covered(place.index);
         let is_useful = progress.has_committed(place.index) && last > newest && last >= self.applied_through;
         let Some(term) = progress.term_of(place).filter(|_| is_useful) else {

@@ -36,7 +36,7 @@ impl SnapshotRequests {
     ) -> bool {
         let refusal = match executed {
             None => SnapshotRefusal::NoReplicator,
-            Some(0) => SnapshotRefusal::NothingExecuted,
+            Some(OperationIndex(0)) => SnapshotRefusal::NothingExecuted,
             Some(_) if self.pending.len() >= PENDING_MAX => SnapshotRefusal::Busy,
             Some(executed) => {
                 let deadline = now + within;

@@ -5,7 +5,7 @@ use super::*;
 pub(super) fn member(n: u64, voters: u64, config: Config, disk: &Disk, now: Time) -> Raft {
     let (base, replicated_state) = disk.beginning(voters);
     let mut log = Log::after_snapshot(base, replicated_state, config.recent_bytes_max);
-    for entry in disk.entries_after(base.index) {
+    for entry in disk.entries_after(base.index.0) {
         log.append(entry.clone()).unwrap();
     }
     Raft::new(config, disk.hard_state, log, ChaCha8Rng::seed_from_u64(n), now)
@@ -40,7 +40,9 @@ impl Disk {
     }
 
     pub(super) fn entries_after(&self, index: u64) -> impl Iterator<Item = &Entry> {
-        self.entries.iter().filter(move |entry| entry.log_index > index)
+        self.entries
+            .iter()
+            .filter(move |entry| entry.log_index > LogIndex(index))
     }
 
     pub(super) fn write(&mut self, persist: &Persist) {
@@ -123,7 +125,7 @@ impl Cluster {
     /// Requests a membership change, based on the member's own configuration.
     pub(super) fn change(&mut self, n: u64, request: RequestId, changes: &[Change]) {
         let version = self.members[&n].configuration().version;
-        self.change_from(n, request, version, changes, false);
+        self.change_from(n, request, version.0, changes, false);
     }
 
     pub(super) fn change_from(
@@ -136,7 +138,7 @@ impl Cluster {
     ) {
         let change = MembershipChange {
             id: request,
-            expected_version: version,
+            expected_version: LogIndex(version),
             changes: changes.to_vec(),
             force,
             dry_run: false,
@@ -203,7 +205,7 @@ impl Cluster {
                 Effect::MembershipChanged(id, result) => {
                     assert_eq!(self.changed.insert(id, result), None, "answered twice");
                 }
-                Effect::ReadReady(id, index) => assert_eq!(self.reads.insert(id, index), None),
+                Effect::ReadReady(id, index) => assert_eq!(self.reads.insert(id, index.map(u64::from)), None),
                 Effect::ReadEntries {
                     member,
                     first,
@@ -335,7 +337,7 @@ impl Cluster {
     }
 
     pub(super) fn index_of(&self, request: RequestId) -> u64 {
-        self.answers[&request].as_ref().unwrap().operation_index
+        self.answers[&request].as_ref().unwrap().operation_index.0
     }
 
     pub(super) fn restart(&mut self, n: u64) {

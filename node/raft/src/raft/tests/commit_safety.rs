@@ -33,7 +33,7 @@ fn s5_4_corrupt_follower_is_repaired_before_it_votes_unconditionally() {
     }
     let corrupt = cluster.followers(leader)[0];
     cluster.disks.get_mut(&corrupt).unwrap().entries.truncate(2);
-    cluster.disks.get_mut(&corrupt).unwrap().hard_state.commit = 1;
+    cluster.disks.get_mut(&corrupt).unwrap().hard_state.commit = LogIndex(1);
     cluster.restart(corrupt);
     cluster.raft(corrupt).set_suspect();
     cluster.cut_off.insert(corrupt);
@@ -116,7 +116,7 @@ fn s5_4_corrupt_member_is_suspect_until_every_entry_is_back() {
     let corrupt = cluster.followers(leader)[0];
     let disk = cluster.disks.get_mut(&corrupt).unwrap();
     disk.entries.truncate(3);
-    disk.hard_state.commit = 2;
+    disk.hard_state.commit = LogIndex(2);
     cluster.restart(corrupt);
     cluster.raft(corrupt).set_suspect();
     cluster.raft(leader).peer_stream_broken(id(corrupt));

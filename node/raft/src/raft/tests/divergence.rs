@@ -11,7 +11,7 @@ fn altered(entries: &[Entry], changed: u64) -> Vec<Entry> {
     let mut altered = Vec::new();
     for entry in entries {
         let mut payload = entry.payload.clone();
-        if let (true, Payload::Operation(operation)) = (entry.log_index == changed, &mut payload) {
+        if let (true, Payload::Operation(operation)) = (entry.log_index == LogIndex(changed), &mut payload) {
             operation.data = "another".into();
         }
         let entry = replicated_state.next_entry(entry.log_index, entry.term, payload);
@@ -256,7 +256,7 @@ fn hashes_are_requested_once_per_heartbeat_interval() {
             Message {
                 from: id(leader),
                 to: id(other),
-                term: 0,
+                term: Term(0),
                 level: FeatureLevel::FIRST,
                 body: Body::Compare(lie),
             },

@@ -1,6 +1,7 @@
 //! Execution progress marks (`executeOn: leader`).
 
 use super::*;
+use crate::ids::OperationIndex;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -8,14 +9,17 @@ impl Cluster {
     /// Reports that a member's replicator has executed `through`; returns whether the member appends a mark.
     fn mark(&mut self, n: u64, through: u64) -> bool {
         let now = self.now;
-        let marks = self.raft(n).mark_execution(now, through);
+        let marks = self.raft(n).mark_execution(now, OperationIndex(through));
         self.flush(n);
         self.deliver();
         marks
     }
 
     fn marks(&self) -> Vec<u64> {
-        self.members.values().map(Raft::execution_mark).collect()
+        self.members
+            .values()
+            .map(|raft| raft.execution_mark().0)
+            .collect()
     }
 }
 
@@ -36,7 +40,7 @@ fn mark_counts_once_committed_and_covers_committed_operations_only() {
     // Only one mark is uncommitted at a time.
     cluster.cut_off = cluster.followers(leader).into_iter().collect();
     assert!(cluster.mark(leader, 3));
-    assert_eq!(cluster.members[&leader].execution_mark(), 2);
+    assert_eq!(cluster.members[&leader].execution_mark(), OperationIndex(2));
     assert!(cluster.members[&leader].is_marking_execution());
     cluster.submit(leader, 4);
     assert!(!cluster.mark(leader, 3));
@@ -74,7 +78,7 @@ fn next_leader_continues_after_the_committed_mark() {
     cluster.cut_off.clear();
     cluster.run(5 * SECOND);
     let replicated_state = cluster.members[&old].log().replicated_state();
-    assert_eq!(replicated_state.executed_through, 1, "rewound");
+    assert_eq!(replicated_state.executed_through, OperationIndex(1), "rewound");
     // Marks survive a restart of all members.
     for n in 1..=3 {
         cluster.restart(n);

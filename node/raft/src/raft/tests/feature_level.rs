@@ -37,7 +37,7 @@ impl Cluster {
     fn raised_at(&self, n: u64) -> Option<u64> {
         let raises = |entry: &&Entry| matches!(entry.payload, Payload::FeatureLevel(_));
         let entry = self.disks[&n].entries.iter().find(raises)?;
-        Some(entry.log_index)
+        Some(entry.log_index.0)
     }
 
     fn unsupported_level_notices(&self) -> Vec<String> {
@@ -72,7 +72,7 @@ fn leader_raises_the_level_once_all_members_support_it() {
     for replicated_state in &states {
         assert_eq!(
             replicated_state.rehearsed,
-            cluster.members[&leader].log().last().index - at,
+            (cluster.members[&leader].log().last().index - at).0,
             "the new rule applies after the entry"
         );
         assert_eq!(*replicated_state, states[0]);
@@ -171,7 +171,7 @@ fn member_without_the_level_neither_appends_nor_votes() {
     };
     let leader = cluster.elect();
     assert_ne!(leader, 3);
-    let raised_at = cluster.raised_at(leader).unwrap();
+    let raised_at = LogIndex(cluster.raised_at(leader).unwrap());
     cluster.install_version(3, Supports::default());
     cluster.lost = |_| false;
     cluster.submit(leader, 1);
@@ -248,20 +248,20 @@ proptest! {
         let payloads = |at: u64| if at == before + 1 { Payload::FeatureLevel(REHEARSED) } else { Payload::Noop };
         let mut log = Log::new(ReplicatedState::new(configuration(3)), 1 << 20);
         let extend = |log: &mut Log| {
-            for at in log.last().index + 1..=before + 1 + behind {
-                log.push(log.replicated_state().next_entry(at, 1, payloads(at)));
+            for at in (log.last().index + 1).through(LogIndex(before + 1 + behind)) {
+                log.push(log.replicated_state().next_entry(at, Term(1), payloads(at.0)));
             }
         };
         extend(&mut log);
         let whole = log.replicated_state().clone();
         prop_assert_eq!((whole.feature_level, whole.rehearsed), (REHEARSED, behind));
-        log.truncate(cut.min(log.last().index));
-        let left = log.last().index;
+        log.truncate(LogIndex(cut.min(log.last().index.0)));
+        let left = log.last().index.0;
         let expected = if left > before { (REHEARSED, left - before - 1) } else { (FIRST, 0) };
         prop_assert_eq!((log.replicated_state().feature_level, log.replicated_state().rehearsed), expected);
         let mut bytes = Vec::new();
         log.replicated_state().encode(&mut bytes);
-        let restored = ReplicatedState::decode(bytes.into(), left).unwrap();
+        let restored = ReplicatedState::decode(bytes.into(), LogIndex(left)).unwrap();
         prop_assert_eq!(&restored, log.replicated_state());
         let mut over = Log::after_snapshot(log.last(), restored, 1 << 20);
         for log in [&mut log, &mut over] {
@@ -275,9 +275,9 @@ proptest! {
 fn level_never_decreases() {
     let mut log = Log::new(ReplicatedState::new(configuration(3)), 1 << 20);
     for (to, good) in [(REHEARSED, true), (REHEARSED, false), (FIRST, false)] {
-        let entry = log
-            .replicated_state()
-            .next_entry(log.last().index + 1, 1, Payload::FeatureLevel(to));
+        let entry =
+            log.replicated_state()
+                .next_entry(log.last().index + 1, Term(1), Payload::FeatureLevel(to));
         assert_eq!(log.append(entry).is_ok(), good);
     }
 }

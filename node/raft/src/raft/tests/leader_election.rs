@@ -26,7 +26,7 @@ fn s5_2_voter_votes_once_per_term_even_after_a_restart() {
     let ask = |from: u64| Message {
         from: id(from),
         to: id(3),
-        term: 1,
+        term: Term(1),
         level: FeatureLevel::FIRST,
         body: Body::RequestVote(RequestVote {
             pre_vote: false,
@@ -109,23 +109,26 @@ fn t9_6_partitioned_member_does_not_disrupt_the_leader() {
 fn s5_2_vote_counts_only_in_the_term_of_its_hard_state() {
     let (config, now) = (Config::new(id(1)), Time(0));
     let hard_state = HardState {
-        term: 1,
+        term: Term(1),
         voted_for: Some(id(2)),
         ..HardState::default()
     };
-    let noop = ReplicatedState::new(configuration(3)).next_entry(1, 2, Payload::Noop);
+    let noop = ReplicatedState::new(configuration(3)).next_entry(LogIndex(1), Term(2), Payload::Noop);
     let mut raft = member(1, 3, config, &Disk::holding(hard_state, vec![noop]), now);
     let request = RequestVote {
         pre_vote: false,
         transfer: true,
-        last: LogPosition { index: 1, term: 2 },
+        last: LogPosition {
+            index: LogIndex(1),
+            term: Term(2),
+        },
     };
     raft.message(
         now,
         Message {
             from: id(3),
             to: id(1),
-            term: 2,
+            term: Term(2),
             level: FeatureLevel::FIRST,
             body: Body::RequestVote(request),
         },
@@ -137,7 +140,7 @@ fn s5_2_vote_counts_only_in_the_term_of_its_hard_state() {
     });
     assert_eq!(
         persist.map(|state| (state.term, state.voted_for)),
-        Some((2, Some(id(3))))
+        Some((Term(2), Some(id(3))))
     );
 }
 
@@ -185,7 +188,7 @@ fn t4_2_3_voter_caps_the_timeout_that_a_leader_states() {
     let request = AppendEntries {
         previous: LogPosition::default(),
         entries: Vec::new(),
-        commit: 0,
+        commit: LogIndex(0),
         round: 1,
         heartbeat: false,
         minimum_election_timeout: Duration::MAX,

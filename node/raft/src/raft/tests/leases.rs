@@ -235,7 +235,7 @@ fn t6_4_1_member_with_a_shorter_timeout_does_not_campaign_early() {
     cluster.cut_off.insert(leader);
     let campaigned = |cluster: &Cluster| {
         let mut notices = cluster.notices.iter();
-        notices.any(|notice| matches!(notice, Notice::CampaignStarted { term, .. } if *term > 1))
+        notices.any(|notice| matches!(notice, Notice::CampaignStarted { term, .. } if *term > Term(1)))
     };
     cluster.run(timeout.saturating_sub(cluster.now - heard_last + Duration::from_micros(1)));
     assert!(!campaigned(&cluster), "the leader's lease may still be valid");

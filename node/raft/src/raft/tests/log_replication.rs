@@ -1,6 +1,7 @@
 //! Log replication (Raft 5.3).
 
 use super::*;
+use crate::ids::OperationIndex;
 
 #[test]
 fn s5_3_entry_on_a_majority_of_disks_is_committed_everywhere_at_once() {
@@ -11,7 +12,7 @@ fn s5_3_entry_on_a_majority_of_disks_is_committed_everywhere_at_once() {
         assert_eq!(cluster.index_of(request), request);
     }
     let commit = cluster.members[&leader].commit();
-    assert_eq!(commit, 4, "a no-op and three operations");
+    assert_eq!(commit, LogIndex(4), "a no-op and three operations");
     assert!(
         cluster.members.values().all(|raft| raft.commit() == commit),
         "with no heartbeat in between"
@@ -29,7 +30,7 @@ fn s5_3_commit_index_update_needs_no_response() {
         .iter()
         .filter(|message| matches!(message.body, Body::AppendEntriesResponse(_)));
     assert_eq!(answers.count(), 2, "one answer for the entry from each follower");
-    assert!(cluster.members.values().all(|raft| raft.commit() == 2));
+    assert!(cluster.members.values().all(|raft| raft.commit() == LogIndex(2)));
 }
 
 #[test]
@@ -192,7 +193,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
             "another index",
             second.log_index,
             Entry {
-                operation_index: 9,
+                operation_index: OperationIndex(9),
                 ..next.clone()
             },
         ),
@@ -221,7 +222,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
                 term,
             },
             entries: vec![entry],
-            commit: 0,
+            commit: LogIndex(0),
             round: 1,
             heartbeat: false,
             minimum_election_timeout: Duration::ZERO,
@@ -291,14 +292,14 @@ fn s5_3_new_leader_clears_the_rejection_of_an_earlier_leader() {
     let bad = Entry {
         log_index: last.index + 1,
         term,
-        operation_index: 9,
+        operation_index: OperationIndex(9),
         running_hash: 0,
         payload: Payload::Noop,
     };
     let request = AppendEntries {
         previous: last,
         entries: vec![bad],
-        commit: 0,
+        commit: LogIndex(0),
         round: 1,
         heartbeat: false,
         minimum_election_timeout: Duration::ZERO,
@@ -336,14 +337,14 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
     cluster.raft(leader).peer_stream_broken(id(follower));
     let term = cluster.members[&leader].term();
     let conflict = Conflict {
-        previous: u64::MAX,
+        previous: LogIndex::MAX,
         hint: LogPosition::default(),
     };
     let response = |conflict| {
         Body::AppendEntriesResponse(AppendEntriesResponse {
             round: 0,
-            match_index: 0,
-            received: 0,
+            match_index: LogIndex(0),
+            received: LogIndex(0),
             conflict,
             read_requests: Vec::new(),
             full: Full::default(),
@@ -352,7 +353,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
             execution_fails: false,
         })
     };
-    for (term, body) in [(term, response(Some(conflict))), (u64::MAX, response(None))] {
+    for (term, body) in [(term, response(Some(conflict))), (Term::MAX, response(None))] {
         let message = Message {
             from: id(follower),
             to: id(leader),

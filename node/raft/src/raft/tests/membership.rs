@@ -217,20 +217,20 @@ fn change_expects_a_version_and_can_be_repeated() {
     let leader = cluster.elect();
     cluster.change_from(leader, 1, 0, &[AddLearner(listed(4))], false);
     let version = cluster.changed[&1].as_ref().unwrap().version;
-    assert_eq!(version, 2, "after the no-op of the term");
+    assert_eq!(version, LogIndex(2), "after the no-op of the term");
     cluster.change_from(leader, 2, 0, &[AddLearner(listed(4))], false);
     assert_eq!(cluster.changed[&1], cluster.changed[&2]);
     assert_eq!(
         cluster.members[&leader].log().last().index,
-        2,
+        LogIndex(2),
         "nothing was appended"
     );
     cluster.change_from(leader, 3, 0, &[AddLearner(listed(5))], false);
     assert_eq!(cluster.changed[&3], Err(ChangeRefusal::OtherVersion(version)));
-    cluster.change_from(leader, 4, version, &[Promote(id(9))], false);
+    cluster.change_from(leader, 4, version.0, &[Promote(id(9))], false);
     assert!(matches!(cluster.changed[&4], Err(ChangeRefusal::Invalid(_))));
     let follower = cluster.followers(leader)[0];
-    cluster.change_from(follower, 5, version, &[AddLearner(listed(5))], false);
+    cluster.change_from(follower, 5, version.0, &[AddLearner(listed(5))], false);
     let leader = Some(id(leader));
     assert_eq!(cluster.changed[&5], Err(ChangeRefusal::NotLeader { leader }));
 }
@@ -248,7 +248,7 @@ fn dry_run_checks_without_appending() {
     ] {
         let change = MembershipChange {
             id: request,
-            expected_version: 0,
+            expected_version: LogIndex(0),
             changes,
             force: false,
             dry_run: true,
@@ -279,7 +279,7 @@ fn t4_2_1_lagging_learner_is_promoted_only_by_force() {
     cluster.change(leader, 2, &[Promote(id(4))]);
     assert_eq!(cluster.changed[&2], Err(ChangeRefusal::NotCaughtUp(id(4))));
     let version = cluster.members[&leader].configuration().version;
-    cluster.change_from(leader, 3, version, &[Promote(id(4))], true);
+    cluster.change_from(leader, 3, version.0, &[Promote(id(4))], true);
     assert!(cluster.changed[&3].is_ok(), "three of four respond");
 }
 
@@ -287,29 +287,44 @@ fn t4_2_1_lagging_learner_is_promoted_only_by_force() {
 fn t4_2_1_rounds_of_catching_up_get_shorter() {
     let at = |millis: u64| Time(millis * 1_000);
     let limit = SECOND;
-    let mut progress = Progress::new(0, at(0));
+    let mut progress = Progress::new(LogIndex(0), at(0));
     let mut answer = |match_index, last, millis| {
         progress.acknowledge_round(1, at(millis));
         progress.acknowledge_entries(match_index, match_index);
         progress.update_catch_up(last, at(millis), limit);
         progress.is_caught_up(at(millis), limit)
     };
-    assert!(!answer(0, 100, 0), "the first round goes to 100");
-    assert!(!answer(99, 150, 2_900));
     assert!(
-        !answer(100, 150, 3_000),
+        !answer(LogIndex(0), LogIndex(100), 0),
+        "the first round goes to 100"
+    );
+    assert!(!answer(LogIndex(99), LogIndex(150), 2_900));
+    assert!(
+        !answer(LogIndex(100), LogIndex(150), 3_000),
         "the first round took three seconds; the second goes to 150"
     );
-    assert!(answer(150, 160, 3_500), "the second round took half a second");
-    assert!(answer(155, 500, 4_400), "the third round is still short");
-    assert!(!answer(159, 500, 4_600), "the third round takes too long");
     assert!(
-        !answer(160, 500, 4_700),
+        answer(LogIndex(150), LogIndex(160), 3_500),
+        "the second round took half a second"
+    );
+    assert!(
+        answer(LogIndex(155), LogIndex(500), 4_400),
+        "the third round is still short"
+    );
+    assert!(
+        !answer(LogIndex(159), LogIndex(500), 4_600),
+        "the third round takes too long"
+    );
+    assert!(
+        !answer(LogIndex(160), LogIndex(500), 4_700),
         "the third round took more than a second"
     );
-    assert!(answer(500, 500, 5_000));
-    assert!(answer(500, 900, 60_000), "it held the whole log until just now");
-    progress.reset(900, 1 << 20);
+    assert!(answer(LogIndex(500), LogIndex(500), 5_000));
+    assert!(
+        answer(LogIndex(500), LogIndex(900), 60_000),
+        "it held the whole log until just now"
+    );
+    progress.reset(LogIndex(900), 1 << 20);
     assert!(
         !progress.is_caught_up(at(60_000), limit),
         "it may have lost its disk"
@@ -333,7 +348,7 @@ fn change_that_loses_quorum_needs_force() {
     cluster.change(leader, 2, &[Remove(id(dead))]);
     assert!(cluster.changed[&2].is_ok());
     let version = cluster.members[&leader].configuration().version;
-    cluster.change_from(leader, 3, version, &[Remove(id(alive))], true);
+    cluster.change_from(leader, 3, version.0, &[Remove(id(alive))], true);
     assert!(cluster.changed[&3].is_ok());
     assert_eq!(cluster.roster(leader), format!("voters {leader}"));
     cluster.submit(leader, 1);
@@ -351,16 +366,16 @@ fn force_does_not_promote_a_learner_without_the_configuration() {
         let new = voters + 1;
         cluster.change(leader, 1, &[AddLearner(listed(new))]);
         let version = cluster.members[&leader].configuration().version;
-        cluster.change_from(leader, 2, version, &[Promote(id(new))], true);
+        cluster.change_from(leader, 2, version.0, &[Promote(id(new))], true);
         assert_eq!(cluster.changed[&2], Err(ChangeRefusal::NotCaughtUp(id(new))));
         // It responds, but its disk is stalled.
         cluster.start(new, Config::new(id(new)));
         cluster.stall(new);
         cluster.run(2 * SECOND);
-        cluster.change_from(leader, 3, version, &[Promote(id(new))], true);
+        cluster.change_from(leader, 3, version.0, &[Promote(id(new))], true);
         assert_eq!(cluster.changed[&3], Err(ChangeRefusal::NotCaughtUp(id(new))));
         cluster.resume_disk(new);
-        cluster.change_from(leader, 4, version, &[Promote(id(new))], true);
+        cluster.change_from(leader, 4, version.0, &[Promote(id(new))], true);
         assert!(cluster.changed[&4].is_ok(), "{:?}", cluster.changed);
     }
 }

@@ -52,5 +52,5 @@ fn listed(n: u64) -> Member {
 }
 
 fn configuration(voters: u64) -> Configuration {
-    Configuration::new(0, (1..=voters).map(listed).collect())
+    Configuration::new(LogIndex(0), (1..=voters).map(listed).collect())
 }

@@ -20,7 +20,7 @@ fn busy_cluster() -> (Cluster, u64, Vec<u64>, Vec<u64>) {
 }
 
 fn stored(cluster: &Cluster, n: u64) -> u64 {
-    cluster.disks[&n].entries.last().unwrap().operation_index
+    cluster.disks[&n].entries.last().unwrap().operation_index.0
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Linearizable reads by ReadIndex (thesis 6.4).
 
 use super::*;
+use crate::ids::OperationIndex;
 
 #[test]
 fn t6_4_reads_through_any_member_see_acknowledged_operations() {
@@ -48,7 +49,10 @@ fn t6_4_single_voter_answers_reads_that_precede_its_first_commit() {
     let noop = persist(raft.flush(now)).unwrap();
     raft.read_index(now, 7);
     raft.persisted(now, noop);
-    assert!(raft.flush(now).contains(&Effect::ReadReady(7, Some(0))));
+    assert!(
+        raft.flush(now)
+            .contains(&Effect::ReadReady(7, Some(OperationIndex(0))))
+    );
 }
 
 #[test]

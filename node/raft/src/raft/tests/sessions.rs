@@ -1,6 +1,7 @@
 //! Exactly-once sessions (thesis 6.3).
 
 use super::*;
+use crate::ids::OperationIndex;
 
 /// A deposed leader that does not know of its successor must not report the successor's new session as expired.
 #[test]
@@ -20,7 +21,7 @@ fn t6_3_session_of_a_newer_leader_is_not_reported_as_expired() {
             (2, term + 1, expected_for_newer),
         ] {
             let session = SessionStamp {
-                client_id: crate::session::opened_id(opened, 9).into(),
+                client_id: crate::session::opened_id(opened, LogIndex(9)).into(),
                 ..stamp(1)
             };
             cluster.submit_as(leader, request, "op", Some(session));
@@ -70,7 +71,7 @@ fn t6_3_late_sequence_is_appended_once_even_across_leaders() {
             );
             assert_eq!(
                 cluster.answers[&(request + 2)],
-                Err(Refusal::SequenceReused(1_100))
+                Err(Refusal::SequenceReused(OperationIndex(1_100)))
             );
             cluster.cut_off.insert(leader);
             leader = cluster.elect();
@@ -105,7 +106,10 @@ fn sequence_of_another_operation_is_refused() {
         cluster.submit_as(leader, 3, "other", Some(stamp(0)));
         cluster.submit_as(leader, 4, "a", Some(stamp(0)));
         cluster.submit_as(leader, 5, "c", Some(stamp(2)));
-        assert_eq!(cluster.answers[&3], Err(Refusal::SequenceReused(1)));
+        assert_eq!(
+            cluster.answers[&3],
+            Err(Refusal::SequenceReused(OperationIndex(1)))
+        );
         assert_eq!((cluster.index_of(4), cluster.index_of(5)), (1, 3));
         // This only asks for the index, as the operation is never appended.
         let asking = SessionStamp {
@@ -150,7 +154,10 @@ fn stream_ends_at_a_sequence_of_another_operation() {
             [11, 12, 13, 21].map(|request| cluster.index_of(request)),
             [1, 2, 4, 1]
         );
-        assert_eq!(cluster.answers[&22], Err(Refusal::SequenceReused(3)));
+        assert_eq!(
+            cluster.answers[&22],
+            Err(Refusal::SequenceReused(OperationIndex(3)))
+        );
         assert!(matches!(cluster.answers[&23], Err(Refusal::NotAppended(_))));
     }
 }
@@ -175,7 +182,10 @@ fn proposals_of_a_closed_stream_are_answered() {
     }
     cluster.raft(leader).stream_closed(1);
     cluster.flush(leader);
-    assert_eq!(cluster.answers[&11], Err(Refusal::SequenceReused(1)));
+    assert_eq!(
+        cluster.answers[&11],
+        Err(Refusal::SequenceReused(OperationIndex(1)))
+    );
     assert!(matches!(cluster.answers[&12], Err(Refusal::NotAppended(_))));
     assert!(cluster.members[&leader].streams.is_empty());
 }
@@ -265,7 +275,7 @@ fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
             cluster.submit_as(leader, request, "op", Some(stamp_by(name, owner, sequence)));
             let answer = cluster.answers[&request]
                 .clone()
-                .map(|committed| committed.operation_index);
+                .map(|committed| committed.operation_index.0);
             assert_eq!(answer, expected, "request {request}");
             cluster.cut_off.insert(leader);
             leader = cluster.elect();

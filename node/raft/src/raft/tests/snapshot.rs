@@ -1,5 +1,6 @@
 //! Snapshots from a leader (Raft 7).
 
+use crate::ids::OperationIndex;
 use proptest::prelude::*;
 
 use super::*;
@@ -13,8 +14,8 @@ impl Cluster {
     fn snapshot_of(&self, n: u64, index: u64) -> Snapshot {
         let disk = &self.disks[&n];
         let (mut position, mut replicated_state) = disk.beginning(self.voters);
-        for entry in disk.entries_after(position.index) {
-            if entry.log_index <= index {
+        for entry in disk.entries_after(position.index.0) {
+            if entry.log_index <= LogIndex(index) {
                 replicated_state.apply(entry);
                 position = LogPosition {
                     index: entry.log_index,
@@ -22,14 +23,14 @@ impl Cluster {
                 };
             }
         }
-        assert_eq!(position.index, index);
+        assert_eq!(position.index, LogIndex(index));
         (position, replicated_state)
     }
 
     /// Compacts a member's log up to its commit index.
     fn compact(&mut self, n: u64) -> Snapshot {
         let commit = self.members[&n].commit();
-        let (position, replicated_state) = self.snapshot_of(n, commit);
+        let (position, replicated_state) = self.snapshot_of(n, commit.0);
         self.raft(n).compact_to(Base::new(position, &replicated_state));
         (position, replicated_state)
     }
@@ -130,7 +131,11 @@ fn s7_follower_with_a_nearly_full_log_gets_a_snapshot() {
         }
         cluster.snapshots_requested.clone()
     };
-    assert_eq!(wants(&mut cluster, Some(0)), [], "the leader has no snapshot");
+    assert_eq!(
+        wants(&mut cluster, Some(LogIndex(0))),
+        [],
+        "the leader has no snapshot"
+    );
     let snapshot = cluster.compact(leader);
     let (position, _) = snapshot;
     assert_eq!(
@@ -203,7 +208,13 @@ fn s7_leader_installs_no_snapshot() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     let replicated_state = ReplicatedState::new(configuration(3));
-    let (now, position) = (cluster.now, LogPosition { index: 9, term: 1 });
+    let (now, position) = (
+        cluster.now,
+        LogPosition {
+            index: LogIndex(9),
+            term: Term(1),
+        },
+    );
     assert_eq!(
         cluster.install(leader, (position, replicated_state.clone())),
         None
@@ -220,11 +231,14 @@ fn s7_leader_installs_no_snapshot() {
 #[test]
 fn s7_snapshot_brings_its_configuration() {
     let mut raft = member(3, 3, Config::new(id(3)), &Disk::default(), Time(0));
-    let joint = configuration(3).next_toward(&configuration(2), 4);
+    let joint = configuration(3).next_toward(&configuration(2), LogIndex(4));
     assert!(joint.is_joint());
     let replicated_state = ReplicatedState::new(joint.clone());
-    let position = LogPosition { index: 5, term: 2 };
-    raft.observe_peer_term(Time(1), 2);
+    let position = LogPosition {
+        index: LogIndex(5),
+        term: Term(2),
+    };
+    raft.observe_peer_term(Time(1), Term(2));
     let installed = raft.snapshot_installed(Time(1), position, replicated_state);
     assert_eq!(installed, Ok(Installed::LogReplaced));
     assert_eq!(
@@ -242,7 +256,7 @@ fn s5_4_1_candidate_whose_log_is_replaced_becomes_a_follower() {
         let mut raft = member(1, 3, Config::new(id(1)), &disk, Time(0));
         let now = raft.deadline();
         raft.tick(now);
-        raft.observe_peer_term(now, 2);
+        raft.observe_peer_term(now, Term(2));
         let now = raft.deadline();
         raft.tick(now);
         assert_eq!(raft.role(), RoleName::PreCandidate);
@@ -260,7 +274,7 @@ fn s5_1_member_adopts_a_higher_term_from_other_streams() {
     let (now, term) = (cluster.now, cluster.members[&leader].term());
     for (heard, expected) in [
         (term, term),
-        (u64::MAX, term),
+        (Term::MAX, term),
         (term - 1, term),
         (term + 1, term + 1),
     ] {
@@ -282,11 +296,14 @@ fn s7_snapshot_that_contradicts_the_log_is_rejected() {
     ];
     for (name, index, term, commit) in cases {
         let (position, replicated_state) = (
-            LogPosition { index, term },
+            LogPosition {
+                index: LogIndex(index),
+                term: Term(term),
+            },
             ReplicatedState::new(configuration(3)),
         );
         let state = HardState {
-            commit,
+            commit: LogIndex(commit),
             ..HardState::default()
         };
         let disk = Disk::holding(state, entries_of(&[1, 1, 1]));
@@ -296,7 +313,11 @@ fn s7_snapshot_that_contradicts_the_log_is_rejected() {
                 .is_err(),
             "{name}"
         );
-        assert_eq!((raft.commit(), raft.log().last().index), (commit, 3), "{name}");
+        assert_eq!(
+            (raft.commit(), raft.log().last().index),
+            (LogIndex(commit), LogIndex(3)),
+            "{name}"
+        );
     }
 }
 
@@ -309,7 +330,7 @@ fn entries_of(terms: &[u64]) -> Vec<Entry> {
             data: "op".into(),
             session: None,
         });
-        let entry = replicated_state.next_entry(at, term, payload);
+        let entry = replicated_state.next_entry(LogIndex(at), Term(term), payload);
         replicated_state.apply(&entry);
         entries.push(entry);
     }
@@ -322,8 +343,8 @@ fn snapshot_at(terms: &[u64], index: usize) -> Snapshot {
         replicated_state.apply(entry);
     }
     let position = LogPosition {
-        index: index as u64,
-        term: terms[index - 1],
+        index: LogIndex(index as u64),
+        term: Term(terms[index - 1]),
     };
     (position, replicated_state)
 }
@@ -343,8 +364,8 @@ fn terms(first: u64, lengths: std::ops::Range<usize>) -> impl Strategy<Value = V
 /// A follower with a log of which `committed` entries are committed, and its disk.
 fn follower(own: &[u64], committed: usize) -> (Raft, Disk) {
     let hard_state = HardState {
-        term: 20,
-        commit: committed as u64,
+        term: Term(20),
+        commit: LogIndex(committed as u64),
         ..HardState::default()
     };
     let disk = Disk::holding(hard_state, entries_of(own));
@@ -384,7 +405,7 @@ proptest! {
         let committed = committed.min(common.len());
         let (position, replicated_state) = snapshot_at(&leaders, at);
         let (mut raft, mut disk) = follower(&own, committed);
-        raft.observe_peer_term(Time(1), 40);
+        raft.observe_peer_term(Time(1), Term(40));
         let restarted = |disk: &Disk| member(1, 3, Config::new(id(1)), disk, Time(0));
 
         let Some(ticket) = raft.prepare_snapshot(Time(1), position) else {
@@ -396,7 +417,7 @@ proptest! {
         // A crash before the snapshot is saved loses no entry that may be committed.
         let crashed = restarted(&disk);
         let kept = own.len().min(if own.get(at - 1) == Some(&leaders[at - 1]) { usize::MAX } else { at - 1 });
-        prop_assert_eq!(crashed.log().last().index, kept as u64);
+        prop_assert_eq!(crashed.log().last().index.0, kept as u64);
 
         disk.snapshot = Some((position, replicated_state.clone()));
         // A crash after the snapshot is saved, and before it is installed.
@@ -413,7 +434,7 @@ proptest! {
             prop_assert_eq!(raft.commit(), position.index);
             prop_assert_eq!(raft.log().term_at(position.index), Some(position.term));
             prop_assert_eq!(raft.log().operation_index_at(position.index), replicated_state.operation_index);
-            prop_assert_eq!(raft.log().last().index, if keeps_tail { own.len() as u64 } else { position.index });
+            prop_assert_eq!(raft.log().last().index.0, if keeps_tail { own.len() as u64 } else { position.index.0 });
             prop_assert_eq!(raft.persisted_index(), raft.log().last().index);
         }
         prop_assert_eq!(raft.log().replicated_state(), crashed.log().replicated_state());
@@ -422,7 +443,10 @@ proptest! {
 
 /// A member whose log begins after entry 7 of term 3.
 fn after_a_snapshot() -> Raft {
-    let position = LogPosition { index: 7, term: 3 };
+    let position = LogPosition {
+        index: LogIndex(7),
+        term: Term(3),
+    };
     let log = Log::after_snapshot(position, ReplicatedState::new(configuration(3)), 1 << 20);
     let random = rand_chacha::ChaCha8Rng::seed_from_u64(1);
     Raft::new(Config::new(id(1)), HardState::default(), log, random, Time(0))
@@ -431,7 +455,10 @@ fn after_a_snapshot() -> Raft {
 #[test]
 fn s7_entries_in_a_snapshot_are_committed() {
     let raft = after_a_snapshot();
-    assert_eq!((raft.commit(), raft.term(), raft.persisted_index()), (7, 3, 7));
+    assert_eq!(
+        (raft.commit(), raft.term(), raft.persisted_index()),
+        (LogIndex(7), Term(3), LogIndex(7))
+    );
 }
 
 /// A leader that does not know the follower's match index may send entries that the follower's snapshot covers.
@@ -440,15 +467,18 @@ fn s7_follower_skips_entries_that_its_snapshot_covers() {
     let mut raft = after_a_snapshot();
     let entry = |log_index| Entry {
         log_index,
-        term: 3,
-        operation_index: 0,
+        term: Term(3),
+        operation_index: OperationIndex(0),
         running_hash: 0,
         payload: Payload::Noop,
     };
     let request = AppendEntries {
-        previous: LogPosition { index: 4, term: 2 },
-        entries: (5..=9).map(entry).collect(),
-        commit: 8,
+        previous: LogPosition {
+            index: LogIndex(4),
+            term: Term(2),
+        },
+        entries: (5..=9).map(LogIndex).map(entry).collect(),
+        commit: LogIndex(8),
         round: 1,
         heartbeat: false,
         minimum_election_timeout: Duration::from_millis(1_500),
@@ -458,7 +488,7 @@ fn s7_follower_skips_entries_that_its_snapshot_covers() {
     let message = Message {
         from: id(2),
         to: id(1),
-        term: 3,
+        term: Term(3),
         level: FeatureLevel::FIRST,
         body: Body::AppendEntries(request),
     };
@@ -466,5 +496,8 @@ fn s7_follower_skips_entries_that_its_snapshot_covers() {
     let effects = raft.flush(Time(1));
     let rejection = |effect: &Effect| matches!(effect, Effect::Notice(Notice::EntriesRejected { .. }));
     assert!(!effects.iter().any(rejection), "{effects:?}");
-    assert_eq!((raft.log().last().index, raft.commit()), (9, 8));
+    assert_eq!(
+        (raft.log().last().index, raft.commit()),
+        (LogIndex(9), LogIndex(8))
+    );
 }

@@ -53,7 +53,7 @@ impl Execution {
             // Without a mark, every replicator has executed these operations.
             leadership: Leadership::new(mark.unwrap_or(executed)),
             copying: Copying::default(),
-            executed_by_parent: 0,
+            executed_by_parent: OperationIndex(0),
             config,
         }
     }
@@ -354,10 +354,11 @@ impl Execution {
         let executor = self.config.executor;
         if !executor.has_state() {
             let place = self.final_executed(on_disk);
-            return (place.index > 0).then(|| (place, SnapshotState::Whole(executor.empty_state())));
+            return (place.index > OperationIndex(0))
+                .then(|| (place, SnapshotState::Whole(executor.empty_state())));
         }
         let durable = self.durable_executed(on_disk).index;
-        let can_copy = self.attachment.is_agreed() && self.executed().index > 0;
+        let can_copy = self.attachment.is_agreed() && self.executed().index > OperationIndex(0);
         let (place, bytes) = self.copying.take_or_request(durable, kept, can_copy, effects)?;
         let state = SnapshotState::Copied {
             header: executor.header(),

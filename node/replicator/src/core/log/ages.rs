@@ -38,7 +38,7 @@ impl CommitTimes {
     pub(in crate::core) fn encode(&self, out: &mut Vec<u8>) {
         out.put_u8(u8::try_from(self.0.len()).expect("there are at most 64 records"));
         for time in &self.0 {
-            out.put_u64_le(time.index);
+            out.put_u64_le(time.index.0);
             out.put_u64_le(time.millis);
         }
     }
@@ -50,12 +50,12 @@ impl CommitTimes {
         let mut times = Vec::with_capacity(count.min(TIMES_MAX));
         for _ in 0..count {
             times.push(CommitTime {
-                index: from.try_get_u64_le().map_err(short)?,
+                index: OperationIndex(from.try_get_u64_le().map_err(short)?),
                 millis: from.try_get_u64_le().map_err(short)?,
             });
         }
         let in_order = times.is_sorted_by(|a, b| a.index < b.index && a.millis <= b.millis);
-        let last = times.last().map_or(0, |last| last.index);
+        let last = times.last().map_or(OperationIndex(0), |last| last.index);
         if !in_order || count > TIMES_MAX || last > commit {
             return Err(format!(
                 "the replicator's state has {count} records of ages up to index {last}, with commit index {commit}: they do not ascend, \
@@ -112,7 +112,7 @@ impl Ages {
     /// Forgets all records, because a snapshot replaced the log.
     pub(in crate::core) fn begin_anew(&mut self) {
         self.times = Arc::default();
-        self.aged = 0;
+        self.aged = OperationIndex(0);
     }
 
     /// Takes the time of the clock. The log begins after `dropped` and is committed up to `commit`.
@@ -130,7 +130,7 @@ impl Ages {
         let aged = times.iter().take_while(|time| is_aged(time)).count();
         let gone = times.iter().take_while(|time| time.index <= dropped).count();
         let needless = gone.max(aged.saturating_sub(1));
-        let is_due = commit > dropped.max(times.last().map_or(0, |last| last.index))
+        let is_due = commit > dropped.max(times.last().map_or(OperationIndex(0), |last| last.index))
             && times
                 .last()
                 .is_none_or(|last| now - last.millis.min(now) >= age / u64::from(TIMES_PER_AGE));
@@ -146,7 +146,7 @@ impl Ages {
             }
         }
         let aged = self.times.0.iter().take_while(|time| is_aged(time)).last();
-        self.aged = aged.map_or(0, |time| time.index);
+        self.aged = aged.map_or(OperationIndex(0), |time| time.index);
     }
 
     /// Returns a time that never decreases. A clock that was set back continues from the latest time, so that
@@ -174,7 +174,7 @@ mod tests {
         ages.times
             .0
             .iter()
-            .map(|time| (time.index, time.millis))
+            .map(|time| (time.index.0, time.millis))
             .collect()
     }
 
@@ -182,7 +182,10 @@ mod tests {
         CommitTimes(
             times
                 .iter()
-                .map(|&(index, millis)| CommitTime { index, millis })
+                .map(|&(index, millis)| CommitTime {
+                    index: OperationIndex(index),
+                    millis,
+                })
                 .collect(),
         )
     }
@@ -191,8 +194,8 @@ mod tests {
     /// too old after each tick.
     fn climb(ages: &mut Ages, ticks: &[(u64, u64)]) -> Vec<u64> {
         let tick = |&(clock, commit): &(u64, u64)| {
-            ages.tick(clock, AGE, (0, commit));
-            ages.aged()
+            ages.tick(clock, AGE, (OperationIndex(0), OperationIndex(commit)));
+            ages.aged().0
         };
         ticks.iter().map(tick).collect()
     }
@@ -247,8 +250,8 @@ mod tests {
     fn ages_survive_a_restart_even_if_the_clock_was_set_back() {
         for (clock, expected) in [(36_999, 0), (37_000, 7), (1_000, 0), (0, 0), (u64::MAX, 7)] {
             let mut ages = Ages::new(Arc::new(commit_times(&[(7, 5_000)])));
-            ages.tick(clock, AGE, (0, 7));
-            assert_eq!(ages.aged(), expected, "{clock}");
+            ages.tick(clock, AGE, (OperationIndex(0), OperationIndex(7)));
+            assert_eq!(ages.aged(), OperationIndex(expected), "{clock}");
             assert_eq!(pairs(&ages), [(7, 5_000)], "nothing is written for nothing");
         }
     }
@@ -257,12 +260,16 @@ mod tests {
     fn number_of_records_is_limited_and_useless_records_are_removed() {
         let mut ages = Ages::default();
         for second in 0..1_000 {
-            ages.tick(second * 1_000, AGE, (0, second + 1));
+            ages.tick(
+                second * 1_000,
+                AGE,
+                (OperationIndex(0), OperationIndex(second + 1)),
+            );
             assert!(ages.times.0.len() <= 34, "{}", ages.times.0.len());
         }
-        assert_eq!(ages.aged(), 968);
-        ages.tick(999_500, AGE, (990, 1_000));
-        assert_eq!(ages.aged(), 0);
+        assert_eq!(ages.aged(), OperationIndex(968));
+        ages.tick(999_500, AGE, (OperationIndex(990), OperationIndex(1_000)));
+        assert_eq!(ages.aged(), OperationIndex(0));
         assert_eq!(pairs(&ages).first(), Some(&(991, 990_000)));
         // With a limit that changes.
         let mut ages = Ages::default();
@@ -272,11 +279,11 @@ mod tests {
             } else {
                 Duration::from_secs(1 << 40)
             };
-            ages.tick(step * 1_000, age, (0, step + 1));
+            ages.tick(step * 1_000, age, (OperationIndex(0), OperationIndex(step + 1)));
         }
         let long = Duration::from_secs(64_000);
         for step in 10_000..200_000 {
-            ages.tick(step * 1_000, long, (0, step + 1));
+            ages.tick(step * 1_000, long, (OperationIndex(0), OperationIndex(step + 1)));
             assert!(ages.times.0.len() <= TIMES_MAX);
         }
         assert!(
@@ -303,13 +310,13 @@ mod tests {
             commit_times(times).encode(&mut bytes);
             let mut bytes = Bytes::from(bytes);
             let whole = bytes.clone();
-            let decoded = CommitTimes::decode(&mut bytes, 100);
+            let decoded = CommitTimes::decode(&mut bytes, OperationIndex(100));
             assert_eq!(decoded.is_ok(), is_taken, "{times:?}");
             if let Ok(decoded) = decoded {
                 assert_eq!(decoded, commit_times(times));
                 for length in 0..whole.len() {
                     assert!(
-                        CommitTimes::decode(&mut whole.slice(..length), 100).is_err(),
+                        CommitTimes::decode(&mut whole.slice(..length), OperationIndex(100)).is_err(),
                         "{length} bytes"
                     );
                 }

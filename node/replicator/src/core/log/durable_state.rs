@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use replicate_log::OperationPosition;
 
 use crate::core::log::ages::CommitTimes;
@@ -53,8 +53,8 @@ impl DurableState {
             .into_iter()
             .chain(self.mark)
         {
-            out.put_u64_le(place.index);
-            out.put_u64_le(place.term);
+            out.put_u64_le(place.index.0);
+            out.put_u64_le(place.term.0);
             out.put_u64_le(place.running_hash);
         }
         if self.mark.is_some() || !self.ages.is_empty() {
@@ -81,8 +81,8 @@ impl DurableState {
         let member = MemberId::new(next()?);
         let mut place = || {
             Ok::<_, String>(OperationPosition {
-                index: next()?,
-                term: next()?,
+                index: OperationIndex(next()?),
+                term: Term(next()?),
                 running_hash: next()?,
             })
         };
@@ -126,8 +126,8 @@ mod tests {
 
     fn place(index: u64) -> OperationPosition {
         OperationPosition {
-            index,
-            term: 1,
+            index: OperationIndex(index),
+            term: Term(1),
             running_hash: 11 * index,
         }
     }
@@ -146,8 +146,16 @@ mod tests {
 
     fn commit_times() -> Arc<CommitTimes> {
         let mut ages = Ages::default();
-        ages.tick(1_000, Duration::from_secs(32), (7, 8));
-        ages.tick(2_000, Duration::from_secs(32), (7, 9));
+        ages.tick(
+            1_000,
+            Duration::from_secs(32),
+            (OperationIndex(7), OperationIndex(8)),
+        );
+        ages.tick(
+            2_000,
+            Duration::from_secs(32),
+            (OperationIndex(7), OperationIndex(9)),
+        );
         ages.times()
     }
 

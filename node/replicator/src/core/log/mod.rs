@@ -310,7 +310,7 @@ impl Log {
 
     pub(super) fn free_space_changed(&mut self, free_bytes: u64) {
         self.compaction
-            .free_space_changed(self.wal.bytes_beyond(0), free_bytes);
+            .free_space_changed(self.wal.bytes_beyond(OperationIndex(0)), free_bytes);
     }
 
     /// The node has snapshots on disk, and needs no operation up to `index` from here.

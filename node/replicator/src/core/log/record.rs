@@ -2,6 +2,7 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::entry::OPERATION_BYTES_MAX;
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_storage::Record;
 use replicate_log::Operation;
 
@@ -10,15 +11,17 @@ use replicate_log::Operation;
 pub struct OperationRecord(pub Operation);
 
 impl Record for OperationRecord {
-    fn index(&self) -> u64 {
+    type Index = OperationIndex;
+
+    fn index(&self) -> OperationIndex {
         self.0.index
     }
 
     /// Little-endian `index u64, term u64, running_hash u64`, then the data.
     fn encode(&self, out: &mut Vec<u8>) {
         let Self(operation) = self;
-        out.put_u64_le(operation.index);
-        out.put_u64_le(operation.term);
+        out.put_u64_le(operation.index.0);
+        out.put_u64_le(operation.term.0);
         out.put_u64_le(operation.running_hash);
         out.put_slice(&operation.data);
     }
@@ -37,8 +40,8 @@ impl Record for OperationRecord {
             return Err(format!("operation {index} has {} bytes", from.len()));
         }
         Ok(Self(Operation {
-            index,
-            term,
+            index: OperationIndex(index),
+            term: Term(term),
             running_hash,
             data: from,
         }))
@@ -52,8 +55,8 @@ mod tests {
     #[test]
     fn an_operation_survives_a_round_trip() {
         let record = OperationRecord(Operation {
-            index: 7,
-            term: 3,
+            index: OperationIndex(7),
+            term: Term(3),
             running_hash: 99,
             data: Bytes::from_static(b"\0x\xff"),
         });

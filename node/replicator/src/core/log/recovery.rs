@@ -63,7 +63,7 @@ pub(in crate::core) fn open(
     wal.repaired();
     let state = recovering.state.clone();
     let tail = recovering
-        .tail(recovery.compacted_through)
+        .tail(OperationIndex(recovery.compacted_through))
         .map_err(|problem| OpenError::Corrupt {
             file: format!("{directory}/log-start"),
             offset: 0,
@@ -149,7 +149,7 @@ impl Recovering {
                 base.index, executed.index, mark.index, commit.index, before.base.index, before.commit.index
             ));
         }
-        let last = self.places.back().map_or(0, |last| last.index);
+        let last = self.places.back().map_or(OperationIndex(0), |last| last.index);
         if base.index > last {
             // A snapshot was restored, and the log continues after the base.
             self.places.clear();
@@ -190,7 +190,7 @@ impl Recovering {
         let (Some(first), Some(last)) = (self.places.front(), self.places.back()) else {
             return Ok(());
         };
-        let found = place.index.checked_sub(first.index);
+        let found = place.index.checked_since(first.index);
         let found = found.and_then(|at| self.places.get(usize::try_from(at).ok()?));
         if place.index >= first.index && found != Some(&place) {
             return Err(format!(
@@ -249,6 +249,7 @@ fn follows(operation: &Operation, previous: OperationPosition) -> Result<(), Str
 #[cfg(test)]
 mod tests {
     use super::*;
+    use raftlog_raft::ids::Term;
 
     /// Operations 1 to 9.
     fn log() -> Vec<Operation> {
@@ -256,8 +257,8 @@ mod tests {
         for index in 1..=9 {
             let previous = log.last().map_or(OperationPosition::default(), Operation::place);
             let mut operation = Operation {
-                index,
-                term: 1,
+                index: OperationIndex(index),
+                term: Term(1),
                 running_hash: 0,
                 data: "op".into(),
             };
@@ -304,9 +305,9 @@ mod tests {
             recovering.visit(visit)?;
         }
         let commit = recovering.state.commit;
-        let tail = recovering.tail(compacted_through)?;
+        let tail = recovering.tail(OperationIndex(compacted_through))?;
         assert_eq!(tail.place(commit.index), Some(commit));
-        Ok((commit, tail.last().index))
+        Ok((commit, tail.last().index.0))
     }
 
     #[test]
@@ -372,7 +373,7 @@ mod tests {
                     record(1),
                     record(2),
                     state(0, 1, 1),
-                    Visit::Truncate(2),
+                    Visit::Truncate(OperationIndex(2)),
                     state(7, 7, 7),
                 ],
                 0,
@@ -392,7 +393,12 @@ mod tests {
             ),
             (
                 "a tail was replaced where the log begins",
-                vec![other(5), Visit::Truncate(5), record(5), state(4, 4, 4)],
+                vec![
+                    other(5),
+                    Visit::Truncate(OperationIndex(5)),
+                    record(5),
+                    state(4, 4, 4),
+                ],
                 4,
                 (4, 5),
             ),
@@ -434,7 +440,7 @@ mod tests {
             ),
             (
                 "a truncation of committed operations",
-                vec![record(1), state(0, 0, 1), Visit::Truncate(1)],
+                vec![record(1), state(0, 0, 1), Visit::Truncate(OperationIndex(1))],
                 0,
             ),
         ] {

@@ -50,7 +50,7 @@ impl Retention {
     /// The part of a log that may be dropped.
     pub(in crate::core) fn allowance(&self, log: &LogSize) -> Allowance {
         let beyond = |operations| log.commit.saturating_sub(operations);
-        let through = self.operations.map_or(0, beyond).max(log.aged);
+        let through = self.operations.map_or(OperationIndex(0), beyond).max(log.aged);
         let limit = if self.is_limited() {
             self.bytes
         } else {
@@ -115,8 +115,8 @@ mod tests {
     use super::*;
 
     const LOG: LogSize = LogSize {
-        commit: 1000,
-        aged: 0,
+        commit: OperationIndex(1000),
+        aged: OperationIndex(0),
         trailing_bytes: 64,
         room_bytes: 1000,
         disk_full: false,
@@ -155,14 +155,25 @@ mod tests {
                 (0, 5000, 1000),
             ),
             ("either", limits(Some(10), Some(500)), LOG, (990, 500, 1000)),
-            ("age", aged, LogSize { aged: 70, ..LOG }, (70, all, 1000)),
+            (
+                "age",
+                aged,
+                LogSize {
+                    aged: OperationIndex(70),
+                    ..LOG
+                },
+                (70, all, 1000),
+            ),
             (
                 "age and operations",
                 Retention {
                     operations: Some(10),
                     ..aged
                 },
-                LogSize { aged: 70, ..LOG },
+                LogSize {
+                    aged: OperationIndex(70),
+                    ..LOG
+                },
                 (990, all, 1000),
             ),
             (
@@ -171,7 +182,10 @@ mod tests {
                     operations: Some(950),
                     ..aged
                 },
-                LogSize { aged: 70, ..LOG },
+                LogSize {
+                    aged: OperationIndex(70),
+                    ..LOG
+                },
                 (70, all, 1000),
             ),
             (
@@ -185,7 +199,7 @@ mod tests {
             ),
         ] {
             let expected = Allowance {
-                through,
+                through: OperationIndex(through),
                 keep_bytes,
                 room_bytes,
             };

@@ -114,12 +114,13 @@ impl LogTail {
 }
 
 fn position(first: OperationIndex, index: OperationIndex) -> Option<usize> {
-    usize::try_from(index.checked_sub(first)?).ok()
+    usize::try_from(index.checked_since(first)?).ok()
 }
 
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use raftlog_raft::ids::Term;
 
     use super::*;
 
@@ -127,8 +128,8 @@ mod tests {
         let mut tail = LogTail::at(OperationPosition::default());
         for index in 1..=last {
             tail.push(Operation {
-                index,
-                term: 1,
+                index: OperationIndex(index),
+                term: Term(1),
                 running_hash: index,
                 data: Bytes::from_static(b"x"),
             });
@@ -137,8 +138,8 @@ mod tests {
     }
 
     fn indexes(tail: &LogTail, first: u64, last: u64) -> Option<Vec<u64>> {
-        tail.range(first, last)
-            .map(|range| range.map(|operation| operation.index).collect())
+        tail.range(OperationIndex(first), OperationIndex(last))
+            .map(|range| range.map(|operation| operation.index.0).collect())
     }
 
     #[test]
@@ -146,37 +147,43 @@ mod tests {
         let mut tail = tail_of(5);
         assert_eq!(indexes(&tail, 2, 4), Some(vec![2, 3, 4]));
         assert_eq!(indexes(&tail, 2, 6), None);
-        tail.evict(0, 2);
+        tail.evict(0, OperationIndex(2));
         assert_eq!(indexes(&tail, 2, 4), None);
         assert_eq!(indexes(&tail, 3, 5), Some(vec![3, 4, 5]));
-        assert_eq!(tail.recent_from(), 3);
+        assert_eq!(tail.recent_from(), OperationIndex(3));
     }
 
     #[test]
     fn operations_above_the_persisted_index_stay_in_memory() {
         let mut tail = tail_of(5);
-        tail.evict(0, 3);
-        assert_eq!(tail.recent_from(), 4);
-        tail.evict(0, 5);
-        assert_eq!((tail.recent_from(), tail.recent_bytes()), (6, 0));
-        assert_eq!(tail.last().index, 5);
+        tail.evict(0, OperationIndex(3));
+        assert_eq!(tail.recent_from(), OperationIndex(4));
+        tail.evict(0, OperationIndex(5));
+        assert_eq!((tail.recent_from(), tail.recent_bytes()), (OperationIndex(6), 0));
+        assert_eq!(tail.last().index, OperationIndex(5));
     }
 
     #[test]
     fn truncation_drops_places_and_operations() {
         let mut tail = tail_of(5);
-        tail.forget_places_below(2);
-        assert_eq!(tail.truncate(4).len(), 2);
-        assert_eq!(tail.last().index, 3);
-        assert_eq!((tail.place(1), tail.place(4)), (None, None));
-        assert_eq!(tail.place(2).map(|place| place.running_hash), Some(2));
+        tail.forget_places_below(OperationIndex(2));
+        assert_eq!(tail.truncate(OperationIndex(4)).len(), 2);
+        assert_eq!(tail.last().index, OperationIndex(3));
+        assert_eq!(
+            (tail.place(OperationIndex(1)), tail.place(OperationIndex(4))),
+            (None, None)
+        );
+        assert_eq!(
+            tail.place(OperationIndex(2)).map(|place| place.running_hash),
+            Some(2)
+        );
     }
 
     #[test]
     #[should_panic(expected = "committed operations are never dropped")]
     fn truncating_committed_operations_panics() {
         let mut tail = tail_of(5);
-        tail.forget_places_below(3);
-        tail.truncate(3);
+        tail.forget_places_below(OperationIndex(3));
+        tail.truncate(OperationIndex(3));
     }
 }

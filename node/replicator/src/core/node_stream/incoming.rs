@@ -237,7 +237,7 @@ mod tests {
 
     fn place(index: u64) -> OperationPosition {
         OperationPosition {
-            index,
+            index: OperationIndex(index),
             ..OperationPosition::default()
         }
     }
@@ -253,7 +253,12 @@ mod tests {
             (2, 7, Some(3), false),
         ] {
             assert_eq!(
-                check_place(place(index), commit, lacks_from).is_ok(),
+                check_place(
+                    place(index),
+                    OperationIndex(commit),
+                    lacks_from.map(OperationIndex)
+                )
+                .is_ok(),
                 is_useful,
                 "{index} {commit} {lacks_from:?}"
             );

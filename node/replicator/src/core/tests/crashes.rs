@@ -6,6 +6,7 @@ use std::env;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_raft::ids::OperationIndex;
 use rand::Rng as _;
 use rand::RngExt as _;
 
@@ -80,19 +81,20 @@ impl Cluster {
     fn connect(&mut self, rig: &mut Rig) {
         let stream = rig.opened();
         let position = rig.core.position();
-        let agrees =
-            |place: OperationPosition| place.index <= self.last() && self.place(place.index) == place;
+        let agrees = |place: OperationPosition| {
+            place.index <= OperationIndex(self.last()) && self.place(place.index.0) == place
+        };
         assert!(
             agrees(position.commit),
             "operations that it reports as committed are committed"
         );
-        assert!(position.commit.index <= self.commit);
+        assert!(position.commit.index <= OperationIndex(self.commit));
         let mut restoring = None;
-        let action = if position.last.index >= self.base && agrees(position.last) {
-            self.fed = position.last.index;
+        let action = if position.last.index >= OperationIndex(self.base) && agrees(position.last) {
+            self.fed = position.last.index.0;
             StartAction::ResumeFrom(position.last.index + 1)
-        } else if position.commit.index >= self.base {
-            self.fed = position.commit.index;
+        } else if position.commit.index >= OperationIndex(self.base) {
+            self.fed = position.commit.index.0;
             StartAction::CutTo(position.commit.index)
         } else {
             let state = Bytes::from_static(STATE);
@@ -113,7 +115,7 @@ impl Cluster {
             stream,
             message: ToReplicator::Start {
                 action,
-                commit: self.commit,
+                commit: OperationIndex(self.commit),
             },
         });
         self.stream = Some(stream);
@@ -154,12 +156,12 @@ impl Cluster {
         if let Some(place) = given {
             assert_eq!(
                 place,
-                self.place(place.index),
+                self.place(place.index.0),
                 "all operations in it are committed"
             );
             assert!(place.index <= rig.core.progress().durable_executed_index);
-            self.base = self.base.max(place.index);
-            let index = self.base;
+            self.base = self.base.max(place.index.0);
+            let index = OperationIndex(self.base);
             rig.handle(Event::Received {
                 stream,
                 message: ToReplicator::SnapshotKept { index },
@@ -256,7 +258,7 @@ fn run(seed: u64) -> (bool, bool, bool) {
                 );
                 assert!(
                     now.executed_index <= told.executed_index
-                        || cluster.restored.contains(&now.executed_index),
+                        || cluster.restored.contains(&now.executed_index.0),
                     "nothing counts as executed that was not, nor is in a snapshot: {told:?} {now:?}"
                 );
                 let first = rig.core.status().compacted_through;
@@ -264,7 +266,7 @@ fn run(seed: u64) -> (bool, bool, bool) {
                     first <= now.executed_index && first >= dropped,
                     "{dropped} {first}"
                 );
-                lives.push((std::mem::take(&mut rig.printed), now.executed_index));
+                lives.push((std::mem::take(&mut rig.printed), now.executed_index.0));
             }
             _ => {}
         }
@@ -275,7 +277,8 @@ fn run(seed: u64) -> (bool, bool, bool) {
         rig.handle(Event::NodeClosed { stream });
     }
     cluster.connect(&mut rig);
-    while cluster.fed < cluster.last() || rig.progress.durable_executed_index < cluster.last() {
+    while cluster.fed < cluster.last() || rig.progress.durable_executed_index < OperationIndex(cluster.last())
+    {
         cluster.restore(&mut rig);
         cluster.feed(&mut rig);
         rig.settle();
@@ -283,20 +286,20 @@ fn run(seed: u64) -> (bool, bool, bool) {
     assert_eq!(rig.core.position().executed, cluster.place(cluster.last()));
     check(&lives, &rig.printed, cluster.last(), &cluster.restored);
     read_all(&mut rig, &cluster.log);
-    let dropped = rig.core.status().compacted_through > 0;
+    let dropped = rig.core.status().compacted_through > OperationIndex(0);
     (dropped, !cluster.restored.is_empty(), cluster.taken > 0)
 }
 
 /// The replicator's log matches that of the node, and requests for earlier operations are refused.
 fn read_all(rig: &mut Rig, log: &[Operation]) {
     let first = rig.core.status().compacted_through + 1;
-    let mut next = first.saturating_sub(1).max(1);
-    while next <= log.len() as u64 {
+    let mut next = first.saturating_sub(1).max(OperationIndex(1));
+    while next <= OperationIndex(log.len() as u64) {
         rig.take_others();
         rig.handle(Event::Fetch {
             id: FetchId(1),
             from: next,
-            to: u64::MAX,
+            to: OperationIndex::MAX,
             bytes_max: 100_000,
         });
         rig.settle();
@@ -306,7 +309,7 @@ fn read_all(rig: &mut Rig, log: &[Operation]) {
         });
         match fetched.expect("an answer") {
             Ok(operations) => {
-                let at = usize::try_from(next).unwrap() - 1;
+                let at = usize::try_from(next.0).unwrap() - 1;
                 assert_eq!(operations, log[at..at + operations.len()]);
                 next += operations.len() as u64;
             }

@@ -2,12 +2,13 @@
 
 use super::rig::{NODE, Rig, follows, log};
 use crate::core::{Config, Event, Operation, OperationPosition, StartAction, ToReplicator};
+use raftlog_raft::ids::OperationIndex;
 
 #[test]
 fn committed_operations_are_executed_in_order() {
     let ours = log(&[1; 10]);
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     for (from, to, commit, executed) in [
         (0, 3, 0, 0),
         (3, 6, 4, 4),
@@ -18,7 +19,7 @@ fn committed_operations_are_executed_in_order() {
         rig.feed(stream, &ours[from..to], commit);
         while rig.execute_step() {}
         assert_eq!(rig.printed, (1..=executed).collect::<Vec<_>>());
-        assert_eq!(rig.progress.executed_index, executed);
+        assert_eq!(rig.progress.executed_index, OperationIndex(executed));
     }
 }
 
@@ -31,7 +32,7 @@ fn slow_executor_delays_only_execution() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
     for commit in 1..=2_000 {
         let operation = follows(previous, 1, vec![b'x'; 100]);
@@ -47,12 +48,12 @@ fn slow_executor_delays_only_execution() {
     }
     assert_eq!(
         (rig.progress.commit_index, rig.progress.executed_index),
-        (2_000, 0)
+        (OperationIndex(2_000), OperationIndex(0))
     );
     // Operations that are no longer in memory are read from disk.
     rig.settle();
     assert_eq!(rig.printed, (1..=2_000).collect::<Vec<_>>());
-    assert_eq!(rig.progress.durable_executed_index, 2_000);
+    assert_eq!(rig.progress.durable_executed_index, OperationIndex(2_000));
 }
 
 #[test]
@@ -63,9 +64,9 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
-    let mut fed = 0;
+    let mut fed = OperationIndex(0);
     // The executor cannot reduce uncommitted operations.
     let mut add = |rig: &mut Rig, commit: u64| {
         let operation = follows(previous, 1, vec![b'x'; 60_000]);
@@ -74,11 +75,11 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
         while rig.disk_step() || rig.wake_step() {}
         previous.index
     };
-    while fed < 150 {
+    while fed < OperationIndex(150) {
         assert!(rig.core.takes_feed());
         fed = add(&mut rig, 0);
     }
-    rig.feed(stream, &[], fed);
+    rig.feed(stream, &[], fed.0);
     assert!(!rig.core.takes_feed() && rig.core.status().waits_for_executor);
     assert!(
         rig.core
@@ -91,7 +92,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     // Three segments, and the rest of the segment with the first of them.
     let before = fed;
     while rig.core.takes_feed() {
-        fed = add(&mut rig, fed + 1);
+        fed = OperationIndex(add(&mut rig, (fed + 1).0).0);
         assert!(fed < before + 200, "it is held up");
     }
     assert!(fed > before + 100, "held up after {} operations", fed - before);
@@ -121,7 +122,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
     assert!(!rig.core.takes_feed() && rig.core.readiness().ready);
     rig.settle();
     assert!(rig.core.takes_feed() && rig.core.readiness().ready);
-    assert_eq!(rig.printed, (1..=fed).collect::<Vec<_>>());
+    assert_eq!(rig.printed, (1..=fed.0).collect::<Vec<_>>());
 }
 
 #[test]
@@ -132,7 +133,7 @@ fn runs_are_limited_in_bytes_but_never_empty() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut operations: Vec<Operation> = Vec::new();
     for length in [1, 1, 1 << 20, 1, 4_000, 4_000, 1] {
         let previous = operations
@@ -143,7 +144,7 @@ fn runs_are_limited_in_bytes_but_never_empty() {
     rig.feed(stream, &operations, 7);
     let mut runs = Vec::new();
     while let Some(run) = rig.runs.front() {
-        runs.push(run.iter().map(|operation| operation.index).collect::<Vec<_>>());
+        runs.push(run.iter().map(|operation| operation.index.0).collect::<Vec<_>>());
         rig.execute_step();
     }
     assert_eq!(runs, [vec![1, 2], vec![3], vec![4, 5], vec![6, 7]]);
@@ -152,13 +153,19 @@ fn runs_are_limited_in_bytes_but_never_empty() {
 #[test]
 fn partly_executed_run_counts_partly() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
-    rig.handle(Event::Executed { through: 2 });
-    assert_eq!(rig.progress.executed_index, 2);
+    rig.handle(Event::Executed {
+        through: OperationIndex(2),
+    });
+    assert_eq!(rig.progress.executed_index, OperationIndex(2));
     // A report before the executed index, or beyond the operations at the executor, has no effect.
-    rig.handle(Event::Executed { through: 1 });
-    assert_eq!(rig.progress.executed_index, 2);
-    rig.handle(Event::Executed { through: 99 });
-    assert_eq!(rig.progress.executed_index, 3);
+    rig.handle(Event::Executed {
+        through: OperationIndex(1),
+    });
+    assert_eq!(rig.progress.executed_index, OperationIndex(2));
+    rig.handle(Event::Executed {
+        through: OperationIndex(99),
+    });
+    assert_eq!(rig.progress.executed_index, OperationIndex(3));
 }

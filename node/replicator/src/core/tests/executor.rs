@@ -1,7 +1,7 @@
 //! Executors with their own state.
 
 use bytes::Bytes;
-use raftlog_raft::ids::ClusterId;
+use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
@@ -20,7 +20,10 @@ fn state_machine() -> Config {
 }
 
 fn attach(rig: &mut Rig, applied: u64, of: Option<ClusterId>) {
-    rig.handle(Event::ExecutorAttached { applied, cluster: of });
+    rig.handle(Event::ExecutorAttached {
+        applied: OperationIndex(applied),
+        cluster: of,
+    });
     while rig.disk_step() {}
 }
 
@@ -32,12 +35,12 @@ fn detach(rig: &mut Rig) {
 /// A replicator with this log, committed and on disk, and executed if a state machine is attached.
 fn fed(config: Config, log: &[Operation], attached: Option<u64>) -> (Rig, StreamId) {
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     if let Some(applied) = attached {
         attach(&mut rig, applied, None);
     }
     for operation in log {
-        rig.feed(stream, std::slice::from_ref(operation), operation.index);
+        rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
         rig.settle();
     }
     (rig, stream)
@@ -58,11 +61,13 @@ fn compacted() -> (Rig, StreamId, Vec<Operation>) {
     let (mut rig, stream) = fed(state_machine(), &ours, Some(0));
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::SnapshotKept { index: 40 },
+        message: ToReplicator::SnapshotKept {
+            index: OperationIndex(40),
+        },
     });
     rig.settle();
     let first = rig.core.status().first_index;
-    assert!((2..=41).contains(&first), "{first}");
+    assert!((2..=41).contains(&first.0), "{first}");
     rig.printed.clear();
     rig.others.clear();
     (rig, stream, ours)
@@ -105,13 +110,16 @@ fn chunk(rig: &mut Rig, stream: StreamId, offset: u64, data: &[u8]) {
 fn execution_waits_for_the_state_machine() {
     let ours = log(&[1; 9]);
     let (mut rig, _) = fed(state_machine(), &ours, None);
-    assert_eq!((rig.printed.len(), rig.progress.executed_index), (0, 0));
+    assert_eq!(
+        (rig.printed.len(), rig.progress.executed_index),
+        (0, OperationIndex(0))
+    );
     attach(&mut rig, 4, Some(cluster(1)));
     rig.settle();
     assert_eq!(rig.printed, [5, 6, 7, 8, 9]);
     assert_eq!(
         (rig.progress.executed_index, rig.progress.durable_executed_index),
-        (9, 9)
+        (OperationIndex(9), OperationIndex(9))
     );
 }
 
@@ -121,14 +129,14 @@ fn reconnected_state_machine_continues_after_its_own_state() {
     for (applied, expected) in [(0, 1..10), (3, 4..10), (6, 7..10), (7, 8..10), (9, 10..10)] {
         let ours = log(&[1; 9]);
         let (mut rig, stream) = fed(state_machine(), &ours[..6], Some(0));
-        assert_eq!(rig.progress.executed_index, 6);
+        assert_eq!(rig.progress.executed_index, OperationIndex(6));
         rig.feed(stream, &ours[6..], 9);
         detach(&mut rig);
         rig.printed.clear();
         attach(&mut rig, applied, (applied > 0).then_some(cluster(1)));
         rig.settle();
         assert_eq!(rig.printed, expected.collect::<Vec<_>>(), "applied {applied}");
-        assert_eq!(rig.progress.executed_index, 9);
+        assert_eq!(rig.progress.executed_index, OperationIndex(9));
     }
 }
 
@@ -150,10 +158,10 @@ fn state_machine_continues_after_its_own_state_after_crashes() {
                     commit: next - 1,
                 },
             });
-            rig.feed(stream, &ours[usize::try_from(next - 1).unwrap()..], 9);
+            rig.feed(stream, &ours[usize::try_from(next.0 - 1).unwrap()..], 9);
             rig.settle();
             assert_eq!(rig.printed, (applied + 1..=9).collect::<Vec<_>>());
-            assert_eq!(rig.progress.durable_executed_index, 9);
+            assert_eq!(rig.progress.durable_executed_index, OperationIndex(9));
         }
     }
 }
@@ -162,13 +170,17 @@ fn state_machine_continues_after_its_own_state_after_crashes() {
 fn state_machine_ahead_of_the_replicator_gets_nothing_twice() {
     let ours = log(&[1; 9]);
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut rig, 7, Some(cluster(1)));
     for operation in &ours {
-        rig.feed(stream, std::slice::from_ref(operation), operation.index);
+        rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
         rig.settle();
-        let executed = if operation.index < 7 { 0 } else { operation.index };
-        assert_eq!(rig.progress.executed_index, executed);
+        let executed = if operation.index < OperationIndex(7) {
+            0
+        } else {
+            operation.index.0
+        };
+        assert_eq!(rig.progress.executed_index, OperationIndex(executed));
     }
     assert_eq!(rig.printed, [8, 9]);
 }
@@ -179,11 +191,11 @@ fn state_machine_ahead_of_the_replicator_gets_nothing_twice() {
 fn state_machine_far_ahead_does_not_block_the_feed() {
     let ours = long_log(200);
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut rig, 190, Some(cluster(1)));
     for operation in &ours {
         assert!(rig.core.takes_feed(), "at {}", operation.index);
-        rig.feed(stream, std::slice::from_ref(operation), operation.index);
+        rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
         rig.settle();
     }
     assert_eq!(rig.printed, (191..=200).collect::<Vec<_>>());
@@ -193,14 +205,17 @@ fn state_machine_far_ahead_does_not_block_the_feed() {
 fn operations_at_a_disconnected_state_machine_count_as_not_executed() {
     let ours = log(&[1; 9]);
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut rig, 0, None);
     rig.feed(stream, &ours, 9);
     assert_eq!(rig.core.status().executing_operations, 9);
     detach(&mut rig);
     assert_eq!(rig.core.status().executing_operations, 0);
     rig.settle();
-    assert_eq!((rig.progress.executed_index, rig.printed.len()), (0, 0));
+    assert_eq!(
+        (rig.progress.executed_index, rig.printed.len()),
+        (OperationIndex(0), 0)
+    );
 }
 
 #[test]
@@ -213,9 +228,9 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
     for (state_of, applied, parent, is_taken) in [
         (cluster(1), 3, None, true),
         (cluster(2), 3, None, false),
-        (cluster(2), 3, Some(parent(3)), true),
-        (cluster(2), 3, Some(parent(2)), false),
-        (cluster(3), 3, Some(parent(3)), false),
+        (cluster(2), 3, Some(parent(OperationIndex(3))), true),
+        (cluster(2), 3, Some(parent(OperationIndex(2))), false),
+        (cluster(3), 3, Some(parent(OperationIndex(3))), false),
     ] {
         let ours = log(&[1; 5]);
         let mut rig = Rig::with(state_machine(), 1);
@@ -223,8 +238,8 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
         rig.handle(Event::Received {
             stream,
             message: ToReplicator::Start {
-                action: StartAction::ResumeFrom(1),
-                commit: 0,
+                action: StartAction::ResumeFrom(OperationIndex(1)),
+                commit: OperationIndex(0),
             },
         });
         rig.feed(stream, &ours, 5);
@@ -247,7 +262,7 @@ fn executor_learns_of_a_recovered_cluster_before_its_operations() {
     let ours = log(&[1, 1, 2, 2]);
     let parent = Parent {
         cluster: cluster(1),
-        operation_index: 2,
+        operation_index: OperationIndex(2),
         running_hash: ours[1].running_hash,
     };
     let (mut rig, old) = fed(state_machine(), &ours[..2], Some(0));
@@ -257,8 +272,8 @@ fn executor_learns_of_a_recovered_cluster_before_its_operations() {
     rig.core.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(3),
-            commit: 2,
+            action: StartAction::ResumeFrom(OperationIndex(3)),
+            commit: OperationIndex(2),
         },
     });
     rig.feed(stream, &ours[2..], 4);
@@ -307,7 +322,8 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
     );
     rig.settle();
     assert_eq!(
-        rig.progress.executed_index, 50,
+        rig.progress.executed_index,
+        OperationIndex(50),
         "the log keeps the operations that it has accepted"
     );
     rig.handle(Event::Restored {
@@ -322,19 +338,19 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
     let position = position.unwrap();
     assert_eq!(
         (position.last.index, position.executed, position.needs_state),
-        (50, place, false)
+        (OperationIndex(50), place, false)
     );
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(51),
-            commit: 50,
+            action: StartAction::ResumeFrom(OperationIndex(51)),
+            commit: OperationIndex(50),
         },
     });
     attach(&mut rig, 40, Some(cluster(1)));
     rig.settle();
     assert_eq!(rig.printed, (41..=50).collect::<Vec<_>>());
-    assert_eq!(rig.progress.durable_executed_index, 50);
+    assert_eq!(rig.progress.durable_executed_index, OperationIndex(50));
     assert_eq!(fatal(&rig.others), None);
 }
 
@@ -358,7 +374,10 @@ fn executor_that_disconnects_during_a_restore_ends_the_stream() {
     let action = StartAction::Restore(StateSnapshot { place, size: 12 });
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::Start { action, commit: 50 },
+        message: ToReplicator::Start {
+            action,
+            commit: OperationIndex(50),
+        },
     });
     assert!(closed(&rig.take_others()).is_none());
 }
@@ -371,10 +390,12 @@ fn compaction_keeps_operations_for_a_state_machine_that_went_back() {
     attach(&mut rig, 3, Some(cluster(1)));
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::SnapshotKept { index: 40 },
+        message: ToReplicator::SnapshotKept {
+            index: OperationIndex(40),
+        },
     });
     while rig.disk_step() || rig.wake_step() {}
-    assert!(rig.core.status().first_index <= 4);
+    assert!(rig.core.status().first_index <= OperationIndex(4));
     rig.printed.clear();
     rig.settle();
     assert_eq!(rig.printed, (4..=50).collect::<Vec<_>>());
@@ -383,8 +404,8 @@ fn compaction_keeps_operations_for_a_state_machine_that_went_back() {
 #[test]
 fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     let place = OperationPosition {
-        index: 8,
-        term: 4,
+        index: OperationIndex(8),
+        term: Term(4),
         running_hash: 88,
     };
     let mut rig = Rig::with(state_machine(), 1);
@@ -394,7 +415,7 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
     chunk(&mut rig, stream, 0, &[1, 4, 9, 9, 9]);
     assert_eq!(restores(&mut rig), ["begin 1: 3 at 8", "chunk of 3"]);
     rig.settle();
-    assert_eq!(rig.core.position().last.index, 0);
+    assert_eq!(rig.core.position().last.index, OperationIndex(0));
     rig.handle(Event::Restored {
         restore: 1,
         result: Ok(()),
@@ -432,8 +453,8 @@ type Breaks = fn(&mut Rig, StreamId);
 #[test]
 fn interrupted_restore_is_aborted_and_repeated() {
     let place = OperationPosition {
-        index: 8,
-        term: 4,
+        index: OperationIndex(8),
+        term: Term(4),
         running_hash: 88,
     };
     let breaks: [(&str, Breaks, bool); 4] = [
@@ -481,7 +502,7 @@ fn interrupted_restore_is_aborted_and_repeated() {
             result: Ok(()),
         });
         rig.settle();
-        assert_eq!(rig.core.position().last.index, 0, "{name}");
+        assert_eq!(rig.core.position().last.index, OperationIndex(0), "{name}");
         let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 4 }), 8);
         attach(&mut rig, 0, None);
         restores(&mut rig);
@@ -499,8 +520,8 @@ fn interrupted_restore_is_aborted_and_repeated() {
 #[test]
 fn slow_executor_delays_the_chunks_of_a_snapshot() {
     let place = OperationPosition {
-        index: 8,
-        term: 4,
+        index: OperationIndex(8),
+        term: Term(4),
         running_hash: 88,
     };
     let mut rig = Rig::with(state_machine(), 1);
@@ -544,7 +565,7 @@ fn copy_has_the_place_at_which_it_began() {
     // Execution continues during the copy.
     rig.feed(stream, &ours[5..], 9);
     rig.settle();
-    assert_eq!(rig.progress.durable_executed_index, 9);
+    assert_eq!(rig.progress.durable_executed_index, OperationIndex(9));
     rig.handle(Event::Copied { bytes: Some(100) });
     let given = rig.take_others().into_iter().find_map(|effect| match effect {
         Effect::Snapshot(to, snapshot) if to == stream => Some(snapshot),
@@ -577,7 +598,7 @@ fn copy_has_the_place_at_which_it_began() {
 fn copy_is_sent_only_after_its_place_is_durable() {
     let ours = log(&[1; 5]);
     let mut rig = Rig::with(state_machine(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     attach(&mut rig, 0, None);
     rig.handle(Event::Received {
         stream,
@@ -604,7 +625,9 @@ fn order_without_new_operations_is_answered() {
     let (mut rig, stream) = fed(state_machine(), &ours, Some(0));
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::SnapshotKept { index: 5 },
+        message: ToReplicator::SnapshotKept {
+            index: OperationIndex(5),
+        },
     });
     rig.handle(Event::Received {
         stream,
@@ -616,5 +639,5 @@ fn order_without_new_operations_is_answered() {
         Effect::Snapshot(_, snapshot) => Some(snapshot.place.index),
         _ => None,
     });
-    assert_eq!(given, Some(5));
+    assert_eq!(given, Some(OperationIndex(5)));
 }

@@ -1,5 +1,6 @@
 //! When the identity file is written.
 
+use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::DiskErrorKind;
 use raftlog_storage::identity::Identity;
 
@@ -14,13 +15,13 @@ fn stored(rig: &mut Rig) -> Identity {
 /// A replicator whose first batch is on disk, and whose identity file is written next.
 fn with_its_first_batch() -> Rig {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
     while rig.disk_queue.front().is_none_or(|(id, _)| *id != STORE_IDENTITY) {
         assert_eq!(stored(&mut rig).cluster, None);
         assert!(rig.disk_step() || rig.execute_step() || rig.wake_step());
     }
-    assert!(rig.core.status().persisted > 0);
+    assert!(rig.core.status().persisted > OperationIndex(0));
     rig
 }
 
@@ -45,9 +46,9 @@ fn restart_stores_an_identity_that_a_crash_prevented() {
     for power_failure in [false, true] {
         let mut rig = with_its_first_batch();
         rig.restart(power_failure);
-        rig.started(StartAction::ResumeFrom(4), 3);
+        rig.started(StartAction::ResumeFrom(OperationIndex(4)), 3);
         rig.settle();
-        assert_eq!(rig.core.progress().executed_index, 3);
+        assert_eq!(rig.core.progress().executed_index, OperationIndex(3));
         assert_eq!(stored(&mut rig).cluster, Some(cluster(1)));
     }
 }

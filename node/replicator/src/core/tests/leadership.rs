@@ -5,6 +5,7 @@ use crate::core::{
     Config, Effect, Event, ExecuteOn, Leading, Operation, OperationPosition, StartAction, StreamId,
     ToReplicator,
 };
+use raftlog_raft::ids::{OperationIndex, Term};
 
 fn on_leader() -> Config {
     Config {
@@ -19,7 +20,10 @@ fn on_leader() -> Config {
 fn leading(rig: &mut Rig, stream: StreamId, leads: Option<u64>, execute_after: u64) {
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::Leading(Leading { leads, execute_after }),
+        message: ToReplicator::Leading(Leading {
+            leads: leads.map(Term),
+            execute_after: OperationIndex(execute_after),
+        }),
     });
     // Operations that are not in memory are read from disk.
     while rig.disk_step() {}
@@ -28,7 +32,7 @@ fn leading(rig: &mut Rig, stream: StreamId, leads: Option<u64>, execute_after: u
 /// A replicator with this log, committed and on disk. Nothing is executed.
 fn fed(log: &[Operation]) -> (Rig, StreamId) {
     let mut rig = Rig::with(on_leader(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, log, log.len() as u64);
     rig.settle();
     (rig, stream)
@@ -51,7 +55,7 @@ fn closed(rig: &mut Rig) -> Option<String> {
 #[test]
 fn leadership_is_received_however_many_operations_wait() {
     let mut rig = Rig::with(on_leader(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
     for commit in 1..=300 {
         let operation = follows(previous, 1, vec![b'x'; 60_000]);
@@ -60,13 +64,13 @@ fn leadership_is_received_however_many_operations_wait() {
         rig.feed(stream, &[operation], commit);
         rig.settle();
     }
-    assert_eq!(rig.progress.executed_index, 0);
+    assert_eq!(rig.progress.executed_index, OperationIndex(0));
     // The mark advances, because another replicator executes.
     leading(&mut rig, stream, None, 200);
     rig.settle();
     assert_eq!(
         (rig.progress.executed_index, rig.progress.durable_executed_index),
-        (200, 200)
+        (OperationIndex(200), OperationIndex(200))
     );
     assert_eq!(rig.printed, [0; 0]);
     // This replicator takes over, with more operations than an executor may lag behind.
@@ -85,7 +89,7 @@ fn replicator_with_a_slow_disk_begins_no_execution_for_others() {
         ..on_leader()
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     leading(&mut rig, stream, Some(2), 0);
     let mut previous = OperationPosition::default();
     for commit in 1..=10 {
@@ -109,13 +113,13 @@ fn only_the_leaders_replicator_executes_after_the_mark() {
         assert!(executed(&mut rig).is_empty());
         assert_eq!(
             (rig.progress.executed_index, rig.progress.leading_term),
-            (mark, None)
+            (OperationIndex(mark), None)
         );
         leading(&mut rig, stream, Some(3), mark);
         assert_eq!(executed(&mut rig), expected.collect::<Vec<_>>());
         assert_eq!(
             (rig.progress.durable_executed_index, rig.progress.leading_term),
-            (9, Some(3))
+            (OperationIndex(9), Some(Term(3)))
         );
     }
 }
@@ -142,7 +146,11 @@ fn execution_continues_after_the_mark_in_a_new_term() {
             leading(&mut rig, stream, None, mark);
             rig.settle();
         }
-        assert_eq!(rig.progress.executed_index, between.unwrap_or(0).max(6), "{name}");
+        assert_eq!(
+            rig.progress.executed_index,
+            OperationIndex(between.unwrap_or(0).max(6)),
+            "{name}"
+        );
         leading(&mut rig, stream, Some(term), mark);
         assert_eq!(executed(&mut rig), expected.collect::<Vec<_>>(), "{name}");
     }
@@ -157,8 +165,8 @@ fn operations_up_to_a_mark_are_not_repeated_while_its_place_is_read() {
         rig.handle(Event::Received {
             stream,
             message: ToReplicator::Leading(Leading {
-                leads: Some(3),
-                execute_after,
+                leads: Some(Term(3)),
+                execute_after: OperationIndex(execute_after),
             }),
         });
     }
@@ -182,7 +190,9 @@ fn end_of_leadership_revokes_operations() {
     let ours = log(&[1; 9]);
     let (mut rig, stream) = fed(&ours);
     leading(&mut rig, stream, Some(3), 0);
-    rig.handle(Event::Executed { through: 2 });
+    rig.handle(Event::Executed {
+        through: OperationIndex(2),
+    });
     leading(&mut rig, stream, None, 0);
     assert!(rig.revoked);
     assert_eq!(
@@ -190,17 +200,24 @@ fn end_of_leadership_revokes_operations() {
         (0, None)
     );
     // Operations that were executed nevertheless do not count for this leadership.
-    rig.handle(Event::Executed { through: 4 });
-    assert_eq!(rig.progress.executed_index, 2);
+    rig.handle(Event::Executed {
+        through: OperationIndex(4),
+    });
+    assert_eq!(rig.progress.executed_index, OperationIndex(2));
     // A new leadership does not begin before the executor has released the operations.
     leading(&mut rig, stream, Some(5), 2);
-    rig.handle(Event::Executed { through: 5 });
+    rig.handle(Event::Executed {
+        through: OperationIndex(5),
+    });
     assert_eq!(
         (rig.progress.executed_index, rig.progress.leading_term),
-        (2, None)
+        (OperationIndex(2), None)
     );
     assert_eq!(executed(&mut rig), [3, 4, 5, 6, 7, 8, 9]);
-    assert_eq!((rig.leader_term, rig.progress.leading_term), (Some(5), Some(5)));
+    assert_eq!(
+        (rig.leader_term, rig.progress.leading_term),
+        (Some(5), Some(Term(5)))
+    );
 }
 
 #[test]
@@ -208,12 +225,14 @@ fn execution_for_others_ends_with_the_stream_and_the_process() {
     let ours = log(&[1; 9]);
     let (mut rig, stream) = fed(&ours);
     leading(&mut rig, stream, Some(3), 0);
-    rig.handle(Event::Executed { through: 4 });
+    rig.handle(Event::Executed {
+        through: OperationIndex(4),
+    });
     rig.handle(Event::NodeClosed { stream });
     assert!(rig.revoked);
     assert!(executed(&mut rig).is_empty());
     // The node reconnects, and still leads.
-    let stream = rig.started(StartAction::ResumeFrom(10), 9);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(10)), 9);
     assert!(
         executed(&mut rig).is_empty(),
         "the node has not reported that it leads"
@@ -226,7 +245,7 @@ fn execution_for_others_ends_with_the_stream_and_the_process() {
     );
     // After a restart, the process only knows the mark, and not which replicator executed which operations.
     rig.restart(false);
-    let stream = rig.started(StartAction::ResumeFrom(10), 9);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(10)), 9);
     leading(&mut rig, stream, Some(3), 7);
     assert_eq!(executed(&mut rig), [8, 9]);
     rig.handle(Event::Stop);
@@ -248,7 +267,7 @@ fn snapshots_and_compaction_stay_at_or_below_the_mark() {
     let (mut rig, stream) = fed(&ours);
     leading(&mut rig, stream, Some(3), 0);
     rig.settle();
-    assert_eq!(rig.progress.durable_executed_index, 100);
+    assert_eq!(rig.progress.durable_executed_index, OperationIndex(100));
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::TakeSnapshot { id: 1 },
@@ -262,23 +281,25 @@ fn snapshots_and_compaction_stay_at_or_below_the_mark() {
     assert_eq!(snapshot(&mut rig), None, "nothing is marked");
     leading(&mut rig, stream, Some(3), 70);
     rig.settle();
-    assert_eq!(snapshot(&mut rig), Some(70));
+    assert_eq!(snapshot(&mut rig), Some(OperationIndex(70)));
     // The node has snapshots beyond the mark only if they were taken before there were marks.
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::SnapshotKept { index: 70 },
+        message: ToReplicator::SnapshotKept {
+            index: OperationIndex(70),
+        },
     });
     rig.settle();
     let first = rig.core.status().first_index;
-    assert!((36..=71).contains(&first), "{first}");
+    assert!((36..=71).contains(&first.0), "{first}");
     // The next leader's replicator needs all later operations.
     rig.handle(Event::NodeClosed { stream });
     rig.restart(true);
     let last = rig.core.position().last.index;
-    let stream = rig.started(StartAction::ResumeFrom(last + 1), last);
+    let stream = rig.started(StartAction::ResumeFrom(last + 1), last.0);
     leading(&mut rig, stream, Some(4), 70);
     rig.printed.clear();
-    assert_eq!(executed(&mut rig), (71..=last).collect::<Vec<_>>());
+    assert_eq!(executed(&mut rig), (71..=last.0).collect::<Vec<_>>());
 }
 
 #[test]
@@ -287,12 +308,14 @@ fn operations_in_snapshots_of_the_node_count_as_executed() {
     let (mut rig, stream) = fed(&ours);
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::SnapshotKept { index: 6 },
+        message: ToReplicator::SnapshotKept {
+            index: OperationIndex(6),
+        },
     });
     rig.settle();
     assert_eq!(
         (rig.progress.executed_index, rig.core.status().mark),
-        (6, Some(6))
+        (OperationIndex(6), Some(OperationIndex(6)))
     );
     leading(&mut rig, stream, Some(3), 0);
     assert_eq!(executed(&mut rig), [7, 8, 9]);
@@ -306,13 +329,13 @@ fn switching_execute_on_repeats_no_operation() {
     rig.config.execute_on = ExecuteOn::Leader;
     rig.restart(false);
     rig.printed.clear();
-    let stream = rig.started(StartAction::ResumeFrom(6), 5);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(6)), 5);
     rig.feed(stream, &ours[5..], 9);
     leading(&mut rig, stream, Some(2), 0);
     assert_eq!(executed(&mut rig), [6, 7, 8, 9]);
     rig.config.execute_on = ExecuteOn::EveryNode;
     rig.restart(false);
-    rig.started(StartAction::ResumeFrom(10), 9);
+    rig.started(StartAction::ResumeFrom(OperationIndex(10)), 9);
     assert!(executed(&mut rig).is_empty());
 }
 
@@ -341,7 +364,7 @@ fn invalid_leadership_messages_end_the_stream() {
 #[test]
 fn restored_operations_are_not_executed_even_after_a_crash() {
     let (mut rig, ours) = (Rig::new(), log(&[1; 6]));
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     leading(&mut rig, stream, None, 4);
     rig.feed(stream, &ours, 2);
     assert!(executed(&mut rig).is_empty());
@@ -350,8 +373,8 @@ fn restored_operations_are_not_executed_even_after_a_crash() {
     let stream = rig.opened();
     leading(&mut rig, stream, None, 4);
     let message = ToReplicator::Start {
-        action: StartAction::ResumeFrom(7),
-        commit: 6,
+        action: StartAction::ResumeFrom(OperationIndex(7)),
+        commit: OperationIndex(6),
     };
     rig.handle(Event::Received { stream, message });
     assert_eq!(executed(&mut rig), [5, 6]);

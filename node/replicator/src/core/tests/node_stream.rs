@@ -5,6 +5,7 @@ use crate::core::{
     Effect, Event, Notice, Operation, OperationPosition, Parent, Position, Refusal, StartAction, Status,
     Story, StreamId, ToReplicator,
 };
+use raftlog_raft::ids::OperationIndex;
 
 /// The replicator's reaction.
 #[derive(Debug, PartialEq, Eq)]
@@ -27,7 +28,7 @@ fn taken(rig: &mut Rig) -> Taken {
         return Taken::Refused;
     }
     let Status { last, commit, .. } = rig.core.status();
-    Taken::Holds(last.index, commit.index)
+    Taken::Holds(last.index.0, commit.index.0)
 }
 
 #[test]
@@ -35,24 +36,24 @@ fn start_actions() {
     use StartAction::{CutTo, ResumeFrom, WaitUntil};
     // The log has 5 operations, of which 3 are committed.
     for (action, commit, expected) in [
-        (ResumeFrom(6), 3, Taken::Holds(5, 3)),
-        (ResumeFrom(6), 5, Taken::Holds(5, 5)),
-        (ResumeFrom(6), 99, Taken::Holds(5, 5)),
-        (ResumeFrom(6), 1, Taken::Holds(5, 3)),
+        (ResumeFrom(OperationIndex(6)), 3, Taken::Holds(5, 3)),
+        (ResumeFrom(OperationIndex(6)), 5, Taken::Holds(5, 5)),
+        (ResumeFrom(OperationIndex(6)), 99, Taken::Holds(5, 5)),
+        (ResumeFrom(OperationIndex(6)), 1, Taken::Holds(5, 3)),
         // Both logs are only known to agree up to 3: the operations that the node has committed beyond may
         // differ from those here.
-        (ResumeFrom(4), 5, Taken::Holds(5, 3)),
-        (ResumeFrom(7), 5, Taken::Refused),
-        (ResumeFrom(3), 5, Taken::Refused),
-        (ResumeFrom(0), 5, Taken::Refused),
-        (ResumeFrom(u64::MAX), 5, Taken::Refused),
-        (CutTo(4), 3, Taken::Holds(4, 3)),
-        (CutTo(3), 5, Taken::Holds(3, 3)),
-        (CutTo(5), 5, Taken::Holds(5, 5)),
-        (CutTo(6), 5, Taken::Refused),
-        (CutTo(2), 2, Taken::Fatal),
-        (CutTo(0), 0, Taken::Fatal),
-        (WaitUntil(3), 1, Taken::Holds(5, 3)),
+        (ResumeFrom(OperationIndex(4)), 5, Taken::Holds(5, 3)),
+        (ResumeFrom(OperationIndex(7)), 5, Taken::Refused),
+        (ResumeFrom(OperationIndex(3)), 5, Taken::Refused),
+        (ResumeFrom(OperationIndex(0)), 5, Taken::Refused),
+        (ResumeFrom(OperationIndex::MAX), 5, Taken::Refused),
+        (CutTo(OperationIndex(4)), 3, Taken::Holds(4, 3)),
+        (CutTo(OperationIndex(3)), 5, Taken::Holds(3, 3)),
+        (CutTo(OperationIndex(5)), 5, Taken::Holds(5, 5)),
+        (CutTo(OperationIndex(6)), 5, Taken::Refused),
+        (CutTo(OperationIndex(2)), 2, Taken::Fatal),
+        (CutTo(OperationIndex(0)), 0, Taken::Fatal),
+        (WaitUntil(OperationIndex(3)), 1, Taken::Holds(5, 3)),
     ] {
         let (mut rig, _) = Rig::holding(&log(&[1, 1, 1, 1, 1]), 3);
         rig.started(action, commit);
@@ -126,7 +127,7 @@ fn fatal_errors_name_the_index() {
         "{why}"
     );
     let (mut rig, _) = Rig::holding(&ours, 3);
-    rig.started(StartAction::CutTo(1), 1);
+    rig.started(StartAction::CutTo(OperationIndex(1)), 1);
     let effects = rig.take_others();
     let why = fatal(&effects).unwrap();
     assert!(
@@ -146,7 +147,7 @@ fn position_is_the_first_message() {
     let expected = Position {
         cluster_id: Some(cluster(1)),
         member_id: Some(member(11)),
-        first_index: 1,
+        first_index: OperationIndex(1),
         last: ours[2].place(),
         commit: ours[1].place(),
         executed: ours[1].place(),
@@ -188,7 +189,7 @@ fn other_clusters_and_nodes_are_refused() {
         [_, Effect::Close(_, Refusal::WrongNode { node: 3, ours: NODE })]
     ));
     // The replicator accepts its own node, and a stray node does not disturb that.
-    rig.started(StartAction::ResumeFrom(3), 2);
+    rig.started(StartAction::ResumeFrom(OperationIndex(3)), 2);
     rig.opened_by(cluster(2), member(11), NODE);
     assert!(rig.core.readiness().ready);
     assert_eq!(rig.core.status().connected, Some(NODE));
@@ -230,14 +231,14 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
         }
         // A node that is behind does not change the replicator's cluster.
         for (action, cluster) in [
-            (StartAction::WaitUntil(committed), cluster(1)),
-            (StartAction::CutTo(committed), cluster(2)),
+            (StartAction::WaitUntil(OperationIndex(committed)), cluster(1)),
+            (StartAction::CutTo(OperationIndex(committed)), cluster(2)),
         ] {
             rig.handle(Event::Received {
                 stream,
                 message: ToReplicator::Start {
                     action,
-                    commit: committed,
+                    commit: OperationIndex(committed),
                 },
             });
             assert_eq!(rig.core.position().cluster_id, Some(cluster), "{name}");
@@ -256,7 +257,7 @@ fn only_the_own_node_of_a_recovered_cluster_causes_a_quarantine() {
     let ours = log(&[1, 1, 2]);
     let parent = Parent {
         cluster: cluster(1),
-        operation_index: 2,
+        operation_index: OperationIndex(2),
         running_hash: ours[1].running_hash,
     };
     for (name, committed, node, parent, given_up) in [
@@ -296,8 +297,8 @@ fn new_member_id_is_recorded() {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(3),
-            commit: 2,
+            action: StartAction::ResumeFrom(OperationIndex(3)),
+            commit: OperationIndex(2),
         },
     });
     let before = Some(member(11));
@@ -312,43 +313,43 @@ fn new_member_id_is_recorded() {
         (position.cluster_id, position.member_id),
         (Some(cluster(1)), Some(member(12)))
     );
-    assert_eq!(position.commit.index, 2);
+    assert_eq!(position.commit.index, OperationIndex(2));
 }
 
 #[test]
 fn messages_on_a_replaced_stream_are_ignored() {
     let ours = log(&[1, 1, 1]);
     let (mut rig, old) = Rig::holding(&ours[..2], 2);
-    let new = rig.started(StartAction::ResumeFrom(3), 2);
+    let new = rig.started(StartAction::ResumeFrom(OperationIndex(3)), 2);
     rig.feed(old, &ours[2..], 3);
     rig.handle(Event::Received {
         stream: old,
         message: ToReplicator::Start {
-            action: StartAction::CutTo(0),
-            commit: 0,
+            action: StartAction::CutTo(OperationIndex(0)),
+            commit: OperationIndex(0),
         },
     });
     rig.handle(Event::NodeClosed { stream: old });
-    assert_eq!(rig.core.progress().last_index, 2);
+    assert_eq!(rig.core.progress().last_index, OperationIndex(2));
     rig.feed(new, &ours[2..], 3);
-    assert_eq!(rig.core.progress().commit_index, 3);
+    assert_eq!(rig.core.progress().commit_index, OperationIndex(3));
 }
 
 #[test]
 fn node_that_catches_up_starts_the_stream_again() {
     let ours = log(&[1, 1, 1, 1]);
     let (mut rig, _) = Rig::holding(&ours[..3], 3);
-    let stream = rig.started(StartAction::WaitUntil(3), 1);
-    assert_eq!(rig.core.progress().commit_index, 3);
+    let stream = rig.started(StartAction::WaitUntil(OperationIndex(3)), 1);
+    assert_eq!(rig.core.progress().commit_index, OperationIndex(3));
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(4),
-            commit: 3,
+            action: StartAction::ResumeFrom(OperationIndex(4)),
+            commit: OperationIndex(3),
         },
     });
     rig.feed(stream, &ours[3..], 4);
-    assert_eq!(rig.core.progress().commit_index, 4);
+    assert_eq!(rig.core.progress().commit_index, OperationIndex(4));
 }
 
 #[test]
@@ -371,8 +372,8 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(1),
-            commit: 2,
+            action: StartAction::ResumeFrom(OperationIndex(1)),
+            commit: OperationIndex(2),
         },
     });
     reasons.push(rig.core.readiness());
@@ -401,13 +402,13 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
 #[test]
 fn log_lines_are_in_order() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.take_others();
     rig.core.handle(Event::Received {
         stream,
         message: ToReplicator::Feed {
             operations: log(&[1, 1]),
-            commit: 1,
+            commit: OperationIndex(1),
         },
     });
     let story: Vec<String> = rig

@@ -4,13 +4,14 @@ use super::rig::{NODE, Rig, log};
 use crate::core::{
     Config, Effect, Event, FetchId, ReadIndexError, ReadIndexId, Refusal, StartAction, StreamId, ToReplicator,
 };
+use raftlog_raft::ids::OperationIndex;
 
 fn fetched(rig: &mut Rig, from: u64, to: u64, bytes_max: usize) -> Vec<u64> {
     rig.take_others();
     rig.handle(Event::Fetch {
         id: FetchId(7),
-        from,
-        to,
+        from: OperationIndex(from),
+        to: OperationIndex(to),
         bytes_max,
     });
     while rig.disk_step() {}
@@ -21,7 +22,7 @@ fn fetched(rig: &mut Rig, from: u64, to: u64, bytes_max: usize) -> Vec<u64> {
                 result: Ok(operations),
                 ..
             },
-        ] => operations.iter().map(|operation| operation.index).collect(),
+        ] => operations.iter().map(|operation| operation.index.0).collect(),
         other => panic!("{other:?}"),
     }
 }
@@ -37,7 +38,7 @@ fn fetches_return_only_committed_operations_from_memory_and_disk() {
             },
             1,
         );
-        let stream = rig.started(StartAction::ResumeFrom(1), 0);
+        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
         rig.feed(stream, &log(&[1; 6]), 4);
         rig.settle();
         for (from, to, bytes_max, expected) in [
@@ -68,15 +69,15 @@ fn number_of_reads_from_disk_is_limited() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &log(&[1]), 1);
     rig.settle();
     rig.take_others();
     for id in 1..=3 {
         rig.handle(Event::Fetch {
             id: FetchId(id),
-            from: 1,
-            to: 1,
+            from: OperationIndex(1),
+            to: OperationIndex(1),
             bytes_max: 1,
         });
     }
@@ -94,7 +95,7 @@ fn number_of_reads_from_disk_is_limited() {
 
 fn answers(rig: &mut Rig) -> Vec<(u64, Result<u64, ReadIndexError>)> {
     let answer = |effect| match effect {
-        Effect::ReadIndexReady(ReadIndexId(id), result) => Some((id, result)),
+        Effect::ReadIndexReady(ReadIndexId(id), result) => Some((id, result.map(u64::from))),
         _ => None,
     };
     rig.take_others().into_iter().filter_map(answer).collect()
@@ -118,7 +119,10 @@ fn reads_wait_until_their_index_is_committed() {
     for (id, index) in [(1, Some(2)), (2, Some(5)), (3, None), (9, Some(1))] {
         rig.handle(Event::Received {
             stream,
-            message: ToReplicator::ReadAnswer { id, index },
+            message: ToReplicator::ReadAnswer {
+                id,
+                index: index.map(OperationIndex),
+            },
         });
     }
     // A second answer is ignored.
@@ -126,7 +130,7 @@ fn reads_wait_until_their_index_is_committed() {
         stream,
         message: ToReplicator::ReadAnswer {
             id: 2,
-            index: Some(1),
+            index: Some(OperationIndex(1)),
         },
     });
     assert_eq!(
@@ -147,14 +151,14 @@ fn reads_wait_until_their_index_is_committed() {
 #[test]
 fn read_index_from_another_stream_is_ignored() {
     let (mut rig, old) = Rig::holding(&log(&[1]), 1);
-    let new = rig.started(StartAction::ResumeFrom(2), 1);
+    let new = rig.started(StartAction::ResumeFrom(OperationIndex(2)), 1);
     asked(&mut rig, 1);
     rig.take_others();
     rig.handle(Event::Received {
         stream: old,
         message: ToReplicator::ReadAnswer {
             id: 1,
-            index: Some(0),
+            index: Some(OperationIndex(0)),
         },
     });
     assert_eq!(answers(&mut rig), []);
@@ -162,7 +166,7 @@ fn read_index_from_another_stream_is_ignored() {
         stream: new,
         message: ToReplicator::ReadAnswer {
             id: 1,
-            index: Some(0),
+            index: Some(OperationIndex(0)),
         },
     });
     assert_eq!(answers(&mut rig), [(1, Ok(0))]);
@@ -176,7 +180,7 @@ fn number_of_waiting_reads_is_limited_and_abandoned_reads_make_room() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    rig.started(StartAction::ResumeFrom(1), 0);
+    rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     assert!(asked(&mut rig, 1).is_some() && asked(&mut rig, 2).is_some());
     assert!(asked(&mut rig, 3).is_none());
     assert!(matches!(
@@ -197,7 +201,7 @@ fn queried(rig: &mut Rig, stream: StreamId, id: u64) -> Option<(StreamId, u64, u
     rig.take_others().into_iter().find_map(|effect| match effect {
         Effect::Query {
             stream, id, executed, ..
-        } => Some((stream, id, executed.index)),
+        } => Some((stream, id, executed.index.0)),
         _ => None,
     })
 }
@@ -205,7 +209,7 @@ fn queried(rig: &mut Rig, stream: StreamId, id: u64) -> Option<(StreamId, u64, u
 #[test]
 fn queries_see_executed_operations() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     assert_eq!(queried(&mut rig, stream, 1), Some((stream, 1, 0)));
     rig.feed(stream, &log(&[1; 5]), 4);
     assert_eq!(queried(&mut rig, stream, 2), Some((stream, 2, 0)));

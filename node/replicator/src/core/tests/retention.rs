@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::rig::{NODE, Rig, follows, log};
 use super::snapshots::{fetch, filled, long_log};
 use crate::core::{Config, Event, FetchError, OperationPosition, Retention, StartAction, ToReplicator};
+use raftlog_raft::ids::OperationIndex;
 
 /// Number of operations that fit into a segment.
 const PER_SEGMENT: u64 = 34;
@@ -25,7 +26,7 @@ fn tick(rig: &mut Rig, unix_millis: u64) {
 }
 
 fn dropped(rig: &Rig) -> u64 {
-    rig.core.status().compacted_through
+    rig.core.status().compacted_through.0
 }
 
 #[test]
@@ -63,7 +64,9 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
         let (mut rig, stream) = filled(config(retention), &ours);
         rig.handle(Event::Received {
             stream,
-            message: ToReplicator::SnapshotKept { index: kept },
+            message: ToReplicator::SnapshotKept {
+                index: OperationIndex(kept),
+            },
         });
         rig.settle();
         let through = dropped(&rig);
@@ -72,7 +75,7 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
             "{name}: dropped through {through}"
         );
         assert!(!rig.core.status().history_cut_short, "{name}");
-        let first = through + 1;
+        let first = OperationIndex(through + 1);
         if through > 0 {
             assert_eq!(
                 fetch(&mut rig, through),
@@ -81,7 +84,7 @@ fn log_is_dropped_beyond_any_limit_unless_it_is_needed() {
             );
         }
         let at = usize::try_from(through).unwrap();
-        assert_eq!(fetch(&mut rig, first), Ok(vec![ours[at].clone()]), "{name}");
+        assert_eq!(fetch(&mut rig, first.0), Ok(vec![ours[at].clone()]), "{name}");
         rig.restart(true);
         assert_eq!(dropped(&rig), through, "{name}");
         let before = at
@@ -125,13 +128,13 @@ fn volume_size_limits_the_log() {
         ),
     ] {
         let mut rig = Rig::with(config(retention), 1);
-        let stream = rig.started(StartAction::ResumeFrom(1), 0);
+        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
         let mut previous = OperationPosition::default();
         let mut most = 0;
         for _ in 0..600 {
             let operation = follows(previous, 1, vec![7; 60_000]);
             previous = operation.place();
-            rig.feed(stream, &[operation], previous.index);
+            rig.feed(stream, &[operation], previous.index.0);
             rig.settle();
             let index = previous.index;
             rig.handle(Event::Received {
@@ -159,7 +162,9 @@ fn log_without_limits_is_kept_up_to_a_quarter_of_the_volume_unless_others_need_t
     let (mut rig, stream) = filled(config(Retention::default()), &ours);
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::SnapshotKept { index: u64::MAX },
+        message: ToReplicator::SnapshotKept {
+            index: OperationIndex::MAX,
+        },
     });
     rig.settle();
     let kept = |rig: &Rig| 350 - dropped(rig);
@@ -209,20 +214,24 @@ fn old_operations_are_dropped_without_new_operations() {
         let (mut rig, stream) = filled(config(retention), &ours[..80]);
         rig.handle(Event::Received {
             stream,
-            message: ToReplicator::SnapshotKept { index: u64::MAX },
+            message: ToReplicator::SnapshotKept {
+                index: OperationIndex::MAX,
+            },
         });
         tick(&mut rig, 10_000);
         for operation in &ours[80..] {
-            rig.feed(stream, std::slice::from_ref(operation), operation.index);
+            rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
             rig.settle();
         }
         tick(&mut rig, 20_000);
         if let Some(power_failure) = restart {
             rig.restart(power_failure);
-            let stream = rig.started(StartAction::ResumeFrom(151), 150);
+            let stream = rig.started(StartAction::ResumeFrom(OperationIndex(151)), 150);
             rig.handle(Event::Received {
                 stream,
-                message: ToReplicator::SnapshotKept { index: u64::MAX },
+                message: ToReplicator::SnapshotKept {
+                    index: OperationIndex::MAX,
+                },
             });
         }
         for (clock, is_aged) in clocks.into_iter().zip([false, false, true]) {
@@ -258,10 +267,12 @@ fn new_age_limit_starts_with_the_current_log() {
     for (clock, is_dropped) in [(100_000, false), (131_999, false), (132_000, true)] {
         if clock == 100_000 {
             rig.restart(true);
-            let stream = rig.started(StartAction::ResumeFrom(151), 150);
+            let stream = rig.started(StartAction::ResumeFrom(OperationIndex(151)), 150);
             rig.handle(Event::Received {
                 stream,
-                message: ToReplicator::SnapshotKept { index: u64::MAX },
+                message: ToReplicator::SnapshotKept {
+                    index: OperationIndex::MAX,
+                },
             });
         }
         tick(&mut rig, clock);

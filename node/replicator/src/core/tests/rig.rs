@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, Op, OpId};
@@ -29,10 +29,10 @@ pub(super) fn member(raw: u64) -> MemberId {
 /// The operation that follows `previous` in a log.
 pub(super) fn follows(previous: OperationPosition, term: u64, data: impl Into<Bytes>) -> Operation {
     let (index, data) = (previous.index + 1, data.into());
-    let running_hash = running_hash(previous.running_hash, index, term, &data);
+    let running_hash = running_hash(previous.running_hash, index, Term(term), &data);
     Operation {
         index,
-        term,
+        term: Term(term),
         running_hash,
         data,
     }
@@ -117,7 +117,7 @@ impl Rig {
     /// stream of its node.
     pub(super) fn holding(operations: &[Operation], commit: u64) -> (Self, StreamId) {
         let mut rig = Self::new();
-        let stream = rig.started(StartAction::ResumeFrom(1), 0);
+        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
         rig.feed(stream, operations, commit);
         rig.settle();
         rig.others.clear();
@@ -140,7 +140,7 @@ impl Rig {
                         !self.revoked,
                         "no run is handed out before revoked runs are released"
                     );
-                    self.leader_term = run.leader_term;
+                    self.leader_term = run.leader_term.map(u64::from);
                     self.runs.push_back(run.operations);
                 }
                 Effect::Revoke => {
@@ -193,7 +193,7 @@ impl Rig {
         let Some(run) = self.runs.pop_front() else {
             return false;
         };
-        self.printed.extend(run.iter().map(|operation| operation.index));
+        self.printed.extend(run.iter().map(|operation| operation.index.0));
         let through = run.last().unwrap().index;
         self.handle(Event::Executed { through });
         true
@@ -261,7 +261,10 @@ impl Rig {
         let stream = self.opened();
         self.handle(Event::Received {
             stream,
-            message: ToReplicator::Start { action, commit },
+            message: ToReplicator::Start {
+                action,
+                commit: OperationIndex(commit),
+            },
         });
         stream
     }
@@ -271,7 +274,7 @@ impl Rig {
             stream,
             message: ToReplicator::Feed {
                 operations: operations.to_vec(),
-                commit,
+                commit: OperationIndex(commit),
             },
         });
     }

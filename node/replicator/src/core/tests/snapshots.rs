@@ -1,6 +1,7 @@
 //! Snapshots that are sent to the node or restored, and compaction.
 
 use bytes::Bytes;
+use raftlog_raft::ids::{OperationIndex, Term};
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
@@ -12,8 +13,8 @@ use crate::core::{
 const STATE: &[u8] = &[1, 1];
 
 const PLACE_8: OperationPosition = OperationPosition {
-    index: 8,
-    term: 4,
+    index: OperationIndex(8),
+    term: Term(4),
     running_hash: 88,
 };
 
@@ -53,10 +54,10 @@ fn refused(rig: &mut Rig) -> Option<String> {
 fn indexes(rig: &Rig) -> (u64, u64, u64, u64) {
     let progress = rig.core.progress();
     (
-        progress.last_index,
-        progress.commit_index,
-        progress.executed_index,
-        progress.durable_executed_index,
+        progress.last_index.0,
+        progress.commit_index.0,
+        progress.executed_index.0,
+        progress.durable_executed_index.0,
     )
 }
 
@@ -82,9 +83,9 @@ fn small() -> Config {
 /// A replicator with this log, committed, executed and on disk.
 pub(super) fn filled(config: Config, log: &[Operation]) -> (Rig, StreamId) {
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     for operation in log {
-        rig.feed(stream, std::slice::from_ref(operation), operation.index);
+        rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
         rig.settle();
     }
     rig.take_others();
@@ -95,8 +96,8 @@ pub(super) fn fetch(rig: &mut Rig, from: u64) -> Result<Vec<Operation>, FetchErr
     rig.take_others();
     rig.handle(Event::Fetch {
         id: FetchId(1),
-        from,
-        to: u64::MAX,
+        from: OperationIndex(from),
+        to: OperationIndex::MAX,
         bytes_max: 1,
     });
     while rig.disk_step() {}
@@ -111,7 +112,7 @@ pub(super) fn fetch(rig: &mut Rig, from: u64) -> Result<Vec<Operation>, FetchErr
 fn snapshots_contain_durably_executed_operations() {
     let mut rig = Rig::new();
     let ours = log(&[1, 1, 2]);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::TakeSnapshot { id: 3 },
@@ -163,7 +164,7 @@ fn restored_snapshot_replaces_the_log() {
             rig.settle();
             assert_eq!(
                 rig.core.progress().commit_index,
-                commit,
+                OperationIndex(commit),
                 "half a snapshot is none"
             );
             chunk(&mut rig, stream, 1, &STATE[1..]);
@@ -171,7 +172,10 @@ fn restored_snapshot_replaces_the_log() {
             rig.settle();
             assert_eq!(indexes(&rig), (8, 8, 8, 8));
             assert_eq!(rig.progress, rig.core.progress(), "and the node was informed");
-            let told = Notice::Restored { node: NODE, index: 8 };
+            let told = Notice::Restored {
+                node: NODE,
+                index: OperationIndex(8),
+            };
             let restored = |effect: &Effect| matches!(effect, Effect::Notice(notice) if *notice == told);
             assert!(rig.take_others().iter().any(restored));
             let next = follows(PLACE_8, 4, "operation-9");
@@ -179,17 +183,30 @@ fn restored_snapshot_replaces_the_log() {
             rig.feed(stream, std::slice::from_ref(&next), 9);
             rig.settle();
             assert_eq!(rig.printed.last(), Some(&9));
-            assert_eq!(fetch(&mut rig, 8), Err(FetchError::Compacted { first: 9 }));
+            assert_eq!(
+                fetch(&mut rig, 8),
+                Err(FetchError::Compacted {
+                    first: OperationIndex(9)
+                })
+            );
             assert_eq!(fetch(&mut rig, 9), Ok(vec![next.clone()]));
             rig.restart(power_failure);
             assert_eq!(indexes(&rig), (9, 9, 9, 9));
             let position = rig.core.position();
-            assert_eq!((position.first_index, position.last), (9, next.place()));
+            assert_eq!(
+                (position.first_index, position.last),
+                (OperationIndex(9), next.place())
+            );
             assert_eq!(
                 (position.cluster_id, position.member_id),
                 (Some(cluster(1)), Some(member(11)))
             );
-            assert_eq!(fetch(&mut rig, 8), Err(FetchError::Compacted { first: 9 }));
+            assert_eq!(
+                fetch(&mut rig, 8),
+                Err(FetchError::Compacted {
+                    first: OperationIndex(9)
+                })
+            );
         }
     }
 }
@@ -209,17 +226,17 @@ fn restored_snapshot_without_later_operations_survives_a_restart() {
             position.commit,
             position.executed
         ),
-        (0, PLACE_8, PLACE_8, PLACE_8)
+        (OperationIndex(0), PLACE_8, PLACE_8, PLACE_8)
     );
-    assert_eq!(rig.core.status().compacted_through, 8);
-    rig.started(StartAction::ResumeFrom(9), 8);
+    assert_eq!(rig.core.status().compacted_through, OperationIndex(8));
+    rig.started(StartAction::ResumeFrom(OperationIndex(9)), 8);
     assert!(rig.core.readiness().ready);
 }
 
 #[test]
 fn snapshot_that_waits_for_the_executor_does_not_affect_readiness() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 20);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 20);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
     let stream = rig.started(restore(PLACE_8), 20);
     chunk(&mut rig, stream, 0, &STATE[..1]);
@@ -228,7 +245,7 @@ fn snapshot_that_waits_for_the_executor_does_not_affect_readiness() {
     while rig.disk_step() || rig.wake_step() {}
     let Readiness { ready, reason } = rig.core.readiness();
     assert!(ready && reason.contains("a snapshot waits"), "{reason}");
-    assert_eq!(rig.core.progress().executed_index, 0);
+    assert_eq!(rig.core.progress().executed_index, OperationIndex(0));
     rig.settle();
     assert_eq!(indexes(&rig), (8, 8, 8, 8));
     assert!(!rig.core.readiness().ready, "20 were committed");
@@ -238,12 +255,16 @@ fn snapshot_that_waits_for_the_executor_does_not_affect_readiness() {
 fn snapshot_waits_until_the_executor_has_finished() {
     let ours = log(&[1, 1, 1]);
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &ours, 3);
     let stream = rig.started(restore(PLACE_8), 8);
     chunk(&mut rig, stream, 0, STATE);
     while rig.disk_step() || rig.wake_step() {}
-    assert_eq!(rig.core.progress().executed_index, 0, "the executor is slow");
+    assert_eq!(
+        rig.core.progress().executed_index,
+        OperationIndex(0),
+        "the executor is slow"
+    );
     rig.settle();
     assert_eq!(
         (indexes(&rig), rig.printed.as_slice()),
@@ -281,7 +302,7 @@ fn stream_that_opens_during_a_restore_gets_the_position_afterwards() {
     let stream = rig.opened();
     let positions = |rig: &mut Rig| -> Vec<(StreamId, u64)> {
         let told = |effect| match effect {
-            Effect::Position(stream, position) => Some((stream, position.last.index)),
+            Effect::Position(stream, position) => Some((stream, position.last.index.0)),
             _ => None,
         };
         rig.take_others().into_iter().filter_map(told).collect()
@@ -311,11 +332,15 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
         })
     };
     let cases: [(&str, StartAction, Chunks); 13] = [
-        ("it is committed", at(3), &[]),
-        ("it is below", at(0), &[]),
+        ("it is committed", at(OperationIndex(3)), &[]),
+        ("it is below", at(OperationIndex(0)), &[]),
         ("it is too large", size(3), &[]),
         ("it is far too large", size(u64::MAX), &[]),
-        ("it was not announced", StartAction::ResumeFrom(6), &[(0, STATE)]),
+        (
+            "it was not announced",
+            StartAction::ResumeFrom(OperationIndex(6)),
+            &[(0, STATE)],
+        ),
         ("a gap", size(3), &[(0, &[1]), (2, &[1])]),
         ("a step back", size(3), &[(0, &[1]), (0, &[1])]),
         ("more than announced", size(2), &[(0, &[1]), (1, &[1, 1])]),
@@ -343,7 +368,7 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
             ((5, 3, 3, 3), None),
             "{name}"
         );
-        rig.started(StartAction::ResumeFrom(6), 3);
+        rig.started(StartAction::ResumeFrom(OperationIndex(6)), 3);
         assert_eq!(refused(&mut rig), None, "{name}: the node is welcome again");
     }
 }
@@ -356,8 +381,8 @@ fn start_during_a_restore_is_refused() {
     rig.handle(Event::Received {
         stream,
         message: ToReplicator::Start {
-            action: StartAction::ResumeFrom(1),
-            commit: 0,
+            action: StartAction::ResumeFrom(OperationIndex(1)),
+            commit: OperationIndex(0),
         },
     });
     assert!(refused(&mut rig).is_some());
@@ -385,23 +410,25 @@ fn compaction_drops_only_whole_unneeded_segments() {
         let (mut rig, stream) = filled(config, &ours);
         rig.handle(Event::Received {
             stream,
-            message: ToReplicator::SnapshotKept { index: kept },
+            message: ToReplicator::SnapshotKept {
+                index: OperationIndex(kept),
+            },
         });
         rig.settle();
         let through = rig.core.status().compacted_through;
         assert!(
-            (least..=most).contains(&through),
+            (least..=most).contains(&through.0),
             "{trailing_bytes:?}, kept {kept}: dropped through {through}"
         );
         let first = through + 1;
         assert_eq!(rig.core.position().first_index, first);
-        if through > 0 {
-            for dropped in [1, through] {
+        if through > OperationIndex(0) {
+            for dropped in [1, through.0] {
                 assert_eq!(fetch(&mut rig, dropped), Err(FetchError::Compacted { first }));
             }
         }
-        let at = usize::try_from(through).unwrap();
-        assert_eq!(fetch(&mut rig, first), Ok(vec![ours[at].clone()]));
+        let at = usize::try_from(through.0).unwrap();
+        assert_eq!(fetch(&mut rig, first.0), Ok(vec![ours[at].clone()]));
         rig.restart(true);
         let (first_index, last) = (rig.core.position().first_index, rig.core.position().last);
         assert_eq!((first_index, last), (first, ours[149].place()));
@@ -412,31 +439,33 @@ fn compaction_drops_only_whole_unneeded_segments() {
 fn compaction_keeps_unexecuted_operations() {
     let ours = long_log(120);
     let mut rig = Rig::with(small(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::SnapshotKept { index: u64::MAX },
+        message: ToReplicator::SnapshotKept {
+            index: OperationIndex::MAX,
+        },
     });
     for operation in &ours {
-        rig.feed(stream, std::slice::from_ref(operation), operation.index);
+        rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
         while rig.disk_step() || rig.wake_step() {}
     }
-    assert_eq!(rig.core.status().compacted_through, 0);
+    assert_eq!(rig.core.status().compacted_through, OperationIndex(0));
     rig.settle();
-    assert!(rig.core.status().compacted_through > 60);
+    assert!(rig.core.status().compacted_through > OperationIndex(60));
     assert_eq!(rig.printed, (1..=120).collect::<Vec<_>>());
 }
 
 #[test]
 fn disk_usage_is_limited_under_constant_load() {
     let mut rig = Rig::with(small(), 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     let mut previous = OperationPosition::default();
     let mut most = 0;
     for round in 0..2_000_u64 {
         let operation = follows(previous, 1, vec![7; 60_000]);
         previous = operation.place();
-        rig.feed(stream, &[operation], previous.index);
+        rig.feed(stream, &[operation], previous.index.0);
         rig.settle();
         if round % 20 == 19 {
             let index = previous.index - 10;
@@ -462,14 +491,16 @@ fn full_disk_drops_the_log_that_is_kept_for_clients() {
     let (mut rig, stream) = filled(config, &ours[..150]);
     rig.handle(Event::Received {
         stream,
-        message: ToReplicator::SnapshotKept { index: 150 },
+        message: ToReplicator::SnapshotKept {
+            index: OperationIndex(150),
+        },
     });
     rig.settle();
-    assert_eq!(rig.core.status().compacted_through, 0);
+    assert_eq!(rig.core.status().compacted_through, OperationIndex(0));
     // One block is free, for the small file that records where the log begins.
     rig.disk.limit_to(rig.disk.used_bytes() + 4096);
     for operation in &ours[150..] {
-        rig.feed(stream, std::slice::from_ref(operation), operation.index);
+        rig.feed(stream, std::slice::from_ref(operation), operation.index.0);
         for _ in 0..20 {
             let _ = rig.disk_step() || rig.execute_step() || rig.wake_step();
         }
@@ -489,7 +520,7 @@ fn full_disk_drops_the_log_that_is_kept_for_clients() {
         })
         .collect();
     assert!(full.starts_with(&[true, false]), "{full:?}");
-    assert!(rig.core.status().compacted_through > 100);
+    assert!(rig.core.status().compacted_through > OperationIndex(100));
     assert_eq!(indexes(&rig), (300, 300, 300, 300));
     rig.restart(true);
     assert_eq!(indexes(&rig), (300, 300, 300, 300));
@@ -534,11 +565,14 @@ fn crashes_during_compaction_and_restore_lose_nothing() {
                 life.go(&ours, step);
             }
             assert_eq!(life.rig.core.position().last, ours[189].place());
-            assert_eq!(life.rig.core.progress().durable_executed_index, 190);
+            assert_eq!(
+                life.rig.core.progress().durable_executed_index,
+                OperationIndex(190)
+            );
             let first = life.rig.core.status().compacted_through;
-            let at = usize::try_from(first).unwrap();
+            let at = usize::try_from(first.0).unwrap();
             if let Some(expected) = ours.get(at) {
-                assert_eq!(fetch(&mut life.rig, first + 1), Ok(vec![expected.clone()]));
+                assert_eq!(fetch(&mut life.rig, (first + 1).0), Ok(vec![expected.clone()]));
             }
             if life.steps_to_live.is_some() {
                 operations = steps_to_live;
@@ -570,18 +604,20 @@ impl Life {
                 let stream = self.stream(log, usize::try_from(*index).unwrap());
                 self.rig.handle(Event::Received {
                     stream,
-                    message: ToReplicator::SnapshotKept { index: *index },
+                    message: ToReplicator::SnapshotKept {
+                        index: OperationIndex(*index),
+                    },
                 });
                 self.settle();
             }
             Step::Feed(range) => {
                 // Continues after a crash on the way.
-                while self.rig.core.progress().durable_executed_index < range.end as u64 {
+                while self.rig.core.progress().durable_executed_index < OperationIndex(range.end as u64) {
                     let stream = self.stream(log, range.start);
-                    let last = usize::try_from(self.rig.core.progress().last_index).unwrap();
+                    let last = usize::try_from(self.rig.core.progress().last_index.0).unwrap();
                     for operation in log.get(last..range.end).unwrap_or_default() {
                         self.rig
-                            .feed(stream, std::slice::from_ref(operation), operation.index);
+                            .feed(stream, std::slice::from_ref(operation), operation.index.0);
                         if !self.settle() {
                             break;
                         }
@@ -590,7 +626,7 @@ impl Life {
                 }
             }
             Step::Restore(to) => {
-                while self.rig.core.progress().last_index < *to as u64 {
+                while self.rig.core.progress().last_index < OperationIndex(*to as u64) {
                     self.stream(log, *to);
                 }
             }
@@ -606,7 +642,7 @@ impl Life {
                 self.rig.core.position().last.index,
                 self.rig.core.position().commit.index,
             );
-            let action = if last < base as u64 {
+            let action = if last < OperationIndex(base as u64) {
                 restore(log[base - 1].place())
             } else {
                 StartAction::ResumeFrom(last + 1)
@@ -615,7 +651,7 @@ impl Life {
                 stream,
                 message: ToReplicator::Start { action, commit },
             });
-            if last >= base as u64 {
+            if last >= OperationIndex(base as u64) {
                 return stream;
             }
             chunk(&mut self.rig, stream, 0, STATE);
@@ -638,7 +674,7 @@ impl Life {
                 self.steps_to_live = self.steps_to_live.map(|left| left - 1);
             }
             if !disk && !self.rig.execute_step() && !self.rig.wake_step() {
-                self.durable = self.rig.core.progress().durable_executed_index;
+                self.durable = self.rig.core.progress().durable_executed_index.0;
                 return true;
             }
         }
@@ -648,12 +684,14 @@ impl Life {
         let before = self.rig.core.progress();
         self.rig.restart(self.power_failure);
         let (now, status) = (self.rig.core.progress(), self.rig.core.status());
-        assert!(now.durable_executed_index >= before.durable_executed_index.max(self.durable));
+        assert!(
+            now.durable_executed_index >= before.durable_executed_index.max(OperationIndex(self.durable))
+        );
         assert!(status.compacted_through <= now.durable_executed_index);
         assert!(
-            status.compacted_through + 1 >= self.first,
+            status.compacted_through + 1 >= OperationIndex(self.first),
             "dropped operations stay dropped"
         );
-        self.first = status.compacted_through + 1;
+        self.first = (status.compacted_through + 1).0;
     }
 }

@@ -1,5 +1,6 @@
 //! Delayed writing, full and failing disks, and shutdown.
 
+use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::DiskErrorKind;
 
 use super::rig::{NODE, Rig, fatal, follows, log};
@@ -8,7 +9,7 @@ use crate::core::{Config, Effect, Event, Notice, Operation, OperationPosition, R
 #[test]
 fn execution_and_progress_do_not_wait_for_the_disk() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.settle();
     let before = rig.disk.syncs();
     rig.feed(stream, &log(&[1, 1, 1]), 3);
@@ -19,17 +20,17 @@ fn execution_and_progress_do_not_wait_for_the_disk() {
             rig.progress.commit_index,
             rig.progress.executed_index
         ),
-        (3, 3, 3)
+        (OperationIndex(3), OperationIndex(3), OperationIndex(3))
     );
     assert_eq!(
         (rig.progress.durable_executed_index, rig.disk.syncs()),
-        (0, before)
+        (OperationIndex(0), before)
     );
     // After the delay, everything is written at once.
     rig.settle();
     assert_eq!(
         (rig.progress.durable_executed_index, rig.disk.syncs()),
-        (3, before + 1)
+        (OperationIndex(3), before + 1)
     );
     assert!(!rig.wake, "nothing is left to do: idle costs nothing");
 }
@@ -42,7 +43,7 @@ fn large_amounts_are_written_without_delay() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.settle();
     rig.feed(
         stream,
@@ -50,20 +51,20 @@ fn large_amounts_are_written_without_delay() {
         0,
     );
     while rig.disk_step() {}
-    assert_eq!(rig.core.status().persisted, 1);
+    assert_eq!(rig.core.status().persisted, OperationIndex(1));
 }
 
 #[test]
 fn executed_index_on_disk_is_never_ahead_of_the_executor() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &log(&[1, 1, 1]), 3);
     while rig.disk_step() || rig.wake_step() {}
-    assert_eq!(rig.core.status().persisted, 3);
-    assert_eq!(rig.progress.durable_executed_index, 0);
+    assert_eq!(rig.core.status().persisted, OperationIndex(3));
+    assert_eq!(rig.progress.durable_executed_index, OperationIndex(0));
     rig.restart(false);
-    assert_eq!(rig.core.position().executed.index, 0);
-    assert_eq!(rig.core.position().commit.index, 3);
+    assert_eq!(rig.core.position().executed.index, OperationIndex(0));
+    assert_eq!(rig.core.position().commit.index, OperationIndex(3));
 }
 
 #[test]
@@ -74,7 +75,7 @@ fn full_disk_stops_the_feed_until_there_is_room() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.settle();
     rig.disk.limit_to(rig.disk.used_bytes());
     let mut previous = OperationPosition::default();
@@ -82,8 +83,8 @@ fn full_disk_stops_the_feed_until_there_is_room() {
     while rig.core.takes_feed() {
         let operation = follows(previous, 1, vec![7; 100_000]);
         previous = operation.place();
-        fed.push(previous.index);
-        rig.feed(stream, &[operation], previous.index);
+        fed.push(previous.index.0);
+        rig.feed(stream, &[operation], previous.index.0);
         while rig.disk_step() || rig.execute_step() {}
         assert!(fed.len() < 1_000, "the feed is held up");
     }
@@ -112,7 +113,7 @@ fn full_disk_stops_the_feed_until_there_is_room() {
 #[test]
 fn a_failed_write_is_fatal() {
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.settle();
     rig.feed(stream, &log(&[1]), 1);
     rig.disk.fail_next(DiskErrorKind::Failed);
@@ -124,7 +125,7 @@ fn a_failed_write_is_fatal() {
 fn shutdown_writes_the_whole_state() {
     let ours = log(&[1, 1, 1]);
     let mut rig = Rig::new();
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     rig.feed(stream, &ours, 2);
     rig.take_others();
     rig.handle(Event::Stop);
@@ -158,7 +159,7 @@ fn replaced_operations_stay_replaced_after_a_restart() {
     // The replacement arrives at each point while the old operations are written.
     for steps in 0..4 {
         let mut rig = Rig::new();
-        let stream = rig.started(StartAction::ResumeFrom(1), 0);
+        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
         rig.settle();
         rig.feed(stream, &ours, 2);
         for _ in 0..steps {
@@ -205,7 +206,7 @@ fn operations_stay_in_memory_until_they_are_on_disk() {
         ..Config::new(NODE)
     };
     let mut rig = Rig::with(config, 1);
-    let stream = rig.started(StartAction::ResumeFrom(1), 0);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
     let ours = log(&[1, 1, 1]);
     rig.feed(stream, &ours, 0);
     let weight: usize = ours.iter().map(Operation::weight).sum();

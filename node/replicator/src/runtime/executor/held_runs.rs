@@ -85,6 +85,7 @@ impl HeldRuns {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_raft::ids::OperationIndex;
     use std::future::Future as _;
     use std::pin::pin;
     use std::task::{Context, Waker};
@@ -93,14 +94,14 @@ mod tests {
 
     fn run(index: u64) -> core::Run {
         let operation = Operation {
-            index,
-            term: 1,
+            index: OperationIndex(index),
+            term: Term(1),
             running_hash: 0,
             data: "op".into(),
         };
         core::Run {
             operations: vec![operation],
-            leader_term: Some(7),
+            leader_term: Some(Term(7)),
         }
     }
 

@@ -120,7 +120,7 @@ impl LogExecutor {
             }
         };
         if was_written {
-            self.report(None, 0);
+            self.report(None, OperationIndex(0));
             executed.send_replace(*operations.end());
         }
     }
@@ -128,7 +128,7 @@ impl LogExecutor {
     /// Shows in the status why writing is delayed, and at which operation.
     fn report(&self, problem: Option<Problem>, index: OperationIndex) {
         let failure = problem.map(|Problem { why, attempts }| ExecutorFailure {
-            index,
+            index: index.0,
             message: why,
             kind: ExecutorFailureKind::Failed.into(),
             attempts,
@@ -141,10 +141,10 @@ impl LogExecutor {
 fn fields(node: NodeNumber, operation: &Operation, leader_term: Option<Term>) -> Map<String, Value> {
     let mut fields = Map::from_iter([
         ("node".to_owned(), node.into()),
-        ("index".to_owned(), operation.index.into()),
-        ("term".to_owned(), operation.term.into()),
+        ("index".to_owned(), operation.index.0.into()),
+        ("term".to_owned(), operation.term.0.into()),
     ]);
-    fields.extend(leader_term.map(|term| ("leader_term".to_owned(), term.into())));
+    fields.extend(leader_term.map(|term| ("leader_term".to_owned(), term.0.into())));
     fields
 }
 
@@ -201,8 +201,8 @@ mod tests {
     fn run(from: u64, to: u64) -> Vec<Operation> {
         let data = Bytes::from_static(b"op");
         let operations = (from..=to).map(|index| Operation {
-            index,
-            term: 1,
+            index: OperationIndex(index),
+            term: Term(1),
             running_hash: 0,
             data: data.clone(),
         });
@@ -222,7 +222,7 @@ mod tests {
         let (executor, blocker, seen) = blocked_executor();
         let mut held = HeldRuns::default();
         let (runs, queue) = mpsc::channel(8);
-        let (executed, done) = watch::channel(0);
+        let (executed, done) = watch::channel(OperationIndex(0));
         let task = tokio::spawn(executor.run(queue, executed));
         // More than one chunk: the first is being written to the blocked stdout.
         for (from, to) in [(1, 5_000), (5_001, 5_002)] {
@@ -235,7 +235,7 @@ mod tests {
         drop(blocker);
         held.released().await;
         let through = *done.borrow();
-        assert!((1..5_000).contains(&through), "{through}");
+        assert!((1..5_000).contains(&through.0), "{through}");
         runs.try_send(new_run(&held, 3, 3)).unwrap();
         drop(runs);
         task.await.unwrap();
@@ -243,7 +243,7 @@ mod tests {
         let lines: Vec<_> = seen.lines().collect();
         assert_eq!(
             lines.len() as u64,
-            through + 1,
+            (through + 1).0,
             "every printed operation is reported"
         );
         assert_eq!(lines.last(), Some(&"Node 2 executes op=op at index=3"));
@@ -254,7 +254,7 @@ mod tests {
         let (executor, blocker, seen) = blocked_executor();
         let held = HeldRuns::default();
         let (runs, queue) = mpsc::channel(8);
-        let (executed, mut done) = watch::channel(0);
+        let (executed, mut done) = watch::channel(OperationIndex(0));
         let task = tokio::spawn(executor.run(queue, executed));
         for (from, to) in [(1, 1), (2, 5_000), (5_001, 5_002)] {
             runs.try_send(new_run(&held, from, to)).unwrap();
@@ -262,9 +262,11 @@ mod tests {
         for _ in 0..100 {
             tokio::task::yield_now().await;
         }
-        assert_eq!(*done.borrow(), 0);
+        assert_eq!(*done.borrow(), OperationIndex(0));
         drop(blocker);
-        done.wait_for(|through| *through == 5_002).await.unwrap();
+        done.wait_for(|through| *through == OperationIndex(5_002))
+            .await
+            .unwrap();
         drop(runs);
         task.await.unwrap();
         let seen = String::from_utf8(seen.lock().unwrap().clone()).unwrap();
@@ -279,7 +281,7 @@ mod tests {
         let executor = executor(LogFormat::Json, io::sink());
         let mut chunk = String::new();
         for (operation, leader_term) in run(1, 2).iter().zip([None, Some(7)]) {
-            executor.render(operation, leader_term, &mut chunk);
+            executor.render(operation, leader_term.map(Term), &mut chunk);
         }
         let objects: Vec<Value> = chunk
             .lines()

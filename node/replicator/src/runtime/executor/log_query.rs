@@ -26,7 +26,7 @@ pub(super) async fn run(handle: Handle, mut queries: mpsc::Receiver<Query>) {
     {
         let result = match requested_index(&text, executed.index) {
             Err(refused) => Err(refused),
-            Ok(0) => Ok(Bytes::new()),
+            Ok(OperationIndex(0)) => Ok(Bytes::new()),
             Ok(index) => match handle.fetch(index, index, 1).await {
                 Ok(fetched) => operation(index, fetched),
                 // The process is stopping.
@@ -49,10 +49,10 @@ fn requested_index(text: &[u8], executed: OperationIndex) -> Result<OperationInd
         None | Some(0) => Err(Refused::Invalid(
             "unknown query: the executor log answers 'last' and operation indexes from 1 on".to_owned(),
         )),
-        Some(index) if index > executed => Err(Refused::OutOfRange(format!(
+        Some(index) if index > executed.0 => Err(Refused::OutOfRange(format!(
             "operation {index} is not executed yet: the last executed operation has index {executed}"
         ))),
-        Some(index) => Ok(index),
+        Some(index) => Ok(OperationIndex(index)),
     }
 }
 
@@ -84,6 +84,7 @@ fn operation(index: OperationIndex, fetched: Fetched) -> Result<Bytes, Refused> 
 mod tests {
     use super::*;
     use crate::core::{Busy, Operation};
+    use raftlog_raft::ids::Term;
 
     #[test]
     fn a_query_is_last_or_an_executed_index() {
@@ -105,7 +106,7 @@ mod tests {
             (b" 7", 7, Err("invalid")),
             (b"\xff", 7, Err("invalid")),
         ] {
-            let found = requested_index(text, executed).map_err(|refused| match refused {
+            let found = requested_index(text, OperationIndex(executed)).map_err(|refused| match refused {
                 Refused::Invalid(why) => {
                     assert!(why.contains("'last'") && why.contains("indexes"), "{why}");
                     "invalid"
@@ -113,7 +114,7 @@ mod tests {
                 Refused::OutOfRange(_) => "out of range",
                 other => panic!("{other:?}"),
             });
-            assert_eq!(found, expected, "{text:?} {executed}");
+            assert_eq!(found.map(u64::from), expected, "{text:?} {executed}");
         }
     }
 
@@ -121,27 +122,27 @@ mod tests {
     fn responses_of_the_log_become_results() {
         let held = |bytes: usize| {
             let operation = Operation {
-                index: 3,
-                term: 1,
+                index: OperationIndex(3),
+                term: Term(1),
                 running_hash: 0,
                 data: vec![b'x'; bytes].into(),
             };
-            Ok((vec![operation], 9))
+            Ok((vec![operation], OperationIndex(9)))
         };
         assert_eq!(
-            operation(3, held(RESULT_BYTES_MAX)).map(|data| data.len()),
+            operation(OperationIndex(3), held(RESULT_BYTES_MAX)).map(|data| data.len()),
             Ok(RESULT_BYTES_MAX)
         );
         assert!(matches!(
-            operation(3, held(RESULT_BYTES_MAX + 1)),
+            operation(OperationIndex(3), held(RESULT_BYTES_MAX + 1)),
             Err(Refused::TooLong(why)) if why.contains("65537")
         ));
         assert!(matches!(
-            operation(3, Err(FetchError::Compacted { first: 5 })),
+            operation(OperationIndex(3), Err(FetchError::Compacted { first: OperationIndex(5) })),
             Err(Refused::OutOfRange(why)) if why.contains("index 5")
         ));
         assert!(matches!(
-            operation(3, Err(FetchError::Busy(Busy(9)))),
+            operation(OperationIndex(3), Err(FetchError::Busy(Busy(9)))),
             Err(Refused::Busy(_))
         ));
     }

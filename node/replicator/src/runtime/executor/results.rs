@@ -166,11 +166,15 @@ mod tests {
     #[test]
     fn a_repeated_result_replaces_later_results_as_well() {
         let results = Results::default();
-        results.put([(1, result(1)), (3, result(3)), (4, result(4))]);
-        results.put([(3, result(30))]);
+        results.put([
+            (OperationIndex(1), result(1)),
+            (OperationIndex(3), result(3)),
+            (OperationIndex(4), result(4)),
+        ]);
+        results.put([(OperationIndex(3), result(30))]);
         for (index, expected) in [(0, None), (1, Some(1)), (2, None), (3, Some(30)), (4, None)] {
             assert_eq!(
-                results.kept().get(index).map(|found| found.len()),
+                results.kept().get(OperationIndex(index)).map(|found| found.len()),
                 expected,
                 "{index}"
             );
@@ -180,24 +184,28 @@ mod tests {
     #[test]
     fn results_are_bounded_and_dropped_oldest_first() {
         let results = Results::default();
-        results.put([(1, result(RESULT_BYTES_MAX + 1))]);
-        assert_eq!(results.kept().get(1), None);
+        results.put([(OperationIndex(1), result(RESULT_BYTES_MAX + 1))]);
+        assert_eq!(results.kept().get(OperationIndex(1)), None);
         let fit = KEPT_BYTES_MAX / (RESULT_BYTES_MAX + FIXED_BYTES);
-        let last = u64::try_from(fit).unwrap() + 10;
-        results.put((1..=last).map(|index| (index, result(RESULT_BYTES_MAX))));
-        assert_eq!(results.kept().get(10), None);
-        assert!(results.kept().get(11).is_some() && results.kept().get(last).is_some());
+        let last = OperationIndex(u64::try_from(fit).unwrap() + 10);
+        results.put((1..=last.0).map(|index| (OperationIndex(index), result(RESULT_BYTES_MAX))));
+        assert_eq!(results.kept().get(OperationIndex(10)), None);
+        assert!(results.kept().get(OperationIndex(11)).is_some() && results.kept().get(last).is_some());
         assert!(results.kept().bytes <= KEPT_BYTES_MAX);
     }
 
     #[test]
     fn a_result_is_due_once_its_operation_is_executed() {
         let mut wanted = Wanted::default();
-        assert!(wanted.add([5, 2, 9]));
+        assert!(wanted.add([5, 2, 9].map(OperationIndex)));
         for (executed, expected) in [(1, &[][..]), (4, &[2]), (5, &[5]), (8, &[]), (20, &[9])] {
-            let now: Vec<_> = wanted.take(executed).into_iter().collect();
+            let now: Vec<_> = wanted
+                .take(OperationIndex(executed))
+                .into_iter()
+                .map(u64::from)
+                .collect();
             assert_eq!(now, expected, "{executed}");
         }
-        assert!(!wanted.add(0..=u64::try_from(Wanted::MAX).unwrap()));
+        assert!(!wanted.add((0..=u64::try_from(Wanted::MAX).unwrap()).map(OperationIndex)));
     }
 }

@@ -117,7 +117,7 @@ impl OperationLogService {
     /// The first index of a request, or an error if it was compacted.
     fn first(&self, from_index: OperationIndex) -> Result<OperationIndex, Status> {
         let first = self.handle.dropped().borrow().index.saturating_add(1);
-        match from_index.max(1) {
+        match from_index.max(OperationIndex(1)) {
             from if from < first => Err(dropped_status(from, first)),
             from => Ok(from),
         }
@@ -126,7 +126,7 @@ impl OperationLogService {
     /// The start of a watch. Errors that are already known are returned at once.
     async fn start(&self, request: &WatchRequest) -> Result<Start, Status> {
         if request.resume_token.is_empty() {
-            return self.first(request.from_index).map(Start::At);
+            return self.first(OperationIndex(request.from_index)).map(Start::At);
         }
         if request.from_index != 0 {
             return Err(wire::invalid("give from_index or resume_token, not both"));
@@ -185,10 +185,10 @@ impl OperationLog for OperationLogService {
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let request = request.into_inner();
-        let from = self.first(request.from_index)?;
+        let from = self.first(OperationIndex(request.from_index))?;
         let reader = self.watchers.reader()?;
         let commit = self.readable(request.allow_stale).await?;
-        let (from, to) = range(from, request.to_index, commit)?;
+        let (from, to) = range(from, OperationIndex(request.to_index), commit)?;
         let (messages, queue) = mpsc::channel(1);
         let client = Client {
             messages,
@@ -216,8 +216,12 @@ impl OperationLog for OperationLogService {
 }
 
 /// The range to return; empty if `from` is one beyond `to`.
-fn range(from: OperationIndex, to: OperationIndex, commit: OperationIndex) -> Result<(u64, u64), Status> {
-    if to != 0 && to < from {
+fn range(
+    from: OperationIndex,
+    to: OperationIndex,
+    commit: OperationIndex,
+) -> Result<(OperationIndex, OperationIndex), Status> {
+    if to != OperationIndex(0) && to < from {
         return Err(wire::invalid(&format!(
             "to_index {to} is before from_index {from}"
         )));
@@ -228,7 +232,14 @@ fn range(from: OperationIndex, to: OperationIndex, commit: OperationIndex) -> Re
         );
         return Err(status(Code::OutOfRange, reason::OUT_OF_RANGE, message));
     }
-    Ok((from, if to == 0 { commit } else { to.min(commit) }))
+    Ok((
+        from,
+        if to == OperationIndex(0) {
+            commit
+        } else {
+            to.min(commit)
+        },
+    ))
 }
 
 /// A message with operations.
@@ -248,14 +259,14 @@ impl Message for WatchResponse {
     ) -> Self {
         let token = |(cluster, last): (ClusterId, &LoggedOperation)| Token {
             cluster,
-            index: last.index,
+            index: OperationIndex(last.index),
             running_hash: last.running_hash,
         };
         let token = cluster.zip(operations.last()).map(token);
         Self {
             resume_token: token.map_or_else(String::new, |token| token.to_string()),
             operations,
-            commit_index,
+            commit_index: commit_index.0,
         }
     }
 }
@@ -264,7 +275,7 @@ impl Message for ReadResponse {
     fn new(operations: Vec<LoggedOperation>, commit_index: OperationIndex, _: Option<ClusterId>) -> Self {
         Self {
             operations,
-            commit_index,
+            commit_index: commit_index.0,
         }
     }
 }
@@ -368,7 +379,7 @@ pub(in crate::runtime) fn dropped_status(from: OperationIndex, first: OperationI
         "index {from} was dropped: this replicator keeps operations from {first} on, so start there (--from {first}), or ask another; \
          by default, each keeps up to a quarter of its volume, and its --retain flags change that"
     );
-    error::no_longer_held(first, message)
+    error::no_longer_held(first.0, message)
 }
 
 pub(in crate::runtime) fn busy_status(busy: Busy) -> Status {
@@ -398,9 +409,10 @@ mod tests {
             (u64::MAX, 0, 5, Err(reason::OUT_OF_RANGE)),
             (4, 3, 5, Err(reason::INVALID_REQUEST)),
         ] {
-            let found = range(from, to, commit).map_err(|status| reason_of(&status).unwrap_or_default());
+            let found = range(OperationIndex(from), OperationIndex(to), OperationIndex(commit))
+                .map_err(|status| reason_of(&status).unwrap_or_default());
             assert_eq!(
-                found,
+                found.map(|(from, to)| (from.0, to.0)),
                 expected.map_err(str::to_owned),
                 "{from}..={to} of {commit}"
             );

@@ -2,7 +2,7 @@
 
 use raftlog_proto::v1::result_log_server::ResultLog;
 use raftlog_proto::v1::{GetResultHashesRequest, GetResultHashesResponse};
-use raftlog_raft::ids::ClusterId;
+use raftlog_raft::ids::{ClusterId, OperationIndex};
 use tonic::{Request, Response, Status};
 
 use crate::runtime::handle::Handle;
@@ -27,13 +27,15 @@ impl ResultLog for ResultLogService {
         request: Request<GetResultHashesRequest>,
     ) -> Result<Response<GetResultHashesResponse>, Status> {
         let status = self.handle.status();
-        let known = self.hashes.known(status.cluster, request.into_inner().from_index);
+        let known = self
+            .hashes
+            .known(status.cluster, OperationIndex(request.into_inner().from_index));
         Ok(Response::new(GetResultHashesResponse {
             cluster_id: status.cluster.map_or(0, ClusterId::get),
             node: status.node,
             results_may_differ: known.may_differ,
             results: known.results,
-            executed_index: status.executed.index,
+            executed_index: status.executed.index.0,
         }))
     }
 }

@@ -36,8 +36,9 @@ impl fmt::Display for Token {
         } = self;
         write!(
             f,
-            "{VERSION}{:016x}{index:016x}{running_hash:016x}",
-            cluster.get()
+            "{VERSION}{:016x}{:016x}{running_hash:016x}",
+            cluster.get(),
+            index.0
         )
     }
 }
@@ -64,7 +65,7 @@ impl Token {
         };
         Some(Self {
             cluster: ClusterId::new(number(0)?)?,
-            index: number(1).filter(|index| (1..u64::MAX).contains(index))?,
+            index: OperationIndex(number(1).filter(|index| (1..u64::MAX).contains(index))?),
             running_hash: number(2)?,
         })
     }
@@ -198,7 +199,7 @@ mod tests {
     fn token() -> Token {
         Token {
             cluster: ClusterId::new(0xc1).unwrap(),
-            index: 7,
+            index: OperationIndex(7),
             running_hash: 0x00ab_cdef,
         }
     }
@@ -209,7 +210,7 @@ mod tests {
     fn token_survives_a_round_trip() {
         assert_eq!(token().to_string(), TEXT);
         assert_eq!(Token::parse(TEXT).unwrap(), token());
-        assert_eq!(token().next(), 8);
+        assert_eq!(token().next(), OperationIndex(8));
     }
 
     #[test]
@@ -253,9 +254,19 @@ mod tests {
             (0xc1, None, false, Ok(())),
             (0xc2, None, true, Err(reason::WRONG_CLUSTER)),
             (0xc2, None, false, Err(reason::NO_LEADER)),
-            (0xc2, parent(0xc3, 9), true, Err(reason::WRONG_CLUSTER)),
-            (0xc2, parent(0xc1, 6), true, Err(reason::OTHER_PAST)),
-            (0xc2, parent(0xc1, 7), true, Ok(())),
+            (
+                0xc2,
+                parent(0xc3, OperationIndex(9)),
+                true,
+                Err(reason::WRONG_CLUSTER),
+            ),
+            (
+                0xc2,
+                parent(0xc1, OperationIndex(6)),
+                true,
+                Err(reason::OTHER_PAST),
+            ),
+            (0xc2, parent(0xc1, OperationIndex(7)), true, Ok(())),
         ] {
             let here = LogOrigin {
                 cluster: ClusterId::new(cluster),

@@ -126,7 +126,7 @@ impl Watchers {
     pub(in crate::runtime) fn watch(&self, peer: Option<SocketAddr>, next: OperationIndex) -> Watch {
         let mut watches = locked(&self.watches);
         watches.last_id += 1;
-        let (id, next) = (watches.last_id, Arc::new(AtomicU64::new(next)));
+        let (id, next) = (watches.last_id, Arc::new(AtomicU64::new(next.0)));
         let progress = Progress {
             peer,
             next: Arc::clone(&next),
@@ -152,11 +152,11 @@ impl Watchers {
     fn all(&self, commit: OperationIndex) -> Vec<WatchStatus> {
         let watches = locked(&self.watches);
         let told = |progress: &Progress| {
-            let next_index = progress.next.load(Ordering::Relaxed);
+            let next_index = OperationIndex(progress.next.load(Ordering::Relaxed));
             WatchStatus {
                 peer: progress.peer.as_ref().map(SocketAddr::to_string),
                 next_index,
-                lag: commit.saturating_add(1).saturating_sub(next_index),
+                lag: commit.saturating_add(1).since(next_index),
             }
         };
         let mut all: Vec<_> = watches.by_id.values().map(told).collect();
@@ -186,7 +186,7 @@ impl Watchers {
 impl Watch {
     /// Records the next operation that the client will get.
     pub(in crate::runtime) fn set_next(&self, next: OperationIndex) {
-        self.next.store(next, Ordering::Relaxed);
+        self.next.store(next.0, Ordering::Relaxed);
     }
 }
 
@@ -237,23 +237,25 @@ mod tests {
     fn slowest_watches_are_listed_up_to_a_limit() {
         let watchers = Watchers::default();
         let peer = "127.0.0.1:7".parse().ok();
-        let mut open: Vec<_> = (1..=100).map(|next| watchers.watch(peer, next)).collect();
-        open[99].set_next(1_000);
-        let (count, told) = watchers.slowest(50);
+        let mut open: Vec<_> = (1..=100)
+            .map(|next| watchers.watch(peer, OperationIndex(next)))
+            .collect();
+        open[99].set_next(OperationIndex(1_000));
+        let (count, told) = watchers.slowest(OperationIndex(50));
         assert_eq!((count, told.len()), (100, LISTED_MAX));
-        assert_eq!((told[0].next_index, told[0].lag), (1, 50));
+        assert_eq!((told[0].next_index, told[0].lag), (OperationIndex(1), 50));
         assert_eq!(told[0].peer.as_deref(), Some("127.0.0.1:7"));
         // The next operation is not committed yet, so there is no lag.
         open.drain(..99);
-        let (_, told) = watchers.slowest(50);
+        let (_, told) = watchers.slowest(OperationIndex(50));
         assert_eq!(
             told.iter()
-                .map(|watch| (watch.next_index, watch.lag))
+                .map(|watch| (watch.next_index.0, watch.lag))
                 .collect::<Vec<_>>(),
             [(1_000, 0)]
         );
         drop(open);
-        assert_eq!(watchers.slowest(50), (0, Vec::new()));
+        assert_eq!(watchers.slowest(OperationIndex(50)), (0, Vec::new()));
     }
 
     #[test]

@@ -13,8 +13,8 @@ use crate::core::{Operation, OperationPosition, Refusal, Status};
 /// An operation for clients.
 pub(in crate::runtime) fn logged(operation: Operation) -> v1::LoggedOperation {
     v1::LoggedOperation {
-        index: operation.index,
-        term: operation.term,
+        index: operation.index.0,
+        term: operation.term.0,
         data: operation.data,
         running_hash: operation.running_hash,
     }
@@ -29,11 +29,11 @@ pub(in crate::runtime) fn log_status(
     v1::GetLogStatusResponse {
         cluster_id: status.cluster.map_or(0, ClusterId::get),
         node: status.node,
-        first_index: status.first_index,
-        commit_index: status.commit.index,
+        first_index: status.first_index.0,
+        commit_index: status.commit.index.0,
         commit_hash: status.commit.running_hash,
         disconnected_milliseconds: u64::try_from(disconnected.as_millis()).unwrap_or(u64::MAX),
-        dropped_index: dropped.index,
+        dropped_index: dropped.index.0,
         dropped_hash: dropped.running_hash,
     }
 }

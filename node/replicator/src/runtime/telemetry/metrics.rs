@@ -6,6 +6,7 @@ use std::time::Duration;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use raftlog_process::volume::VolumeSpace;
+use raftlog_raft::ids::OperationIndex;
 
 use crate::core::Status;
 
@@ -102,15 +103,16 @@ impl Metrics {
     pub(in crate::runtime) fn refresh(&self, status: &Status, disconnected: Duration, space: VolumeSpace) {
         let number = |value: u64| i64::try_from(value).unwrap_or(i64::MAX);
         let size = |value: usize| i64::try_from(value).unwrap_or(i64::MAX);
-        self.first.set(number(status.first_index));
-        self.snapshot_kept.set(number(status.snapshot_kept));
-        self.last.set(number(status.last.index));
-        self.commit.set(number(status.commit.index));
-        self.executed.set(number(status.executed.index));
-        self.durable_executed.set(number(status.durable_executed));
-        self.progress_mark.set(number(status.mark.unwrap_or(0)));
+        self.first.set(number(status.first_index.0));
+        self.snapshot_kept.set(number(status.snapshot_kept.0));
+        self.last.set(number(status.last.index.0));
+        self.commit.set(number(status.commit.index.0));
+        self.executed.set(number(status.executed.index.0));
+        self.durable_executed.set(number(status.durable_executed.0));
+        self.progress_mark
+            .set(number(status.mark.unwrap_or(OperationIndex(0)).0));
         self.executes_for_all.set(i64::from(status.executes_in.is_some()));
-        self.persisted.set(number(status.persisted));
+        self.persisted.set(number(status.persisted.0));
         self.executing.set(size(status.executing_operations));
         self.waits_for_executor.set(i64::from(status.waits_for_executor));
         self.unpersisted_bytes.set(size(status.unpersisted_bytes));

@@ -6,7 +6,7 @@ use prometheus_client::registry::Registry;
 use raftlog_access::Guard;
 use raftlog_process::volume::{Volume, VolumeSpace};
 use raftlog_proto::v1::ExecutorStatus;
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_telemetry::http::{Answer, Probe};
 use serde::Serialize;
 use serde_json::Value;
@@ -40,27 +40,27 @@ struct StatusBody {
     /// Why it is ready or not, in one line.
     reason: String,
     /// First operation in the log; 0 if it is empty. Earlier operations were compacted, and are in snapshots.
-    first_index: u64,
+    first_index: OperationIndex,
     /// Last operation in the log.
-    last_index: u64,
+    last_index: OperationIndex,
     /// Running hash there, 16 hex digits.
     last_hash: String,
     /// Last operation known to be committed.
-    commit_index: u64,
+    commit_index: OperationIndex,
     /// Running hash there, 16 hex digits.
     commit_hash: String,
     /// Last operation executed.
-    executed_index: u64,
+    executed_index: OperationIndex,
     /// Executed index that would survive a crash.
-    durable_executed_index: u64,
+    durable_executed_index: OperationIndex,
     /// With --execute-on leader, the execution mark; otherwise `null`.
-    progress_mark_index: Option<u64>,
+    progress_mark_index: Option<OperationIndex>,
     /// The term that the node leads while this replicator executes on behalf of all; otherwise `null`.
-    executes_in_term: Option<u64>,
+    executes_in_term: Option<Term>,
     /// Last operation on this replicator's disk.
-    persisted_index: u64,
+    persisted_index: OperationIndex,
     /// The node has snapshots up to here, and needs no earlier operation; 0 until it has reported an index.
-    snapshot_kept_index: u64,
+    snapshot_kept_index: OperationIndex,
     /// Number of operations at the executor.
     executing_operations: usize,
     /// Size of operations that are not on disk yet, in bytes.

@@ -9,9 +9,9 @@ use crate::core::{ExecutorKind, Operation};
 
 /// Starts the span of an execution, if the operation is traced.
 pub(in crate::runtime) fn execution(operation: &Operation) -> Option<Span> {
-    let parent = operations::context_of((operation.term, operation.index))?;
+    let parent = operations::context_of((operation.term.0, operation.index.0))?;
     let mut span = Span::start("execute", Kind::Consumer, Some(&parent))?;
-    span.operation(operation.term, operation.index);
+    span.operation(operation.term.0, operation.index.0);
     Some(span)
 }
 

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_telemetry::story::StoryLine;
 
 use crate::core::Operation;
 use crate::runtime::telemetry::escape::shown;
@@ -12,6 +13,8 @@ pub(in crate::runtime) struct ReplicateLogLine {
     pub(in crate::runtime) node: NodeNumber,
     pub(in crate::runtime) from: NodeNumber,
 }
+
+impl StoryLine for ReplicateLogLine {}
 
 impl fmt::Display for ReplicateLogLine {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -28,6 +31,12 @@ pub(in crate::runtime) struct CommitLine {
     pub(in crate::runtime) node: NodeNumber,
     pub(in crate::runtime) commit: OperationIndex,
     pub(in crate::runtime) total: OperationIndex,
+}
+
+impl StoryLine for CommitLine {
+    fn index(&self) -> Option<u64> {
+        Some(self.commit.0)
+    }
 }
 
 impl fmt::Display for CommitLine {
@@ -56,14 +65,15 @@ impl fmt::Display for ExecutesLine<'_> {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use raftlog_raft::ids::Term;
 
     use super::*;
 
     #[test]
     fn log_lines_have_the_documented_format() {
         let operation = Operation {
-            index: 1,
-            term: 1,
+            index: OperationIndex(1),
+            term: Term(1),
             running_hash: 0,
             data: Bytes::from_static(b"operation-1"),
         };
@@ -75,8 +85,8 @@ mod tests {
             (
                 CommitLine {
                     node: 1,
-                    commit: 1,
-                    total: 1,
+                    commit: OperationIndex(1),
+                    total: OperationIndex(1),
                 }
                 .to_string(),
                 "Node 1: commitIndex=1, total entries=1",

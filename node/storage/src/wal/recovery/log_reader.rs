@@ -18,7 +18,7 @@ use crate::wal::segment_summaries::SegmentSummaries;
 use crate::wal::sparse_index::{Position, SparseIndex};
 
 /// The state after the batches that were read so far.
-pub(super) struct LogReader<'a, R> {
+pub(super) struct LogReader<'a, R: Record> {
     pub(super) link: Link,
     pub(super) segments: BTreeMap<u64, Segment>,
     pub(super) sparse_index: SparseIndex,
@@ -183,7 +183,7 @@ impl<'a, R: Record> LogReader<'a, R> {
                     recovery.first_index = 0;
                 }
                 self.sparse_index.truncate(from);
-                (self.visit)(Visit::Truncate(from))
+                (self.visit)(Visit::Truncate(from.into()))
             }
             Item::Record { index, body } => {
                 self.summaries.record(index);

@@ -1,5 +1,6 @@
 //! Corrupt snapshots.
 
+use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{CHUNK_BYTES, DATA_BYTES_MAX, Manifest, Refused, SnapshotEvent, Whole};
 use rand::SeedableRng;
@@ -27,9 +28,9 @@ fn corruption_is_reported_with_file_and_offset() {
     assert!(rotten.rot(file, second + 1_000));
     let (mut snapshots, corruptions) = open(&mut rotten).unwrap();
     assert_eq!(corruptions, Vec::new());
-    snapshots.read(1, 9, 0).unwrap();
-    snapshots.read(2, 9, CHUNK_BYTES as u64 + 5).unwrap();
-    snapshots.read(3, 9, 0).unwrap();
+    snapshots.read(1, LogIndex(9), 0).unwrap();
+    snapshots.read(2, LogIndex(9), CHUNK_BYTES as u64 + 5).unwrap();
+    snapshots.read(3, LogIndex(9), 0).unwrap();
     let events = drive(&mut snapshots, &mut rotten);
     assert_eq!(events.len(), 3);
     assert!(

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
     CHUNK_BYTES, Manifest, READS_MAX, Refused, SNAPSHOTS_MAX, SnapshotEvent, Snapshots,
@@ -116,7 +117,7 @@ impl Run {
             &mut self.random,
         );
         assert_eq!(self.snapshots.begin(made.manifest.clone(), announced), Ok(0));
-        self.made.insert(made.manifest.index, made.clone());
+        self.made.insert(made.manifest.index.0, made.clone());
         self.incoming = Some(made);
         self.synced = 0;
         self.finished = false;
@@ -155,14 +156,14 @@ impl Run {
         let indexes: Vec<(u64, u64)> = self
             .snapshots
             .manifests()
-            .map(|manifest| (manifest.index, manifest.whole.bytes))
+            .map(|manifest| (manifest.index.0, manifest.whole.bytes))
             .collect();
         let Some(&(index, bytes)) = indexes.get(self.random.random_range(0..SNAPSHOTS_MAX)) else {
             return;
         };
         let offset = self.random.random_range(0..=bytes);
         self.read_ids += 1;
-        match self.snapshots.read(self.read_ids, index, offset) {
+        match self.snapshots.read(self.read_ids, LogIndex(index), offset) {
             Ok(()) => {
                 self.reads.insert(self.read_ids, (index, offset));
             }
@@ -202,8 +203,8 @@ impl Run {
                 self.synced = bytes;
             }
             SnapshotEvent::Saved(index) => {
-                assert!(index > self.newest_saved);
-                self.newest_saved = index;
+                assert!(index > LogIndex(self.newest_saved));
+                self.newest_saved = index.0;
                 self.saved += 1;
                 self.incoming.take_if(|made| made.manifest.index == index);
             }
@@ -214,7 +215,11 @@ impl Run {
             }
             SnapshotEvent::Gone { id } => {
                 let (index, _) = self.reads.remove(&id).expect("it was asked for");
-                assert!(self.snapshots.manifests().all(|manifest| manifest.index != index));
+                assert!(
+                    self.snapshots
+                        .manifests()
+                        .all(|manifest| manifest.index != LogIndex(index))
+                );
             }
             SnapshotEvent::Corrupt { corruption, .. } => panic!("nothing was corrupt: {corruption}"),
             SnapshotEvent::Full(full) => {
@@ -283,23 +288,23 @@ impl Run {
         let manifests: Vec<Manifest> = self.snapshots.manifests().cloned().collect();
         assert!(manifests.len() <= SNAPSHOTS_MAX);
         for manifest in &manifests {
-            let made = &self.made[&manifest.index];
+            let made = &self.made[&manifest.index.0];
             assert_eq!(manifest, &made.manifest);
-            let data = data_of(&self.snapshots, &mut self.disk, manifest.index);
+            let data = data_of(&self.snapshots, &mut self.disk, manifest.index.0);
             assert_eq!(data, made.data, "snapshot {}", manifest.index);
         }
-        let newest = manifests.last().map_or(0, |manifest| manifest.index);
+        let newest = manifests.last().map_or(LogIndex(0), |manifest| manifest.index);
         assert!(
-            newest >= self.newest_saved,
+            newest >= LogIndex(self.newest_saved),
             "{newest} is not {}",
             self.newest_saved
         );
-        if newest > self.newest_saved {
+        if newest > LogIndex(self.newest_saved) {
             // The file was being renamed.
             let incoming = self.incoming.take().expect("a snapshot was incoming");
             assert!(incoming.manifest.index == newest && self.finished);
         }
-        self.newest_saved = newest;
+        self.newest_saved = newest.0;
     }
 
     fn resume(&mut self) {

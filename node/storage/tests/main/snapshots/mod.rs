@@ -5,6 +5,7 @@ mod crashes;
 mod requests;
 
 use bytes::Bytes;
+use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{CHUNK_BYTES, Corruption, Manifest, SnapshotEvent, Snapshots, Whole};
 use raftlog_storage::{Disk, FileName};
@@ -35,8 +36,8 @@ fn made(index: u64, bytes: usize, announced: bool, random: &mut ChaCha8Rng) -> M
         crc: crc32fast::hash(&data),
     };
     let manifest = Manifest {
-        index,
-        term: index / 3,
+        index: LogIndex(index),
+        term: Term(index / 3),
         metadata: metadata.into(),
         whole,
     };
@@ -52,7 +53,7 @@ fn data_of(snapshots: &Snapshots, disk: &mut MemoryDisk, index: u64) -> Bytes {
     let mut data = Vec::new();
     loop {
         let more = snapshots
-            .read_now(disk, index, data.len() as u64)
+            .read_now(disk, LogIndex(index), data.len() as u64)
             .expect("the snapshot is complete");
         if more.is_empty() {
             return data.into();

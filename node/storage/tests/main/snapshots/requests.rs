@@ -1,5 +1,6 @@
 //! Requests to begin, receive and read snapshots.
 
+use raftlog_raft::ids::LogIndex;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{
     CHUNK_BYTES, METADATA_BYTES_MAX, Manifest, PENDING_BYTES_MAX, Refused, SnapshotEvent,
@@ -19,11 +20,11 @@ fn old_snapshot_is_removed_after_a_newer_snapshot_is_durable() {
     for index in [3, 6, 9] {
         save(&mut snapshots, &mut disk, &made(index, 5_000, false, &mut random));
     }
-    let kept: Vec<u64> = snapshots.manifests().map(|manifest| manifest.index).collect();
+    let kept: Vec<u64> = snapshots.manifests().map(|manifest| manifest.index.0).collect();
     assert_eq!((kept, disk.names().len()), (vec![6, 9], 2));
     for index in [6, 9] {
         let refused = snapshots.begin(made(index, 10, true, &mut random).manifest, true);
-        assert_eq!(refused, Err(Refused::Old { newest: 9 }));
+        assert_eq!(refused, Err(Refused::Old { newest: LogIndex(9) }));
     }
     let twelve = made(12, 5_000, false, &mut random);
     snapshots.begin(twelve.manifest, false).unwrap();
@@ -55,7 +56,7 @@ fn invalid_requests_are_refused() {
     let (mut snapshots, _) = open(&mut disk).unwrap();
     assert_eq!(snapshots.receive(0, b"x"), Err(Refused::NotBegun));
     assert_eq!(snapshots.finish(), Err(Refused::NotBegun));
-    assert_eq!(snapshots.read(1, 7, 0), Err(Refused::Missing));
+    assert_eq!(snapshots.read(1, LogIndex(7), 0), Err(Refused::Missing));
     let made = made(7, 3_000, true, &mut random);
     let long = Manifest {
         metadata: vec![0; METADATA_BYTES_MAX + 1].into(),
@@ -151,7 +152,7 @@ fn snapshots_are_stored_in_real_files() {
         .receive(CHUNK_BYTES as u64, &made.data[CHUNK_BYTES..])
         .unwrap();
     snapshots.finish().unwrap();
-    assert!(drive(&mut snapshots, &mut disk).contains(&SnapshotEvent::Saved(0xabc)));
+    assert!(drive(&mut snapshots, &mut disk).contains(&SnapshotEvent::Saved(LogIndex(0xabc))));
     assert!(directory.path().join("snapshot-0000000000000abc").exists());
     assert!(!directory.path().join("snapshot-incoming").exists());
     let (snapshots, corruptions) = open(&mut disk).unwrap();
@@ -160,7 +161,7 @@ fn snapshots_are_stored_in_real_files() {
         (Some(&made.manifest), Vec::new())
     );
     let tail = snapshots
-        .read_now(&mut disk, 0xabc, made.data.len() as u64 - 2)
+        .read_now(&mut disk, LogIndex(0xabc), made.data.len() as u64 - 2)
         .unwrap();
     assert_eq!(tail, made.data.slice(made.data.len() - 2..));
 }

@@ -15,6 +15,7 @@ use processes::cluster::{Cluster, Options};
 use processes::process::{self, Finished, Process};
 use processes::s3::S3;
 use processes::volume::Volume;
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 use rustix::process::Signal;
 use serde_json::Value;
@@ -128,7 +129,12 @@ async fn archive_in_s3_is_complete_after_kills_of_archivers_and_store() {
         let restored = json(&restore(&s3, &cluster, target).await);
         let operations = logs[&1].iter().take_while(|operation| operation.index <= target);
         let hash = operations.fold(0, |hash, operation| {
-            running_hash(hash, operation.index, operation.term, &operation.data)
+            running_hash(
+                hash,
+                OperationIndex(operation.index),
+                Term(operation.term),
+                &operation.data,
+            )
         });
         assert_eq!(restored["running_hash"], format!("{hash:016x}"));
     }

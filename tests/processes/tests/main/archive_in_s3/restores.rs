@@ -12,6 +12,7 @@ use processes::s3::S3;
 use processes::seed;
 use processes::wait::{PATIENCE, eventually};
 use raftlog_client::{Options as ClientOptions, WaitFor};
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
@@ -227,7 +228,12 @@ impl Rig {
         self.start_member(1);
         self.cluster.wait_until_nodes_are_ready(&[1]).await;
         let hash = log.iter().fold(0, |hash, operation| {
-            running_hash(hash, operation.index, operation.term, &operation.data)
+            running_hash(
+                hash,
+                OperationIndex(operation.index),
+                Term(operation.term),
+                &operation.data,
+            )
         });
         let status = self.cluster.status(1).await.expect("it runs");
         assert_eq!((status.commit_index, status.running_hash), (target, hash));

@@ -71,8 +71,8 @@ impl DeadLetters {
     /// error the contents of the newer file are unknown, and this must not be called again.
     pub(super) fn record(&mut self, operation: &Operation, attempts: u64, error: &str) -> io::Result<bool> {
         let letter = Letter {
-            index: operation.index,
-            term: operation.term,
+            index: operation.index.0,
+            term: operation.term.0,
             attempts,
             error,
             operation: STANDARD.encode(&operation.data),
@@ -142,6 +142,7 @@ fn whole_lines(file: &mut File, before: Option<u64>) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_raft::ids::{OperationIndex, Term};
     use serde_json::Value;
     use tempfile::TempDir;
 
@@ -149,8 +150,8 @@ mod tests {
 
     fn operation(index: u64, bytes: usize) -> Operation {
         Operation {
-            index,
-            term: 7,
+            index: OperationIndex(index),
+            term: Term(7),
             running_hash: 0,
             data: vec![b'x'; bytes].into(),
         }

@@ -247,8 +247,8 @@ impl<E: Endpoint> CallingExecutor<E> {
         let (node, index, why) = (self.link.node, operation.index, &failed.why);
         if attempts == 1 {
             warn!(
-                index,
-                term = operation.term,
+                index = index.0,
+                term = operation.term.0,
                 attempts,
                 error = why,
                 "Node {node}: {} fails at operation {index}: {why}",
@@ -264,7 +264,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             };
             status.failure = Some(ExecutorFailure {
                 kind: kind.into(),
-                index,
+                index: index.0,
                 message: why.clone(),
                 attempts,
             });
@@ -288,9 +288,9 @@ impl<E: Endpoint> CallingExecutor<E> {
             "start this replicator again"
         };
         error!(
-            index = call.operation.index,
-            term = call.operation.term,
-            leader_term = call.leader_term,
+            index = call.operation.index.0,
+            term = call.operation.term.0,
+            leader_term = call.leader_term.map(u64::from),
             attempts,
             error = why,
             "Node {}: nothing more is executed: {} fails at operation {}, attempt {attempts}: {why}; correct the cause, and {until}",
@@ -334,8 +334,8 @@ impl<E: Endpoint> CallingExecutor<E> {
             }
         }
         warn!(
-            index = operation.index,
-            term = operation.term,
+            index = operation.index.0,
+            term = operation.term.0,
             attempts,
             error = why,
             "Node {}: operation {} is skipped and recorded as a dead letter, after attempt {attempts}: {why}",

@@ -196,7 +196,7 @@ mod tests {
                 "term 6",
             ),
         ] {
-            let outcome = of_line(line.as_bytes(), 7, true).unwrap();
+            let outcome = of_line(line.as_bytes(), OperationIndex(7), true).unwrap();
             assert_eq!(kind(&outcome), expected, "{line}");
             let found = match outcome {
                 Ok(executed) => String::from_utf8(executed.result.unwrap().to_vec()).unwrap(),
@@ -223,7 +223,7 @@ mod tests {
             ("", "JSON"),
             ("\u{1b}[31m", "JSON"),
         ] {
-            let found = of_line(line.as_bytes(), 7, true).unwrap_err();
+            let found = of_line(line.as_bytes(), OperationIndex(7), true).unwrap_err();
             assert!(
                 found.contains(why) && !found.contains('\u{1b}'),
                 "{line}: {found}"
@@ -239,7 +239,7 @@ mod tests {
             (br"cut \ud83d", "cut \u{fffd}\u{fffd}\u{fffd}"),
         ] {
             let line = [br#"{"index":7,"retry":false,"error":""#, error, br#""}"#].concat();
-            let outcome = of_line(&line, 7, false).unwrap();
+            let outcome = of_line(&line, OperationIndex(7), false).unwrap();
             assert_eq!(outcome, Err(Failed::never(expected)));
         }
     }
@@ -250,7 +250,9 @@ mod tests {
             r#"{{"index":1,"ok":true,"result":"{}"}}"#,
             STANDARD.encode(vec![b'x'; RESULT_BYTES_MAX + 9])
         );
-        let executed = of_line(line.as_bytes(), 1, true).unwrap().unwrap();
+        let executed = of_line(line.as_bytes(), OperationIndex(1), true)
+            .unwrap()
+            .unwrap();
         assert_eq!(executed.result.unwrap().len(), RESULT_BYTES_MAX);
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_trace::TraceContext;
 use serde::Serialize;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -50,10 +51,10 @@ enum Fault {
 /// The line that a process reads for an operation.
 #[derive(Debug, Serialize)]
 struct OperationLine<'a> {
-    index: u64,
-    term: u64,
+    index: OperationIndex,
+    term: Term,
     #[serde(skip_serializing_if = "Option::is_none")]
-    leader_term: Option<u64>,
+    leader_term: Option<Term>,
     key: &'a str,
     operation: String,
     #[serde(skip_serializing_if = "Option::is_none")]

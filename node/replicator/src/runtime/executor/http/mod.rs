@@ -104,19 +104,19 @@ impl Http {
         let header = HeaderName::from_static;
         let leader_term = call.leader_term.into_iter().flat_map(|term| {
             let names = ["raftlog-leader-term", "ce-raftlogleaderterm"];
-            names.map(|name| (header(name), HeaderValue::from(term)))
+            names.map(|name| (header(name), HeaderValue::from(term.0)))
         });
         let mut request = client
             .post(self.url.clone())
             .header(header("idempotency-key"), idempotency_key)
-            .header(header("raftlog-index"), operation.index)
-            .header(header("raftlog-term"), operation.term)
+            .header(header("raftlog-index"), operation.index.0)
+            .header(header("raftlog-term"), operation.term.0)
             .header(header("ce-specversion"), "1.0")
             .header(header("ce-id"), &key)
             .header(header("ce-source"), format!("/raftlog/{}", call.cluster))
             .header(header("ce-type"), CLOUD_EVENT_TYPE)
-            .header(header("ce-raftlogindex"), operation.index)
-            .header(header("ce-raftlogterm"), operation.term)
+            .header(header("ce-raftlogindex"), operation.index.0)
+            .header(header("ce-raftlogterm"), operation.term.0)
             .header(header::CONTENT_TYPE, &self.content_type)
             .headers(leader_term.collect())
             .body(operation.data.clone());

@@ -80,14 +80,14 @@ impl StateMachine {
         };
         self.hashes.attach(Attached {
             cluster,
-            applied: position.applied_index,
-            is_foreign: position.applied_index > self.last_sent,
+            applied: OperationIndex(position.applied_index),
+            is_foreign: position.applied_index > self.last_sent.0,
             may_differ: position.results_may_differ,
         });
         let (runs, queue) = mpsc::channel(self.runs_max.saturating_add(1));
         let attached = FromMachine::Attached {
             serves: cluster,
-            applied: position.applied_index,
+            applied: OperationIndex(position.applied_index),
             cluster: ClusterId::new(position.cluster_id),
             runs,
         };
@@ -96,7 +96,7 @@ impl StateMachine {
         }
         self.status.send_modify(|status| status.connected = true);
         if position.applied_index == 0 || position.cluster_id == cluster.get() {
-            self.clear_connection_failure(position.applied_index);
+            self.clear_connection_failure(OperationIndex(position.applied_index));
         }
         let mut stream = ApplyStream {
             client,
@@ -104,8 +104,8 @@ impl StateMachine {
             responses,
             runs: queue,
             queue: VecDeque::new(),
-            queued: position.applied_index,
-            applied: position.applied_index,
+            queued: OperationIndex(position.applied_index),
+            applied: OperationIndex(position.applied_index),
             copying: Copying::default(),
             warns_of_change: !position.results_may_differ,
         };
@@ -188,7 +188,7 @@ impl StateMachine {
     ) -> Result<(), Next> {
         match response.message {
             Some(apply_response::Message::Results(results)) => {
-                let applied = results.applied_index;
+                let applied = OperationIndex(results.applied_index);
                 let results = stream
                     .results(results)
                     .map_err(|error| Next::Wait(Failure::new(error)))?;
@@ -202,7 +202,7 @@ impl StateMachine {
             }
             Some(apply_response::Message::Failed(ApplyFailed { index, message })) => {
                 let message = first_line(&message);
-                Err(Next::Wait(Failure::at(index, message)))
+                Err(Next::Wait(Failure::at(OperationIndex(index), message)))
             }
             Some(apply_response::Message::Position(_)) | None => Err(Next::Wait(Failure::new(
                 "it sent its position again, or an unknown message",
@@ -214,7 +214,7 @@ impl StateMachine {
     fn warn_of_change(&self, stream: &mut ApplyStream, index: OperationIndex) {
         if std::mem::take(&mut stream.warns_of_change) {
             warn!(
-                index,
+                index = index.0,
                 "Node {}: the state machine at {} applied operation {index} again, with a different result than before: unless it was \
                  upgraded, it is not deterministic; run raftctl verify",
                 self.node,
@@ -242,7 +242,7 @@ impl StateMachine {
                         .as_ref()
                         .map_or(0, |failure| failure.attempts);
                     status.snapshot_failure = Some(ExecutorFailure {
-                        index: applied,
+                        index: applied.0,
                         message: why,
                         kind: ExecutorFailureKind::Failed.into(),
                         attempts: attempts.saturating_add(1),
@@ -277,6 +277,7 @@ impl ApplyStream {
             applied_index,
             results,
         } = results;
+        let applied_index = OperationIndex(applied_index);
         let before = std::mem::replace(&mut self.applied, applied_index);
         if applied_index <= before || applied_index > self.queued {
             return Err(format!(
@@ -291,7 +292,7 @@ impl ApplyStream {
                 results.len()
             ));
         }
-        Ok((before + 1..=applied_index).zip(results).collect())
+        Ok((before + 1).through(applied_index).zip(results).collect())
     }
 }
 
@@ -306,7 +307,11 @@ fn applied(operation: Operation) -> AppliedOperation {
     let Operation {
         index, term, data, ..
     } = operation;
-    AppliedOperation { index, term, data }
+    AppliedOperation {
+        index: index.0,
+        term: term.0,
+        data,
+    }
 }
 
 type Opened = (
@@ -347,7 +352,7 @@ async fn open(url: &str, node: NodeNumber, cluster: ClusterId) -> Result<Opened,
             Ok((client, requests, responses, position))
         }
         Some(apply_response::Message::Failed(ApplyFailed { index, message })) => {
-            Err(Failure::at(index, first_line(&message)))
+            Err(Failure::at(OperationIndex(index), first_line(&message)))
         }
         _ => Err(Failure::new("its first answer on Apply is not its position")),
     }
@@ -414,11 +419,13 @@ async fn answer_query(mut client: StateMachineClient<Channel>, query: Query) {
     let asking = client.query(StateMachineQueryRequest { query: text });
     let result = match timeout(QUERY_MAX, asking).await {
         // The application has restarted since then, and has not caught up.
-        Ok(Ok(response)) if response.get_ref().applied_index < executed.index => Err(Refused::Busy(format!(
-            "the state machine has applied operations up to {} only, and has to reach {} again: try again later",
-            response.get_ref().applied_index,
-            executed.index
-        ))),
+        Ok(Ok(response)) if response.get_ref().applied_index < executed.index.0 => {
+            Err(Refused::Busy(format!(
+                "the state machine has applied operations up to {} only, and has to reach {} again: try again later",
+                response.get_ref().applied_index,
+                executed.index
+            )))
+        }
         Ok(Ok(response)) => match response.into_inner().result {
             result if result.len() <= RESULT_BYTES_MAX => Ok(result),
             result => Err(Refused::TooLong(format!(

@@ -144,7 +144,7 @@ async fn spool(
             break;
         };
         if let Some(begun) = begun.take() {
-            if piece.applied_index != applied {
+            if piece.applied_index != applied.0 {
                 return Err(format!(
                     "the snapshot ends with operation {}, but the last applied operation was {applied}",
                     piece.applied_index

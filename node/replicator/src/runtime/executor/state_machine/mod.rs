@@ -129,7 +129,7 @@ struct Failure {
 
 impl Failure {
     fn new(message: impl Into<String>) -> Self {
-        Self::at(0, message.into())
+        Self::at(OperationIndex(0), message.into())
     }
 
     fn at(index: OperationIndex, message: String) -> Self {
@@ -173,7 +173,7 @@ impl StateMachine {
             results: link.results,
             hashes: link.hashes,
             failures: 0,
-            last_sent: 0,
+            last_sent: OperationIndex(0),
         };
         (machine, Machine { to, from })
     }
@@ -195,7 +195,7 @@ impl StateMachine {
     async fn wait(&mut self, failure: Failure) -> Next {
         if self.failures == 0 {
             warn!(
-                index = (failure.index > 0).then_some(failure.index),
+                index = (failure.index > OperationIndex(0)).then_some(failure.index.0),
                 error = failure.message,
                 "Node {}: {}; trying again",
                 self.node,
@@ -209,7 +209,7 @@ impl StateMachine {
             status.connected = false;
             status.restore = None;
             status.failure = Some(ExecutorFailure {
-                index: failure.index,
+                index: failure.index.0,
                 message: failure.message,
                 kind: failure.kind.into(),
                 attempts,
@@ -282,7 +282,7 @@ async fn connect(url: &str) -> Result<StateMachineClient<Channel>, Failure> {
 fn described(url: &str, failure: &Failure) -> String {
     let Failure { index, message, .. } = failure;
     match index {
-        0 => format!("the state machine at {url} takes no operations: {message}"),
+        OperationIndex(0) => format!("the state machine at {url} takes no operations: {message}"),
         index => format!("the state machine at {url} fails at operation {index}: {message}"),
     }
 }
@@ -307,7 +307,7 @@ mod tests {
         let failure = Failure::no_connection(": refused");
         assert_eq!(
             (failure.index, failure.kind),
-            (0, ExecutorFailureKind::Unreachable)
+            (OperationIndex(0), ExecutorFailureKind::Unreachable)
         );
         assert_eq!(failure.message, "no connection: refused");
     }

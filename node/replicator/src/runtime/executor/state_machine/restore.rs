@@ -75,7 +75,7 @@ impl StateMachine {
         let url = self.url.clone();
         let mut answer = pin!(send(url, header(&snapshot), outgoing));
         let mut progress = RestoreProgress {
-            index: snapshot.place.index,
+            index: snapshot.place.index.0,
             received_bytes: 0,
             total_bytes: snapshot.bytes,
         };
@@ -129,7 +129,7 @@ fn split(mut data: Bytes) -> impl Iterator<Item = RestoreRequest> {
 
 fn header(snapshot: &Restore) -> RestoreRequest {
     let header = RestoreHeader {
-        applied_index: snapshot.place.index,
+        applied_index: snapshot.place.index.0,
         cluster_id: snapshot.cluster.map_or(0, ClusterId::get),
         size: snapshot.bytes,
     };
