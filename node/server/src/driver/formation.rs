@@ -79,7 +79,7 @@ impl Formation {
             match tokio::time::timeout(CALL_TIMEOUT, send_bootstrap(&dialer, &address, request)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(why)) => {
-                    tracing::warn!(peer = node, "Node {node} at {address} refuses Bootstrap: {why}")
+                    tracing::warn!(peer = node, "Node {node} at {address} refuses Bootstrap: {why}");
                 }
                 Err(_) => tracing::debug!(
                     peer = node,

@@ -171,10 +171,10 @@ impl Reporter {
         let Key { namespace, name } = &self.key;
         match kind {
             EventType::Normal => {
-                tracing::info!(%namespace, raftcluster = %name, %reason, "RaftCluster {namespace}/{name}: {message}")
+                tracing::info!(%namespace, raftcluster = %name, %reason, "RaftCluster {namespace}/{name}: {message}");
             }
             EventType::Warning => {
-                tracing::warn!(%namespace, raftcluster = %name, %reason, "RaftCluster {namespace}/{name}: {reason}: {message}")
+                tracing::warn!(%namespace, raftcluster = %name, %reason, "RaftCluster {namespace}/{name}: {reason}: {message}");
             }
         }
         if let Err(error) = self.events.publish(about, kind, reason, message).await {

@@ -110,7 +110,7 @@ impl Cluster {
             }
             // A forged log may contradict a snapshot.
             Err(error) if corruption > Corruption::None || forged => {
-                self.node_refused(number, &error.to_string())
+                self.node_refused(number, &error.to_string());
             }
             Err(error) => self.could_not_start(number, Process::Node, &error.to_string()),
         }

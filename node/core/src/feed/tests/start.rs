@@ -189,7 +189,7 @@ fn entries_read_for_comparison_are_not_fed() {
                 fed.extend(operations.iter().map(|operation| operation.index));
             }
             Step::Send(ToReplicator::Start { action, .. }) => {
-                assert_eq!(action, StartAction::CutTo(OperationIndex(3)))
+                assert_eq!(action, StartAction::CutTo(OperationIndex(3)));
             }
             other => panic!("{other:?}"),
         }

@@ -39,7 +39,7 @@ enum State {
     /// The executor's state agrees with the executed index here.
     Agreed,
     /// The log begins after the operations that the executor needs. It needs a snapshot.
-    NeedsState,
+    NeedsSnapshot,
 }
 
 impl Attachment {
@@ -69,7 +69,7 @@ impl Attachment {
     }
 
     pub(in crate::core) fn needs_state(&self) -> bool {
-        self.state == State::NeedsState
+        self.state == State::NeedsSnapshot
     }
 
     /// The last operation in the executor's state, if execution can continue after it.
@@ -77,7 +77,7 @@ impl Attachment {
         match self.state {
             State::Adopting(applied) => Some(applied),
             State::Agreed => Some(executed),
-            State::Away | State::Unchecked { .. } | State::NeedsState => None,
+            State::Away | State::Unchecked { .. } | State::NeedsSnapshot => None,
         }
     }
 
@@ -133,9 +133,9 @@ impl Attachment {
             _ => return Ok(()),
         };
         if applied < log.base() {
-            self.state = State::NeedsState;
+            self.state = State::NeedsSnapshot;
             let first = log.base().saturating_add(1);
-            return Err(Refusal::NeedsState { applied, first });
+            return Err(Refusal::NeedsSnapshot { applied, first });
         }
         if let Some(place) = log.known_place(applied, window.executed()) {
             self.adopt(place, config, window, effects);
