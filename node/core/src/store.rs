@@ -1,4 +1,4 @@
-//! A node's data on disk: the log, and the snapshots beside it. Both submit operations to the same disk; the operation's ID tells
+//! A node's data on disk: the log, and the snapshots next to it. Both submit operations to the same disk; the operation's ID tells
 //! which of the two it belongs to.
 
 use std::time::Duration;

@@ -48,14 +48,14 @@ pub struct Config {
     /// Whether a leader answers reads under its lease. If not, every read takes a round to a quorum, and no read relies
     /// on clocks.
     pub lease_reads: bool,
-    /// Feature levels that this member supports; programs keep the default.
+    /// Feature levels that this member supports; binaries keep the default.
     pub supports: Supports,
     /// A planted bug, in tests of the simulator.
     pub planted: Planted,
 }
 
 impl Config {
-    /// The defaults of the programs.
+    /// The defaults of the binaries.
     pub fn new(id: MemberId) -> Self {
         Self {
             id,

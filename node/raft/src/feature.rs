@@ -1,6 +1,6 @@
 //! The cluster's feature level: a version number for the rules of the log and of messages that all members follow.
 //!
-//! A new program version may add rules that an earlier version does not know: a new form of a message, or a new effect
+//! A new version may add rules that an earlier version does not know: a new form of a message, or a new effect
 //! of an entry on the [replicated state](crate::replicated_state). During an upgrade, members of both versions run in
 //! one cluster. So each new rule is tied to a feature level, and the level is part of the log: once every member
 //! supports a higher level, the leader appends [`Payload::FeatureLevel`](crate::entry::Payload::FeatureLevel), and the
@@ -23,7 +23,7 @@ impl FeatureLevel {
     pub const FIRST: Self = Self(NonZeroU8::MIN);
     /// The highest level that this version supports.
     pub const LATEST: Self = Self::FIRST;
-    /// One more than any program supports. Tests use it to run two versions in one cluster; its only rule is
+    /// One more than any binary supports. Tests use it to run two versions in one cluster; its only rule is
     /// [`ReplicatedState::rehearsed`](crate::replicated_state::ReplicatedState::rehearsed).
     pub const REHEARSED: Self = Self(Self::LATEST.0.saturating_add(1));
 

@@ -75,7 +75,7 @@ pub mod replicated_state;
 pub mod restored;
 pub mod session;
 
-/// The former name of [`replicated_state`], for existing programs.
+/// The former name of [`replicated_state`], for existing applications.
 #[doc(hidden)]
 pub mod fold {
     pub use crate::replicated_state::{ReplicatedState as Fold, *};

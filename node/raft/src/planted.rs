@@ -1,6 +1,6 @@
 //! Bugs that tests plant in the system to prove that the simulator finds them.
 //!
-//! Programs contain none of them. Only the simulator's feature `planted-bugs` enables the feature of that name here;
+//! Binaries contain none of them. Only the simulator's feature `planted-bugs` enables the feature of that name here;
 //! without it, [`Planted`] has no field and [`Planted::has`] is the constant `false`.
 
 macro_rules! bugs {
@@ -86,9 +86,9 @@ bugs! {
     LevelNotRewound "level-not-rewound"
         "a feature level stays in force when its entry is truncated",
     FsyncSkipped "fsync-skipped"
-        "a write to the log counts before it is synced",
+        "a write to the log counts before it is fsynced",
     NoSyncAfterRecovery "no-sync-after-recovery"
-        "entries that recovery reads count as persisted, though they may never have been synced",
+        "entries that recovery reads count as persisted, though they may never have been fsynced",
     BadFinalBatchTrusted "bad-final-batch-trusted"
         "recovery accepts a batch that does not match its CRC",
     SuspectTailVotes "suspect-tail-votes"

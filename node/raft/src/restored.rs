@@ -1,7 +1,7 @@
 //! Operations that were restored from an archive, and count as executed in the new cluster.
 //!
 //! A new member passes operations to its replicator long before it has the end of the restored log. So the first restored
-//! entry names the last restored operation, as its sequence in a reserved session. Sessions end where the new cluster
+//! entry gives the last restored operation, as its sequence in a reserved session. Sessions end where the new cluster
 //! begins; from there on, a progress mark before that entry has the same number.
 
 use crate::entry::SessionStamp;

@@ -45,7 +45,7 @@ pub enum FromReplicator {
     },
     /// Results that [`ToReplicator::ResultsWanted`](crate::ToReplicator::ResultsWanted) asked for.
     Results(Vec<OperationResult>),
-    /// The next chunk of the snapshot that [`ToReplicator::TakeSnapshot`](crate::ToReplicator::TakeSnapshot) ordered.
+    /// The next chunk of the snapshot that [`ToReplicator::TakeSnapshot`](crate::ToReplicator::TakeSnapshot) requested.
     Snapshot(SnapshotChunk),
 }
 

@@ -48,7 +48,7 @@ pub enum ToReplicator {
         /// Indexes of the operations.
         indexes: Vec<OperationIndex>,
     },
-    /// Orders a snapshot of the executed operations; answered by
+    /// Requests a snapshot of the executed operations; answered by
     /// [`FromReplicator::Snapshot`](crate::FromReplicator::Snapshot). A new order replaces an earlier
     /// order.
     TakeSnapshot {

@@ -1,5 +1,5 @@
 //! Counts the instructions of each hot path with valgrind and fails if a count differs too much from `instructions.json`. The counts do not
-//! depend on the load of the machine, so an increase is a regression.
+//! depend on the load of the host, so an increase is a regression.
 //!
 //! `cargo bench -p raft-node --bench instructions` compares; `-- --write` updates the file instead.
 
@@ -32,7 +32,7 @@ fn main() -> ExitCode {
     let done = match arguments.as_slice() {
         [] => count_all().and_then(|counts| compare(&counts)),
         ["--write"] => count_all().and_then(|counts| write(&counts)),
-        // The program starts itself with this argument under valgrind.
+        // The binary starts itself with this argument under valgrind.
         ["--take", name] => take(name),
         _ => Err("usage: cargo bench -p raft-node --bench instructions [-- --write]".to_owned()),
     };
@@ -71,7 +71,7 @@ fn count_all() -> Result<Counts, String> {
 /// Instructions of one run.
 fn count(name: &str) -> Result<f64, String> {
     let program =
-        std::env::current_exe().map_err(|error| format!("cannot find the path of this program: {error}"))?;
+        std::env::current_exe().map_err(|error| format!("cannot find the path of this binary: {error}"))?;
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .arg(format!("--toggle-collect=*{COUNTED}*"))
@@ -91,7 +91,7 @@ fn collected(stderr: &str) -> Option<f64> {
     number.trim().parse().ok().filter(|count| *count > 0.0)
 }
 
-/// The first line that a program prints for `--version`.
+/// The first line that a binary prints for `--version`.
 fn version(program: &OsString) -> Result<String, String> {
     let output = Command::new(program).arg("--version").output();
     let output = output.map_err(|error| format!("cannot run {}: {error}", program.display()))?;

@@ -51,7 +51,7 @@ pub(crate) struct Config {
     pub(crate) heartbeat_interval: Duration,
     pub(crate) snapshots: SnapshotPolicy,
     pub(crate) lease_reads: bool,
-    /// The feature levels that this version of the program supports. There is no flag for them.
+    /// The feature levels that this binary supports. There is no flag for them.
     pub(crate) supports: Supports,
     pub(crate) http_listen: SocketAddr,
     pub(crate) log_format: LogFormat,

@@ -98,7 +98,7 @@ pub(crate) struct Flags {
     pub(crate) snapshot_every_bytes: Option<u64>,
 
     /// As leader, answer reads by its lease while it holds a lease. Set this to false where the rates of clocks may differ by more
-    /// than 10 %, or where clocks stop while a machine is paused
+    /// than 10 %, or where clocks stop while a host is paused
     #[arg(long, env = "RAFT_LEASE_READS", value_name = "true|false", default_value_t = true,
           action = clap::ArgAction::Set)]
     pub(crate) lease_reads: bool,

@@ -202,7 +202,6 @@ impl Handle {
         }
     }
 
-    /// Changes the membership of the cluster.
     pub(crate) async fn change_membership(
         &self,
         change: MembershipChange,

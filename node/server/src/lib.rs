@@ -48,12 +48,12 @@ const PROGRAM: &str = "raft-node";
 /// replicator and the kernel need the rest.
 const WORKERS_MAX: usize = 4;
 
-/// Runs the program with these arguments until a signal arrives. Exit codes: 0 stopped, 1 failed, 2 wrong usage.
+/// Runs the node with these arguments until a signal arrives. Exit codes: 0 stopped, 1 failed, 2 wrong usage.
 pub fn main(arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     main_of_version(Supports::default(), arguments)
 }
 
-/// Like [`main`], for a program that supports the given feature levels: for tests of two versions in one cluster.
+/// Like [`main`], for a binary that supports the given feature levels: for tests of two versions in one cluster.
 pub fn main_of_version(supports: Supports, arguments: impl IntoIterator<Item = OsString>) -> ExitCode {
     let flags = match Flags::try_parse_from(arguments) {
         Ok(flags) => flags,

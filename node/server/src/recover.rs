@@ -15,7 +15,6 @@ use raftlog_core::{MemberIdentity, OfflineMember};
 pub(crate) enum RecoverError {
     /// A flag is missing, or the user did not confirm.
     Usage(String),
-    /// The recovery failed.
     Failed(String),
 }
 
@@ -171,7 +170,7 @@ fn report(directory: &Path, member: &OfflineMember) -> String {
         text,
         "Forgotten: {sessions} sessions; an operation that a client submits again may be appended twice.\n\
          Left behind: {}. Never start any of them with its old data again: a majority of them would continue as the old \
-         cluster, beside the new cluster.\n\
+         cluster, next to the new cluster.\n\
          To be done: node {node} becomes the only voter of a new cluster, under new identities, and continues with operation \
          {}.",
         if others.is_empty() {

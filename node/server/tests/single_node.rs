@@ -471,7 +471,7 @@ async fn failed_start_prints_the_reason_in_one_line() {
     assert_eq!(code, Some(1));
     assert!(
         stderr.contains(&node.process.id().to_string()),
-        "the error names the process that uses the directory: {stderr}"
+        "the error reports the process that uses the directory: {stderr}"
     );
 
     let file = other.path().join("file");

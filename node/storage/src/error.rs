@@ -39,17 +39,17 @@ pub enum OpenError {
     },
     /// Another version wrote it.
     #[error(
-        "{file} has format version {found}, this program reads version {expected}: run the program that wrote it"
+        "{file} has format version {found}, this binary reads version {expected}: run the binary that wrote it"
     )]
     Version {
         /// The file, including its directory.
         file: String,
         /// The version in the file.
         found: u32,
-        /// The version that this program supports.
+        /// The version that this binary supports.
         expected: u32,
     },
-    /// Data that were synced are corrupt. They are never repaired automatically, because the lost records may have been
+    /// Data that were fsynced are corrupt. They are never repaired automatically, because the lost records may have been
     /// acknowledged.
     #[error(
         "{file} is corrupt at offset {offset}: {problem}: check the disk; to replace this member, move its data directory away and start it empty"
@@ -65,12 +65,12 @@ pub enum OpenError {
     /// The disk failed.
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// The directory belongs to another node, program or cluster.
+    /// The directory belongs to another node, binary or cluster.
     #[error("{0}")]
     Identity(String),
 }
 
-/// The log can no longer be used: report the error and exit. After a failed write or sync, the content of the disk is
+/// The log can no longer be used: report the error and exit. After a failed write or fsync, the content of the disk is
 /// unknown until the next start has checked it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Fatal {

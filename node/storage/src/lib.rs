@@ -15,7 +15,7 @@
 //! let ticket = wal.append(Append { records: vec![entry.clone()], ..Append::default() });
 //! let mut events = Vec::new();
 //! while let Some((id, op)) = wal.next_op() {
-//!     // A program passes the operation to its I/O thread, and can append more records meanwhile.
+//!     // A runtime passes the operation to its I/O thread, and can append more records meanwhile.
 //!     let result = disk.execute(&op);
 //!     events.extend(wal.complete(id, result)?);
 //! }
@@ -109,20 +109,20 @@
 //! the log is opened, and not reused. The file `reserve` holds the space to replace `log-start`, so that segments can
 //! be dropped on a full disk.
 //!
-//! A failed write or sync is [`Fatal`], because afterwards the system may show data that will never be on disk. The
-//! only exception is a write (not a sync) that fails because the disk is full, as on copy-on-write file systems:
+//! A failed write or fsync is [`Fatal`], because afterwards the system may show data that will never be on disk. The
+//! only exception is a write (not an fsync) that fails because the disk is full, as on copy-on-write file systems:
 //! nothing was acknowledged, nothing follows the batch, and the same bytes are written to the same place later.
 //!
 //! # Compaction
 //!
-//! [`Wal::compact`] names the index up to which records are no longer needed. Segments that contain only such records,
+//! [`Wal::compact`] gives the index up to which records are no longer needed. Segments that contain only such records,
 //! and that precede the last batch on disk, are dropped. First, `log-start` is replaced. Then up to two of the files
 //! are kept for reuse, and the others are removed. `log-start` contains the data that would be lost with them: the link
 //! that the chain continues, the last state, and a batch that was on disk, so that a log that ends before this batch is
 //! known to be corrupt. The first remaining segments may still contain records up to the index; these are skipped when
 //! the log is opened.
 //!
-//! A dropped file becomes a new segment with a new header, a sync and a new name. All its stamps are older than those
+//! A dropped file becomes a new segment with a new header, an fsync and a new name. All its stamps are older than those
 //! of the batches that will be written to it, so its old content serves as well as zeros, and it needs no
 //! preallocation. If a crash removes the new name, the segment is ignored, because no batch refers to it yet.
 //!
@@ -138,10 +138,10 @@
 //!
 //! | after the last valid batch | meaning | result |
 //! | --- | --- | --- |
-//! | nothing is written at the place of the next batch | a clean end, or a batch that was never synced | its remains are dropped |
-//! | the header of the next batch, with an unwritten sector and no corrupt sector | the batch was never synced | dropped |
+//! | nothing is written at the place of the next batch | a clean end, or a batch that was never fsynced | its remains are dropped |
+//! | the header of the next batch, with an unwritten sector and no corrupt sector | the batch was never fsynced | dropped |
 //! | anything else at the place of the next batch: a CRC or a stamp does not match | the batch is incomplete or corrupt, and these cases cannot be distinguished | dropped; [`Recovery::suspect_tail`] |
-//! | anywhere the header of a batch after the next batch, or any sector of the batch directly after the next batch | the next batch was synced, because only then another batch is written | refused as corrupt |
+//! | anywhere the header of a batch after the next batch, or any sector of the batch directly after the next batch | the next batch was fsynced, because only then another batch is written | refused as corrupt |
 //!
 //! A sector is unwritten if it contains only zeros, or is after the end of the file. In a directory with reused segments,
 //! a sector is also unwritten if its stamp is lower than the first batch of its segment, unless its other fields are
@@ -169,8 +169,8 @@
 //! 1. Segments to which the last batch does not refer are removed.
 //! 2. Sectors with later stamps are filled with zeros, so that no sector of a dropped batch can ever complete a new
 //!    batch with the same sequence.
-//! 3. The last batch is overwritten with its own content and synced, because the process may have died between its
-//!    write and its sync. The same is done with the header of the prepared segment, so that its preallocated space is
+//! 3. The last batch is overwritten with its own content and fsynced, because the process may have died between its
+//!    write and its fsync. The same is done with the header of the prepared segment, so that its preallocated space is
 //!    durable before a batch refers to it.
 //!
 //! Only after that, the recovered data count as persisted. If the process dies at any point, the next start repeats

@@ -1,4 +1,4 @@
-//! The template of a pod: a node, its replicator and, if the spec names it, a state machine.
+//! The template of a pod: a node, its replicator and, if the spec has one, a state machine.
 
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use kube::ResourceExt as _;
@@ -165,7 +165,7 @@ pub fn pod_security(cluster: &RaftCluster) -> Value {
     security
 }
 
-/// Spreads pods over zones and hosts if possible. Machines with taints that pods do not tolerate are ignored.
+/// Spreads pods over zones and hosts if possible. Kubernetes nodes with taints that pods do not tolerate are ignored.
 fn spread(cluster: &RaftCluster) -> Value {
     if let Some(given) = &cluster.spec.topology_spread_constraints {
         return json!(given);

@@ -1,4 +1,4 @@
-# Each test describes a situation by the metrics that matter in it, every 30 seconds, and names all alerts that fire.
+# Each test describes a situation by the metrics that matter in it, every 30 seconds, and lists all alerts that fire.
 rule_files: [../../../charts/raft-operator/files/alerts/cluster.yaml]
 evaluation_interval: 30s
 
@@ -271,7 +271,7 @@ tests:
         eval_time: 17m
         exp_samples: [{labels: '{alertname="RaftExecutionBehind", pod="demo-0"}', value: 1}]
 
-  # The test begins at time 0. 14 days are 1,209,600 seconds. Programs without certificates have the value 0.
+  # The test begins at time 0. 14 days are 1,209,600 seconds. Processes without certificates have the value 0.
   - name: certificates expire
     interval: 5m
     input_series:

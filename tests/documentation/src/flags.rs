@@ -1,10 +1,10 @@
-//! Tables of flags and commands, from the definitions that the programs parse their arguments with.
+//! Tables of flags and commands, from the definitions that the binaries parse their arguments with.
 
 use clap::{Arg, Command};
 
 use crate::cell;
 
-/// The flags of a program, and its subcommands where it has any.
+/// The flags of a binary, and its subcommands where it has any.
 pub fn table(command: &Command) -> String {
     let mut text = String::new();
     if command.get_arguments().any(is_documented) {

@@ -1,7 +1,7 @@
 //! The parts of the documentation that follow from the code.
 //!
 //! A page marks a table with `<!-- generated: NAME -->` and `<!-- end -->`; [`pages::generate`] writes it between them.
-//! `cargo run --bin documentation` writes all pages, with `man DIRECTORY` the manual pages of all programs.
+//! `cargo run --bin documentation` writes all pages, with `man DIRECTORY` the manual pages of all binaries.
 
 pub mod flags;
 pub mod man;

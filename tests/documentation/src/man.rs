@@ -1,9 +1,9 @@
-//! Manual pages of all programs, in roff.
+//! Manual pages of all binaries, in roff.
 
 use std::fs;
 use std::path::Path;
 
-/// Writes `PROGRAM.1` for every program and `raftctl-COMMAND.1` for its commands.
+/// Writes `PROGRAM.1` for every binary and `raftctl-COMMAND.1` for its commands.
 ///
 /// # Errors
 /// When the directory cannot be written.

@@ -32,7 +32,7 @@ pub fn all(root: &Path) -> Result<Vec<PathBuf>, String> {
 /// Writes the generated tables of all pages.
 ///
 /// # Errors
-/// When a page cannot be read or written, or names an unknown table.
+/// When a page cannot be read or written, or refers to an unknown table.
 pub fn write_all(root: &Path) -> Result<(), String> {
     for page in all(root)? {
         let path = root.join(&page);
@@ -50,7 +50,7 @@ pub fn write_all(root: &Path) -> Result<(), String> {
 /// A page with up-to-date tables.
 ///
 /// # Errors
-/// When it names an unknown table, or does not end a table.
+/// When it refers to an unknown table, or does not end a table.
 pub fn generate(root: &Path, page: &str) -> Result<String, String> {
     let mut parts = page.split(BEGIN);
     let mut text = parts.next().unwrap_or_default().to_owned();

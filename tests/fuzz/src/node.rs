@@ -79,7 +79,7 @@ pub mod kind {
     /// this node.
     pub const REMOVED: u8 = 20;
     /// The replicator has executed all committed operations, and sends a snapshot with this data if the node
-    /// has ordered it.
+    /// has requested it.
     pub const REPLICATOR_SNAPSHOT: u8 = 21;
     /// The stream that sends a snapshot to another member breaks.
     pub const SNAPSHOT_STREAM_BROKEN: u8 = 22;
@@ -110,7 +110,7 @@ struct Rig {
     disk_queue: VecDeque<(OpId, Op)>,
     now: Time,
     next_id: u64,
-    /// The snapshot that the node ordered last from its replicator.
+    /// The snapshot that the node requested last from its replicator.
     order: Option<u64>,
     /// The snapshot that the node offered last to another member.
     offered: Option<SnapshotId>,
@@ -438,7 +438,7 @@ impl Rig {
         }
     }
 
-    /// The replicator's progress, and its snapshot if it was ordered.
+    /// The replicator's progress, and its snapshot if it was requested.
     fn snapshot_of_replicator(&self, state: &Bytes) -> Option<Vec<v1::replicate_log_response::Message>> {
         use v1::replicate_log_response::Message;
         let raft = self.node.raft()?;

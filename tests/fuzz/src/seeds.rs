@@ -1,4 +1,4 @@
-//! The seeds of the fuzzers: valid inputs, made from the programs' own messages. `tests/fuzz/run seeds` writes them
+//! The seeds of the fuzzers: valid inputs, made from the binaries' own messages. `tests/fuzz/run seeds` writes them
 //! to `tests/fuzz/corpus`.
 
 use prost::Message as _;
@@ -15,7 +15,7 @@ use std::path::Path;
 
 use crate::{Chunk, input, node, replicator, wal};
 
-/// The environment variable that names a directory: a target that is started with it writes its seeds there, and
+/// The environment variable that gives a directory: a target that is started with it writes its seeds there, and
 /// exits.
 const DIRECTORY: &str = "RAFT_FUZZ_SEEDS";
 

@@ -25,7 +25,6 @@ pub(crate) enum Session {
     None,
 }
 
-/// A client.
 #[derive(Debug)]
 pub(crate) struct Client {
     pub(crate) session: Session,
@@ -44,7 +43,6 @@ pub(crate) struct PendingOperation {
     pub(crate) latest: RequestId,
 }
 
-/// A request of a client.
 #[derive(Debug, Clone)]
 pub(crate) enum Request {
     /// Appends an operation.

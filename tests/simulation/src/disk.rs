@@ -8,7 +8,7 @@ use raftlog_storage::{Disk, DiskError, DiskErrorKind, Op, OpId, Outcome};
 use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
-/// Corruption to the content of a disk.
+/// Corruption of the content of a disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Corruption {
     None,
@@ -116,7 +116,7 @@ impl QueuedDisk {
         self.fails_next = true;
     }
 
-    /// Drops the queue after the process or the power of its machine failed. Returns whether a sector was lost although a later
+    /// Drops the queue after the process or the power of its host failed. Returns whether a sector was lost although a later
     /// sector survived.
     pub(crate) fn abandon(&mut self, power_fails: bool, random: &mut ChaCha8Rng) -> bool {
         let pending: Vec<Op> = self.queue.drain(..).map(|(_, op)| op).collect();

@@ -35,8 +35,8 @@ impl Distances {
         self.sync
     }
 
-    /// The lowest possible commit latency of a leader: a round trip to the nearest majority, including a sync. The leader's own
-    /// sync runs concurrently.
+    /// The lowest possible commit latency of a leader: a round trip to the nearest majority, including an fsync. The leader's own
+    /// fsync runs concurrently.
     pub fn best(&self, leader: NodeNumber) -> Duration {
         self.majority(leader) + self.sync
     }

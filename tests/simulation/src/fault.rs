@@ -3,7 +3,7 @@
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// The power of a pod fails. Each sector that its disks had not synced may be lost.
+    /// The power of a pod fails. Each sector that its disks had not fsynced may be lost.
     PowerFailure,
     /// The power of all pods fails at the same time.
     PowerFailureOfAll,
@@ -27,7 +27,7 @@ pub enum Fault {
     DiskStall,
     /// A disk is full temporarily.
     DiskFull,
-    /// A write or its sync fails.
+    /// A write or its fsync fails.
     WriteError,
     /// Bytes on a disk change while its process is stopped. Affects only a minority of the nodes during a run.
     Rot,

@@ -87,7 +87,7 @@ struct SeenLog {
     supports: Option<FeatureLevel>,
     /// The last entry that a snapshot replaces.
     base: LogIndex,
-    /// Terms of the entries that were on disk before it was corrupt, until as many entries are on disk again. They still count as
+    /// Terms of the entries that were on disk before it became corrupt, until as many entries are on disk again. They still count as
     /// acknowledged, because the member does not vote for a candidate that lacks them.
     corrupt: Vec<Term>,
 }
@@ -496,8 +496,9 @@ impl Invariants {
         seen.persisted = seen.persisted.max(operations);
     }
 
-    /// Durability: after a restart a member still has its persisted entries. `kept` is the last unchanged entry. After corruption to the disk,
-    /// entries may be missing, or replaced entries may reappear, but only if the member `is_aware` of it and does not vote based on its log.
+    /// Durability: after a restart a member still has its persisted entries. `kept` is the last unchanged entry. After corruption of the
+    /// disk, entries may be missing, or replaced entries may reappear, but only if the member `is_aware` of it and does not vote based on
+    /// its log.
     pub fn restarted(&mut self, member: MemberId, kept: LogIndex, is_aware: bool) -> Verdict {
         let log = self.logs.entry(member).or_default();
         log.leads = None;
@@ -1152,7 +1153,7 @@ mod tests {
         );
     }
 
-    /// The last batch of a log replaced entries with committed entries of a later leader. After corruption to this batch, the replaced
+    /// The last batch of a log replaced entries with committed entries of a later leader. After corruption of this batch, the replaced
     /// entries reappear. This is valid if the member is aware of the corruption.
     #[test]
     fn replaced_entries_may_reappear_after_corruption_to_the_disk() {

@@ -1,5 +1,5 @@
-//! A simulated state machine, as a user would run beside a replicator. Operations write to registers, which it stores together with
-//! the index of the last operation.
+//! A simulated state machine, as a user would run as the sidecar of a replicator. Operations write to registers, which it stores together
+//! with the index of the last operation.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
@@ -23,7 +23,6 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// Applies an operation.
     pub(crate) fn apply(&mut self, index: OperationIndex, data: &[u8]) {
         let mut hasher = DefaultHasher::new();
         (self.hash, index, data).hash(&mut hasher);

@@ -18,7 +18,6 @@ struct Link {
     down_until: Time,
 }
 
-/// The network.
 #[derive(Debug, Default)]
 pub(crate) struct Network {
     /// Number of partitions that block messages from the first to the second node.

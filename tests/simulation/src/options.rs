@@ -261,7 +261,7 @@ impl Options {
         }
     }
 
-    /// The options of a cluster with these latencies and the default configuration of the programs, without faults and clients.
+    /// The options of a cluster with these latencies and the default configuration of the binaries, without faults and clients.
     pub fn far_apart(seed: u64, nodes: NodeNumber, distances: Distances) -> Self {
         Self {
             nodes,

@@ -14,7 +14,6 @@ use crate::disk::QueuedDisk;
 use crate::happening::Entry;
 use crate::machine::Machine;
 
-/// A pod.
 #[derive(Debug)]
 pub(crate) struct Pod {
     pub(crate) clock: Clock,
@@ -52,7 +51,6 @@ pub(crate) struct Pod {
     pub(crate) is_given_up: bool,
 }
 
-/// The process of a node.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
     pub(crate) node: Node,

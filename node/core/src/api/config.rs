@@ -31,7 +31,7 @@ pub struct NodeConfig {
     pub heartbeat_interval: Duration,
     /// As leader, the node answers reads by its lease.
     pub lease_reads: bool,
-    /// The feature levels that the node supports. Programs use those of this version.
+    /// The feature levels that the node supports. Binaries use those of this version.
     pub supports: Supports,
     /// Limits on the data that the node keeps in memory and sends.
     pub bounds: Bounds,
@@ -60,7 +60,7 @@ impl Default for SnapshotPolicy {
 }
 
 /// Limits on the data that a node keeps in memory and sends. Entries count with their [`raftlog_raft::entry::Entry::weight`].
-/// Programs use the default; lower limits make tests reach them sooner.
+/// Binaries use the default; lower limits make tests reach them sooner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     /// Settled entries that stay in memory. Older entries are read back from disk.

@@ -39,7 +39,7 @@ pub struct InstallSnapshot {
 /// The parts of a transfer.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum SnapshotPart {
-    /// Begins or resumes a transfer. The response names the offset at which data start.
+    /// Begins or resumes a transfer. The response gives the offset at which data start.
     Offer(Manifest),
     /// A chunk of the data.
     Data {

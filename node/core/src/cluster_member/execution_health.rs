@@ -25,7 +25,7 @@ pub(super) struct ExecutionHealth {
     fails_since: Option<Time>,
     /// The last executed operation while others wait, and since when.
     standstill: Option<(OperationIndex, Time)>,
-    /// If only the leader's replicator executes: the execution mark at which this replicator failed as it last executed for all. Beside a
+    /// If only the leader's replicator executes: the execution mark at which this replicator failed as it last executed for all. Next to a
     /// follower it executes nothing that could show whether it works again. So it counts as failing until any leader's replicator gets
     /// further. Otherwise leadership would go round in circles when all replicators fail at the same operation.
     failed_at: Option<OperationIndex>,

@@ -1,4 +1,4 @@
-//! Translates the core's answers to requests into the node's outputs, which name the leader with its address.
+//! Translates the core's answers to requests into the node's outputs, which report the leader with its address.
 
 use raftlog_raft::effect::{self, RequestId};
 use raftlog_raft::ids::MemberId;

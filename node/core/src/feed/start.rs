@@ -41,7 +41,7 @@ impl Feed {
         };
         if !self.is_own_cluster(&position, view) {
             let why = format!(
-                "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right directory or an empty directory",
+                "the replicator's data belongs to cluster {}, this node to cluster {}; give it the right folder or an empty folder",
                 position.cluster_id.map_or_else(String::new, |id| id.to_string()),
                 self.cluster
             );
@@ -56,7 +56,7 @@ impl Feed {
                 self.close(why, steps);
             }
             Err(Obstacle::NoSnapshot) => {
-                let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are corrupt, or of \
+                let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are damaged, or of \
                            another member's log; replace this member with 'raftctl member replace'";
                 self.close(why.to_owned(), steps);
             }
@@ -99,7 +99,7 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
     let Position { last, commit, .. } = *position;
     if position.needs_state {
         return match view.snapshot {
-            // A new member beside an old replicator: the leader will send it a snapshot first.
+            // A new member next to an old replicator: the leader will send it a snapshot first.
             None if commit.index > view.held() => Ok(StartAction::WaitUntil(commit.index)),
             // The same, but the member has a snapshot that ends before the replicator's log begins: the leader has to send a newer
             // snapshot.
@@ -182,6 +182,6 @@ fn difference(place: OperationPosition, view: View<'_>, read_back: &ReadBack) ->
     format!(
         "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \
          running hash there is {running_hash:016x}, this node's {own:016x}; 'raftctl verify' names the first operation \
-         that differs; empty its data directory so that it receives the operations again"
+         that differs; empty its data folder so that it receives the operations again"
     )
 }

@@ -2,7 +2,7 @@
 //! member, the node joins it. If all peers answer and none belongs to a cluster, the node with the lowest number forms a cluster.
 //!
 //! The first start deliberately needs all initial peers: a node that has lost its disk is a new member, and must not help to form a second
-//! cluster beside its old cluster.
+//! cluster next to its old cluster.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -168,7 +168,7 @@ impl Formation {
             }
         }
         if self.was_removed {
-            return "belongs to no cluster: it was removed from its cluster (the directory removed-... beside its data holds the old \
+            return "belongs to no cluster: it was removed from its cluster (the directory removed-... next to its data holds the old \
                 data), so it does not form a new cluster with its peers; it waits to be added as a new member"
                 .to_owned();
         }

@@ -1,4 +1,4 @@
-//! Directories and clusters of another version. The later version supports [`FeatureLevel::REHEARSED`], which no program does.
+//! Directories and clusters of another version. The later version supports [`FeatureLevel::REHEARSED`], which no binary does.
 
 use std::time::Duration;
 

@@ -27,7 +27,7 @@ pub(super) struct TestReplicator {
     /// Executes nothing.
     pub(super) is_stuck: bool,
     pub(super) state_bytes: usize,
-    /// Does not respond to orders for a snapshot.
+    /// Does not respond to requests for a snapshot.
     pub(super) ignores_orders: bool,
     /// The ID of the pending order.
     pub(super) order: Option<u64>,
@@ -235,7 +235,6 @@ impl Pod {
         Ok(pod)
     }
 
-    /// Restarts the node.
     pub(super) fn restart(self) -> Result<Self, OpenError> {
         Self::start(self.config, self.node.disk, self.replicator)
     }

@@ -56,7 +56,7 @@ fn snapshots_are_taken_and_the_log_is_compacted_to_the_older_snapshot() {
     }
 }
 
-/// A pod with a state of 24 MiB, whose replicator has an order and leaves the response to the test.
+/// A pod with a state of 24 MiB, whose replicator has a request and leaves the response to the test.
 fn pod_with_order() -> (Pod, u64) {
     let mut pod = Pod::new(10, 24 << 20);
     pod.replicator.ignores_orders = true;
@@ -298,7 +298,7 @@ fn invalid_snapshot_of_the_replicator_closes_the_stream_and_is_not_stored() {
             "{name}"
         );
         assert_eq!(pod.status().snapshot_failure.is_some(), closes, "{name}");
-        // The node orders another snapshot from the next stream.
+        // The node requests another snapshot from the next stream.
         pod.replicator.ignores_orders = false;
         pod.connect();
         pod.node.run(Duration::from_secs(20));

@@ -64,7 +64,7 @@ fn transfer_survives_message_faults_and_restarts_of_the_receiver() {
     }
 }
 
-/// The restart finds the leader's snapshot beside an older snapshot of the learner and a log that ends before
+/// The restart finds the leader's snapshot next to an older snapshot of the learner and a log that ends before
 /// it.
 #[test]
 fn saved_snapshot_counts_after_a_restart_before_it_was_installed() {

@@ -97,7 +97,7 @@ pub enum TransferRefusal {
 /// theirs.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Effect {
-    /// Write and sync to disk; then report the ticket to [`crate::Raft::persisted`].
+    /// Write to disk and fsync; then report the ticket to [`crate::Raft::persisted`].
     Persist(Persist),
     /// Send a message; it may get lost.
     Send(Message),

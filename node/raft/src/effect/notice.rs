@@ -1,4 +1,4 @@
-//! Notices: events for the program's log.
+//! Notices: events for the log of the process.
 
 use std::fmt;
 use std::time::Duration;
@@ -25,7 +25,7 @@ impl fmt::Display for ElectedBy {
     }
 }
 
-/// An event for the program's log. [`fmt::Display`] formats its line.
+/// An event for the log of the process. [`fmt::Display`] formats its line.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Notice {
     /// This member became leader.

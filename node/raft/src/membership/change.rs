@@ -160,7 +160,7 @@ fn set_voter(members: &mut [Member], id: MemberId, voter: bool) -> Result<(), St
     }
 }
 
-/// Rejects invalid member lists. A node that lost its disk is a new learner with the same node number, beside its old
+/// Rejects invalid member lists. A node that lost its disk is a new learner with the same node number, next to its old
 /// voter.
 fn check(members: &[Member]) -> Result<(), String> {
     if !members.iter().any(|member| member.voter) {

@@ -9,7 +9,6 @@ use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict, LogPo
 use crate::planted::Bug;
 use raftlog_time::Time;
 
-/// State of a follower.
 #[derive(Debug)]
 pub(super) struct FollowerState {
     /// The log is known to equal the leader's up to here.

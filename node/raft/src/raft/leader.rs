@@ -15,7 +15,6 @@ use crate::message::Full;
 use crate::planted::Bug;
 use raftlog_time::Time;
 
-/// State of a leader.
 #[derive(Debug)]
 pub(super) struct LeaderState {
     pub(super) elected_by: ElectedBy,
@@ -79,7 +78,6 @@ impl LeaderState {
         now.0.max(self.round + 1)
     }
 
-    /// Records a sent round.
     pub(super) fn sent_round(&mut self, round: u64, now: Time) {
         self.round = round;
         self.rounds_ahead = self.rounds_ahead.max(round.saturating_sub(now.0));

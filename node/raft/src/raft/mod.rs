@@ -551,7 +551,6 @@ impl Raft {
             now + self.vote_timeout() + Duration::from_micros(self.random.random_range(0..=spread));
     }
 
-    /// Logs a notice.
     fn notice(&mut self, notice: Notice) {
         self.effects.push(Effect::Notice(notice));
     }

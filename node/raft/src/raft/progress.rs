@@ -244,7 +244,7 @@ impl Progress {
         (self.pipelining || due && !self.has_probed) && !self.reading && !self.needs_snapshot()
     }
 
-    /// Decides whether new entries wait. While faster members commit them, this follower needs a single message and sync for all of
+    /// Decides whether new entries wait. While faster members commit them, this follower needs a single message and fsync for all of
     /// them. It joins the quorum again once it acknowledges an entry before its commit.
     pub(super) fn delay_entries(&mut self, log: &Log, now: Time) -> bool {
         let has_message = self.pending_send != PendingSend::Nothing || !self.read_answers.is_empty();

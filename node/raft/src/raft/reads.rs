@@ -34,7 +34,6 @@ pub struct ReadCounts {
     pub by_round: u64,
 }
 
-/// A leader's pending reads.
 #[derive(Debug, Default)]
 pub(super) struct LeaderReads {
     /// Reads that wait for the term's first commit; before it, the leader's commit index may be too low.

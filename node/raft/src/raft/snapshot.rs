@@ -1,5 +1,5 @@
 //! Installation of a leader's snapshot (Raft 7; thesis 5). A follower that lacks entries which the leader has compacted
-//! continues from a snapshot. The runtime transfers the data, beside the heartbeats; this module decides which follower
+//! continues from a snapshot. The runtime transfers the data, apart from the heartbeats; this module decides which follower
 //! needs a snapshot and how that changes its log.
 
 use super::{Raft, Role, TERM_MAX};

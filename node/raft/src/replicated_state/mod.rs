@@ -66,7 +66,7 @@ pub struct ReplicatedState {
     pub parent: Option<Parent>,
     /// The feature level for the entries after the prefix. Every rule that is newer than the first level checks it.
     pub feature_level: FeatureLevel,
-    /// The only rule of [`FeatureLevel::REHEARSED`], which no program supports: it counts the entries at that level.
+    /// The only rule of [`FeatureLevel::REHEARSED`], which no binary supports: it counts the entries at that level.
     /// The count differs if a member changes its rules at a different entry than others.
     pub rehearsed: u64,
 }

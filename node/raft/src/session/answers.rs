@@ -10,7 +10,7 @@ use crate::ids::OperationIndex;
 
 /// Limit on the runs of a block. A change decodes and encodes one block.
 const RUNS_MAX: usize = 64;
-/// Approximate memory of a block beside its encoded runs: its place in the list, and the allocator's overhead.
+/// Approximate memory of a block apart from its encoded runs: its place in the list, and the allocator's overhead.
 const BLOCK_BYTES: usize = size_of::<Block>() + 16;
 
 /// Sequences in ascending order, with the operation index of each.

@@ -2,7 +2,7 @@
 //!
 //! Every member keeps the same sessions, because that follows from the log. They need not remember the same answers:
 //! a member that has forgotten an answer refuses the repeated operation, so it can never be appended twice. So each
-//! member applies this limit for itself, and may run beside a version without it.
+//! member applies this limit for itself, and may run next to a version without it.
 //!
 //! In detail, let a member have forgotten more than the log demands. It then knows exactly the answers from its
 //! `remembers_from` on, and this holds after every further entry. So a sequence that is new to it was never appended.

@@ -4,7 +4,7 @@
 //! change can be undone, for truncated entries. Only the answers of idle sessions may differ: a member forgets them when
 //! the sessions take too much memory, see `session/memory.rs`.
 //!
-//! A session remembers few sequences. Beside the replicated state, each member records the outcome of the sequences
+//! A session remembers few sequences. In addition to the replicated state, each member records the outcome of the sequences
 //! below them, as far as its log reaches: see [`Log::verdict`](crate::log::Log::verdict).
 
 mod answers;
@@ -26,7 +26,7 @@ pub const ANSWERS_PER_SESSION_MAX: usize = 1_024;
 /// Limit on sessions; the least recently used session is evicted first, in log order.
 pub const SESSIONS_MAX: usize = 100_000;
 
-/// Approximate memory of a session beside its answers and the characters of its ID: its place in both maps, and the
+/// Approximate memory of a session apart from its answers and the characters of its ID: its place in both maps, and the
 /// allocator's overhead.
 const SESSION_BYTES: usize = 256;
 

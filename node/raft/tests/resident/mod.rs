@@ -1,6 +1,5 @@
 //! The memory of this process.
 
-/// Resident memory, in bytes.
 pub(crate) fn resident_bytes() -> usize {
     let status = std::fs::read_to_string("/proc/self/status").expect("procfs is mounted");
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));

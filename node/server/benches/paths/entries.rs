@@ -33,7 +33,7 @@ pub(super) fn configuration() -> Configuration {
     Configuration::new(LogIndex(0), (1..=5).map(member).collect())
 }
 
-/// An empty log with the bounds of the programs.
+/// An empty log with the bounds of the binaries.
 pub(super) fn empty_log() -> Log {
     Log::new(ReplicatedState::new(configuration()), 8 << 20)
 }

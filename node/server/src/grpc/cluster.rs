@@ -30,7 +30,6 @@ use raftlog_core::{Leader, MembershipRefusal, Role, TakenSnapshot};
 /// Maximum time for a snapshot, and the default if the caller sets no deadline.
 const SNAPSHOT_WITHIN_MAX: Duration = Duration::from_hours(1);
 
-/// The implementation of the service Cluster.
 #[derive(Clone)]
 pub(crate) struct ClusterService {
     pub(crate) config: Arc<Config>,

@@ -24,7 +24,7 @@ use raftlog_core::Leader;
 
 /// Marks a forwarded request: its value is the node that forwarded it.
 const FORWARDED_BY: &str = "raftlog-forwarded-by";
-/// Names the member that a forwarded request is for.
+/// Identifies the member that a forwarded request is for.
 const FORWARDED_TO: &str = "raftlog-forwarded-to";
 /// How long a forwarded request still waits for its answer once another leader is known.
 const GRACE: Duration = Duration::from_secs(1);
@@ -91,7 +91,6 @@ impl Needed {
     }
 }
 
-/// A connection to the leader.
 #[derive(Clone)]
 pub(crate) struct ToLeader {
     address: String,
@@ -112,7 +111,7 @@ impl Forwarder {
         }
     }
 
-    /// A request for the leader, for a connection with or without TLS. It names the client if the leader trusts this node with that.
+    /// A request for the leader, for a connection with or without TLS. It identifies the client if the leader trusts this node with that.
     /// Otherwise a client that needs its identity has to ask the leader itself.
     pub(crate) fn request<T>(
         &self,
@@ -286,7 +285,7 @@ mod tests {
         assert!(is_forwarded(request.metadata(), own).unwrap());
         let refused = is_forwarded(request.metadata(), other).unwrap_err();
         assert_eq!(error::reason_of(&refused).as_deref(), Some(reason::NO_LEADER));
-        // A node of an earlier version names no receiver.
+        // A node of an earlier version gives no receiver.
         let mut from_earlier_version = MetadataMap::new();
         from_earlier_version.insert(FORWARDED_BY, AsciiMetadataValue::from(3));
         assert!(is_forwarded(&from_earlier_version, own).unwrap());

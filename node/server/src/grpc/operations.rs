@@ -75,13 +75,11 @@ impl OperationsService {
         }
     }
 
-    /// The origin of a request.
     fn origin<T>(&self, request: &Request<T>) -> Result<Origin, Status> {
         let origin = Origin::of(request, self.core.published().member_id);
         origin.inspect_err(|status| self.metrics.refused(status))
     }
 
-    /// Logs a call.
     pub(crate) fn log(&self, method: &'static str) {
         self.stories.submit.say(Submit {
             node: self.config.node,

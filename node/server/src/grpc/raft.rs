@@ -32,7 +32,6 @@ const MIXED_SENDERS: &str = "all messages of a stream must come from the same me
 /// The error for a call that the core dropped for a later call.
 const LATER_REQUEST: &str = "a later request of the same member replaced this request";
 
-/// The implementation of the service Raft.
 #[derive(Clone)]
 pub(crate) struct RaftService {
     pub(crate) core: Handle,

@@ -1,4 +1,4 @@
-//! Translates refusals of the core into gRPC errors: a code, a reason for programs, and one line for people.
+//! Translates refusals of the core into gRPC errors: a code, a reason for applications, and one line for people.
 
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::OperationIndex;
@@ -18,7 +18,7 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
         Refusal::DiskFull => error::status(
             Code::ResourceExhausted,
             reason::DISK_FULL,
-            "the disk of the leader is full, or those of too many other members: free space (raftctl health names them) and try again",
+            "the disk of the leader is full, or those of too many other members: free space (raftctl health lists them) and try again",
         ),
         Refusal::LogFull => error::status(
             Code::ResourceExhausted,

@@ -32,10 +32,8 @@ const STREAMS_PER_CONNECTION_MAX: u32 = 4_096;
 const CANCELLED_CALLS_MAX: usize = 4_096;
 /// A connection is closed if a ping is not answered within this time.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Interval between pings.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 
-/// The services of a node.
 pub(crate) struct Services {
     pub(crate) operations: OperationsService,
     pub(crate) cluster: ClusterService,

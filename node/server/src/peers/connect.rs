@@ -63,7 +63,7 @@ impl Dialer {
     }
 
     /// The address of the replicator at `url` if the connection uses TLS: the URL begins with `https://`, or the replicator `requires` it.
-    /// Operations leave this machine without TLS only if they also do between members.
+    /// Operations leave this host without TLS only if they also do between members.
     pub(crate) fn secured<'a>(&self, url: &'a str, requires: bool) -> Option<&'a str> {
         url.strip_prefix("https://").or_else(|| {
             let address = url.strip_prefix("http://")?;

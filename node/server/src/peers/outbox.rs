@@ -38,7 +38,6 @@ pub(crate) enum Sent {
     DroppedAgain,
 }
 
-/// The queue to the link of a peer.
 struct PeerQueue {
     /// The peer as the configuration lists it, for the link.
     peer: watch::Sender<Member>,
@@ -118,7 +117,6 @@ impl Outbox {
         }
     }
 
-    /// Starts the link to a peer; returns its queue.
     fn start_link(&self, peer: &Member) -> PeerQueue {
         let (messages, queued) = mpsc::channel(QUEUED_MESSAGES_MAX);
         let (listed, listed_watch) = watch::channel(peer.clone());

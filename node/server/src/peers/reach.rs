@@ -1,5 +1,5 @@
 //! Finds another member at one of its addresses. If there are several, the process there has to be the member: an old address may belong
-//! to another machine by now, and a process with an old copy of the member's data may still run.
+//! to another host by now, and a process with an old copy of the member's data may still run.
 
 use std::time::Duration;
 

@@ -72,7 +72,7 @@ impl ReplicatorLink {
                 .is_some();
             let end = tokio::select! {
                 end = self.stream(cluster, requires_tls, &mut backoff) => end,
-                () = self.dialer.distrusts(settings), if uses_tls => End::Broken("its CA may not be trusted any more".to_owned()),
+                () = self.dialer.distrusts(settings), if uses_tls => End::Broken("its authority may not be trusted any more".to_owned()),
             };
             self.core.input(Input::Replicator(ReplicatorEvent::Closed)).await;
             let was_connected = backoff.failures() == 0;

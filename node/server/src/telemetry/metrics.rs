@@ -280,7 +280,6 @@ impl Metrics {
             .inc_by(now.checked_sub(before).unwrap_or(now));
     }
 
-    /// Records a snapshot and its duration.
     pub(crate) fn observe_snapshot(&self, took: Duration) {
         self.snapshots_taken.inc();
         self.snapshot_seconds.observe(took.as_secs_f64());
@@ -299,7 +298,6 @@ impl Metrics {
         self.refusals.get_or_create(&Reason { reason }).inc();
     }
 
-    /// Records a query and its duration.
     pub(crate) fn observe_query<T>(&self, result: &Result<T, tonic::Status>, time: Duration) {
         let outcome = result.as_ref().map_or_else(reason_of, |_| "answered".to_owned());
         self.queries.get_or_create(&QueryOutcome { outcome }).inc();

@@ -51,7 +51,7 @@ fn line(config: &Config, reason: &str) -> String {
     let hint = if config.peers.is_empty() {
         format!(
             ". Add it with `raftctl member add {client_address}`, or give --peer to form a cluster; `raftctl demo` starts a cluster on \
-             this machine"
+             this host"
         )
     } else {
         String::new()

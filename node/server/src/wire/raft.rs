@@ -14,7 +14,7 @@ use super::Malformed;
 use super::entry::{entry_from_wire, entry_to_wire};
 use super::packed::{self, Packer};
 
-/// The fields that all messages have beside their bodies.
+/// The fields that all messages have in addition to their bodies.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Envelope {
     pub(crate) cluster: ClusterId,
@@ -76,7 +76,6 @@ pub(crate) fn request_vote_to_wire(envelope: Envelope, vote: RequestVote) -> v1:
     }
 }
 
-/// The message in a request.
 pub(crate) fn request_vote_from_wire(
     from: MemberId,
     to: MemberId,
@@ -328,7 +327,6 @@ pub(crate) fn append_response_to_wire(
     }
 }
 
-/// The message in a response.
 pub(crate) fn append_response_from_wire(
     from: MemberId,
     to: MemberId,

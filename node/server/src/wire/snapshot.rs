@@ -59,7 +59,6 @@ pub(crate) fn install_snapshot_from_wire(
     Ok(InstallSnapshot { from, to, term, part })
 }
 
-/// The manifest of a snapshot.
 pub(crate) fn manifest_to_wire(manifest: Manifest) -> v1::SnapshotManifest {
     v1::SnapshotManifest {
         last_log_index: manifest.index.0,
@@ -94,7 +93,6 @@ fn manifest_from_wire(offer: v1::SnapshotManifest, term: Term) -> Result<Manifes
     })
 }
 
-/// The response for an [`InstallSnapshotResponse`].
 pub(crate) fn snapshot_response_to_wire(
     cluster: ClusterId,
     response: InstallSnapshotResponse,
@@ -114,7 +112,6 @@ pub(crate) fn snapshot_response_to_wire(
     }
 }
 
-/// The message in a response.
 pub(crate) fn snapshot_response_from_wire(
     from: MemberId,
     to: MemberId,

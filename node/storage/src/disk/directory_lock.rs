@@ -11,7 +11,7 @@ use crate::error::OpenError;
 
 /// The name of the file that a process locks while it uses the directory.
 pub const LOCK_FILE: &str = "LOCK";
-/// How long a starting program should wait for the lock: another process may be stopping, and may need this long.
+/// How long a starting process should wait for the lock: another process may be stopping, and may need this long.
 pub const IN_USE_MAX: Duration = Duration::from_secs(20);
 /// Interval between attempts to take the lock.
 const LOCK_POLL: Duration = Duration::from_millis(50);
@@ -87,7 +87,7 @@ fn take_lock(directory: &Path) -> Result<File, OpenError> {
 
 fn name_of_holder(lock: &mut File) -> String {
     let mut text = String::new();
-    // A file that is unreadable or contains no process ID names no process.
+    // A file that is unreadable or contains no process ID identifies no process.
     let read = lock.take(32).read_to_string(&mut text);
     match (read, text.trim().parse::<u32>()) {
         (Ok(_), Ok(pid)) => format!("process {pid}"),

@@ -40,7 +40,7 @@ pub struct FileDisk {
 }
 
 impl FileDisk {
-    /// Opens and locks the directory, and creates it if necessary. Ignores files of other programs, such as `lost+found`.
+    /// Opens and locks the directory, and creates it if necessary. Ignores files of other applications, such as `lost+found`.
     pub fn open(directory: &Path) -> Result<Self, OpenError> {
         Self::open_within(directory, Duration::ZERO, |_| {})
     }
@@ -76,7 +76,7 @@ impl FileDisk {
     }
 
     /// Lets the file system allocate new space where it can, instead of writing zeros to it. That halves the bytes that a growing log
-    /// writes, but each sync then writes metadata as well: it suits few large writes.
+    /// writes, but each fsync then writes metadata as well: it suits few large writes.
     #[must_use]
     pub fn allocating(mut self) -> Self {
         // With copy-on-write, only space that was written is sure to be overwritten in place.
@@ -142,7 +142,7 @@ impl FileDisk {
             .and_then(|cache| cache.written(offset, bytes));
         let file = self.file(name).map_err(Failure::before)?;
         write_all(file, offset, data).map_err(Failure::before)?;
-        // After a failed sync, the system may have discarded the data, regardless of the error.
+        // After a failed fsync, the system may have discarded the data, regardless of the error.
         file.sync_data().map_err(Failure::sync)?;
         if let Some(range) = unread {
             page_cache::release(file, range);
@@ -293,7 +293,7 @@ impl FileDisk {
         let what = match op {
             Op::Write { file, offset, data } => {
                 let bytes: usize = data.iter().map(Bytes::len).sum();
-                let verb = if failure.in_sync { "sync" } else { "write" };
+                let verb = if failure.in_sync { "fsync" } else { "write" };
                 format!("cannot {verb} {bytes} bytes at offset {offset} of {directory}/{file}")
             }
             Op::Create { file, length, .. } => {
@@ -356,7 +356,7 @@ impl Disk for FileDisk {
     }
 }
 
-/// An error, and whether a sync failed, which is final.
+/// An error, and whether an fsync failed, which is final.
 struct Failure {
     error: io::Error,
     in_sync: bool,
@@ -384,7 +384,7 @@ impl Failure {
     }
 }
 
-/// Creates the directory and its parents, and syncs the parent so that the directory survives a crash.
+/// Creates the directory and its parents, and fsyncs the parent so that the directory survives a crash.
 fn create_directory(directory: &Path) -> io::Result<()> {
     if directory.is_dir() {
         return Ok(());

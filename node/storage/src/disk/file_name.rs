@@ -3,7 +3,7 @@
 use raftlog_raft::ids::LogIndex;
 use std::fmt;
 
-/// The name of a file in the data directory. It is made only from numbers and constants of the program, never from input.
+/// The name of a file in the data directory. It is made only from numbers and constants in the code, never from input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct FileName(Name);
 
@@ -15,9 +15,9 @@ enum Name {
 }
 
 impl FileName {
-    /// The name of a file beside the log, such as `executed`: only lower-case letters and `-`.
+    /// The name of a file next to the log, such as `executed`: only lower-case letters and `-`.
     ///
-    /// Panics if the name is invalid, which is a bug in the program.
+    /// Panics if the name is invalid, which is a bug in the caller.
     pub const fn named(name: &'static str) -> Self {
         let bytes = name.as_bytes();
         assert!(

@@ -34,7 +34,7 @@ pub enum Op {
         /// The pieces to write, one after the other.
         data: Vec<Bytes>,
     },
-    /// Creates a file, or truncates an existing file. Writes `head`, then zeros up to `length`, and syncs the file
+    /// Creates a file, or truncates an existing file. Writes `head`, then zeros up to `length`, and fsyncs the file
     /// and the directory.
     Create {
         /// The file.
@@ -44,7 +44,7 @@ pub enum Op {
         /// Its length, including `head`.
         length: u64,
     },
-    /// Writes zeros from `from` to `to` of an existing file, and syncs it with its length.
+    /// Writes zeros from `from` to `to` of an existing file, and fsyncs it with its length.
     Fill {
         /// The file.
         file: FileName,
@@ -62,7 +62,7 @@ pub enum Op {
         /// The number of bytes.
         length: usize,
     },
-    /// Creates a small file or replaces it as a whole: writes and syncs a temporary file, renames it, and syncs the
+    /// Creates a small file or replaces it as a whole: writes and fsyncs a temporary file, renames it, and fsyncs the
     /// directory.
     Replace {
         /// The file.
@@ -70,8 +70,8 @@ pub enum Op {
         /// Its complete new content.
         data: Bytes,
     },
-    /// Overwrites the first bytes of an existing file with `head` and syncs it with its length. Then renames it to
-    /// `to`, which replaces an existing file of that name, and syncs the directory.
+    /// Overwrites the first bytes of an existing file with `head` and fsyncs it with its length. Then renames it to
+    /// `to`, which replaces an existing file of that name, and fsyncs the directory.
     Rename {
         /// The file.
         file: FileName,
@@ -80,7 +80,7 @@ pub enum Op {
         /// Its new name.
         to: FileName,
     },
-    /// Removes a file if it exists, and syncs the directory.
+    /// Removes a file if it exists, and fsyncs the directory.
     Remove {
         /// The file.
         file: FileName,
@@ -94,11 +94,11 @@ pub enum Op {
 /// The result of an [`Op`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The changes are made and synced.
+    /// The changes are made and fsynced.
     Done,
     /// The result of [`Op::Read`].
     Data(Bytes),
-    /// The result of [`Op::List`], in any order. It may include files of other programs.
+    /// The result of [`Op::List`], in any order. It may include files of other applications.
     Files(Vec<FileInfo>),
     /// The result of [`Op::Volume`]: the size in bytes.
     Volume(u64),
@@ -120,7 +120,7 @@ pub enum DiskErrorKind {
     Full,
     /// The file does not exist.
     Missing,
-    /// Any other failure. After a failed sync the content of the disk is unknown, so the operation must not be retried.
+    /// Any other failure. After a failed fsync the content of the disk is unknown, so the operation must not be retried.
     Failed,
 }
 

@@ -24,7 +24,7 @@ impl PageCache {
         self.unread_bytes = 0;
     }
 
-    /// Takes a write, and returns offset and length of the range to release after its sync.
+    /// Takes a write, and returns offset and length of the range to release after its fsync.
     pub(super) fn written(&mut self, offset: u64, bytes: u64) -> Option<(u64, NonZeroU64)> {
         self.unread_bytes = self.unread_bytes.saturating_add(bytes);
         let end = (offset + bytes) / STEP_BYTES * STEP_BYTES;

@@ -1,4 +1,4 @@
-//! The identity of a data directory: a short text in the file `identity`, which is replaced as a whole and synced at every
+//! The identity of a data directory: a short text in the file `identity`, which is replaced as a whole and fsynced at every
 //! change.
 
 mod text;
@@ -20,7 +20,7 @@ const FILE: FileName = FileName::named("identity");
 /// Longer than any valid identity.
 const FILE_BYTES_MAX: usize = 64 << 10;
 
-/// The program that created a directory.
+/// The binary that created a directory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Program {
     /// `raft-node`.
@@ -48,7 +48,7 @@ impl fmt::Display for Program {
 /// from the node, and the log also contains whether the replicator was paired.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
-    /// The program that created the directory.
+    /// The binary that created the directory.
     pub program: Program,
     /// The node number from `--id`.
     pub node: NodeNumber,
@@ -139,11 +139,11 @@ impl Identity {
         }
     }
 
-    /// Returns an error if the directory belongs to another program or node.
+    /// Returns an error if the directory belongs to another binary or node.
     pub fn check(&self, program: Program, node: NodeNumber, directory: &str) -> Result<(), OpenError> {
         if self.program != program {
             return Err(OpenError::Identity(format!(
-                "data directory {directory} belongs to {}, not to {program}: give each program its own --data-dir",
+                "data directory {directory} belongs to {}, not to {program}: give each process its own --data-dir",
                 self.program
             )));
         }

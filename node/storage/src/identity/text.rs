@@ -100,7 +100,7 @@ pub(super) fn parse(data: &[u8]) -> Result<Identity, Problem> {
             other => {
                 return Err(bad(
                     lines.offset,
-                    &format!("'{other}' is not a program of this system"),
+                    &format!("'{other}' is not a binary of this system"),
                 ));
             }
         },

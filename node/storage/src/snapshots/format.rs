@@ -24,7 +24,7 @@ const COVERED: usize = 49;
 pub(super) enum DecodedStart {
     /// A snapshot, with its length and CRC if they are known.
     Good(Manifest, Option<Whole>),
-    /// A file of this program in another version of the format.
+    /// A snapshot file in another version of the format.
     Version(u32),
     /// Corrupt at this offset.
     Bad(u64, &'static str),

@@ -19,7 +19,6 @@ pub(super) enum Step {
     Rename(Box<Manifest>),
 }
 
-/// The incoming snapshot.
 #[derive(Debug)]
 pub(super) struct Incoming {
     /// Its `whole` contains the announced length and CRC, or zeros.

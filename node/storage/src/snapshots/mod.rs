@@ -2,12 +2,12 @@
 //!
 //! One snapshot at a time can be written, whether it was taken here or is received from another member:
 //! [`Snapshots::begin`], then [`Snapshots::receive`] in order, then [`Snapshots::finish`]. Its chunks are written to a
-//! temporary file, and each is synced. When the snapshot is complete, its header is written and synced, the file is
-//! renamed, and the directory is synced. Only then is the snapshot valid ([`SnapshotEvent::Saved`]). At most
+//! temporary file, and each is fsynced. When the snapshot is complete, its header is written and fsynced, the file is
+//! renamed, and the directory is fsynced. Only then is the snapshot valid ([`SnapshotEvent::Saved`]). At most
 //! [`SNAPSHOTS_MAX`] snapshots are kept, so the oldest may be removed then.
 //!
 //! If the length and CRC of a snapshot are announced at its beginning, as for a received snapshot, an incomplete
-//! snapshot survives a restart. Only its last visible chunk is written again, because it may not have been synced.
+//! snapshot survives a restart. Only its last visible chunk is written again, because it may not have been fsynced.
 //! Other incomplete snapshots are removed by the next start.
 //!
 //! A copy outside of a data directory is a file of the same format: [`Saving`] writes such a copy, and [`SnapshotFile`]

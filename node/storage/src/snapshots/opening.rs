@@ -155,7 +155,7 @@ impl Files<'_> {
         Ok(format::decode_frame(chunk_id(manifest, number), length, &data).map(|(_, running)| running))
     }
 
-    /// Makes the name of the file durable: it may have been renamed without a sync of the directory. The content was synced
+    /// Makes the name of the file durable: it may have been renamed without an fsync of the directory. The content was fsynced
     /// before, and is not written again, because that may need space.
     fn make_durable(&mut self, manifest: &Manifest) -> Result<(), OpenError> {
         let file = FileName::snapshot(manifest.index);
@@ -173,7 +173,7 @@ impl Files<'_> {
             Ok(DecodedStart::Good(manifest, Some(whole))) if manifest.index > newest => {
                 self.resume_at(manifest, whole, bytes)?
             }
-            // A file of another version is useless to this program.
+            // A file of another version is useless to this binary.
             Ok(_) | Err(OpenError::Version { .. }) => None,
             Err(error) => return Err(error),
         };
@@ -184,8 +184,8 @@ impl Files<'_> {
     }
 
     /// `None` if no data are known to be on disk. The last complete chunk is written again, and a file with fewer than
-    /// two chunks is started again: if a write has failed before, the chunk is visible, but no later sync writes it. A
-    /// chunk is only written after the previous chunk was synced. Synced chunks are checked when they are read.
+    /// two chunks is started again: if a write has failed before, the chunk is visible, but no later fsync writes it. A
+    /// chunk is only written after the previous chunk was fsynced. Fsynced chunks are checked when they are read.
     fn resume_at(
         &mut self,
         manifest: Manifest,

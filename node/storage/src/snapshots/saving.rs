@@ -11,7 +11,7 @@ use crate::disk::{Disk as _, FileDisk, FileName, LOCK_FILE, Op, Outcome};
 use crate::error::OpenError;
 use raftlog_raft::ids::LogIndex;
 
-/// The suffix of the temporary directory beside the file.
+/// The suffix of the temporary directory next to the file.
 const TEMPORARY_SUFFIX: &str = "part";
 
 /// A snapshot cannot be saved.
@@ -28,7 +28,7 @@ pub struct SaveError {
 #[derive(Debug, thiserror::Error)]
 pub enum SaveFailure {
     /// The path has no file name.
-    #[error("it is a directory: name a file in it")]
+    #[error("it is a directory: give a file in it")]
     IsDirectory,
     /// The directory of the file is missing.
     #[error("there is no directory {}; make it first", .0.display())]
@@ -142,7 +142,6 @@ fn cannot_save(path: &Path, failure: impl Into<SaveFailure>) -> SaveError {
     }
 }
 
-/// The temporary directory for a file.
 fn temporary_directory(path: &Path) -> Result<PathBuf, SaveFailure> {
     let name = path.file_name().filter(|_| !path.is_dir());
     let name = name.ok_or(SaveFailure::IsDirectory)?;

@@ -62,7 +62,7 @@ pub struct Recovery {
     pub segments: usize,
     /// The total size of batches and headers.
     pub bytes: u64,
-    /// The final batch was not written completely, and so was never synced. It was dropped, and nothing was lost.
+    /// The final batch was not written completely, and so was never fsynced. It was dropped, and nothing was lost.
     pub dropped_tail: bool,
     /// At this or an earlier start, a corrupt final batch was dropped that may have been written completely, and so may
     /// have been acknowledged. A file in the directory remembers this until [`Wal::repaired`](super::Wal::repaired).

@@ -148,7 +148,6 @@ impl Compaction {
         Some(segment)
     }
 
-    /// The segment is removed.
     pub(crate) fn removed(&mut self) {
         self.removing = false;
     }

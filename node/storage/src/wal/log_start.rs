@@ -8,7 +8,6 @@ use super::options::STATE_BYTES_MAX;
 use crate::disk::{Disk, DiskErrorKind, FileName, Op, Outcome};
 use crate::error::OpenError;
 
-/// The name of the file.
 pub(crate) const FILE: FileName = FileName::named("log-start");
 /// Its first bytes.
 const MAGIC: [u8; 8] = *b"raftlogs";

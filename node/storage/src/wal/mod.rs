@@ -387,7 +387,7 @@ impl<R: Record> Wal<R> {
                 Ok(vec![WalEvent::Repaired])
             }
             (Purpose::Write, Err(error)) if error.kind == DiskErrorKind::Full => {
-                // Nothing was synced and nothing follows this batch, so the same bytes are written to the same place
+                // Nothing was fsynced and nothing follows this batch, so the same bytes are written to the same place
                 // later.
                 let write = self.writing.as_mut().expect("a batch was in flight");
                 write.progress = WriteState::Held;

@@ -26,7 +26,7 @@ fn error_names_the_process_that_uses_the_directory() {
     FileDisk::open(directory.path()).unwrap();
 }
 
-/// Regression: a pod that was deleted by force runs beside its successor for a while, and the successor failed again
+/// Regression: a pod that was deleted by force runs next to its successor for a while, and the successor failed again
 /// and again.
 #[test_support::test]
 fn open_waits_for_a_directory_in_use() {

@@ -239,7 +239,7 @@ fn other_versions_and_owners_are_refused() {
     overwrite(&segment(directory.path(), 1), 8, &other.to_le_bytes());
     let line = refusal(directory.path());
     assert!(
-        line.contains(&format!("has format version {other}, this program reads version")),
+        line.contains(&format!("has format version {other}, this binary reads version")),
         "{line}"
     );
     assert!(

@@ -98,7 +98,7 @@ impl StateMachine for Store {
         self.database = Some(database);
         // After a failed fsync it is unknown which file a crash would leave, so the process has to restart.
         let synced = File::open(&self.directory).and_then(|directory| directory.sync_all());
-        synced.unwrap_or_else(|error| panic!("cannot sync {}: {error}", self.directory.display()));
+        synced.unwrap_or_else(|error| panic!("cannot fsync {}: {error}", self.directory.display()));
         Ok(())
     }
 }

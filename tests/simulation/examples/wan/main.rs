@@ -1,6 +1,6 @@
 //! Measures the commit latency of clusters whose members are in different regions of the world. They run under virtual time, with
 //! measured round-trip times between the regions, and each region leads in turn. The report compares the latency with the lowest
-//! possible latency. The same seed gives the same numbers on any machine. Exit codes: 0 success, 1 failed, 2 invalid usage.
+//! possible latency. The same seed gives the same numbers on any host. Exit codes: 0 success, 1 failed, 2 invalid usage.
 //!
 //! `cargo run --release -p simulation --example wan`
 
@@ -29,7 +29,7 @@ struct Flags {
     /// Seed for all random choices, such as the first leader and the times of operations
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Latency of a write with sync
+    /// Latency of a write with fsync
     #[arg(long, value_name = "DURATION", default_value = "1ms", value_parser = humantime::parse_duration)]
     sync: Duration,
     /// Number of operations per measurement

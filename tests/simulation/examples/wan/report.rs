@@ -23,7 +23,7 @@ pub(crate) struct Row {
     pub(crate) leader: &'static str,
     /// To the nearest majority.
     pub(crate) majority_round_trip: Duration,
-    /// The lowest possible latency: the round trip and a sync.
+    /// The lowest possible latency: the round trip and an fsync.
     pub(crate) best: Duration,
     /// With one operation at a time.
     pub(crate) alone: Latency,
@@ -69,7 +69,6 @@ impl Latency {
     }
 }
 
-/// Converts a duration to milliseconds.
 pub(crate) fn milliseconds(span: Duration) -> f64 {
     span.as_secs_f64() * 1e3
 }
@@ -83,7 +82,8 @@ impl Report {
             let _ = writeln!(text, "{content}");
         };
         line(
-            "Latencies in milliseconds. Best: the round trip to the nearest majority and a sync.".to_owned(),
+            "Latencies in milliseconds. Best: the round trip to the nearest majority and an fsync."
+                .to_owned(),
         );
         line(String::new());
         line(

@@ -59,7 +59,7 @@ impl Cluster {
         let cluster = pod.machine.cluster;
         replicator.handle(Event::ExecutorAttached { applied, cluster });
         self.count(Seen::MachineAttached);
-        self.tell(|| format!("machine {number} attaches at index {applied}"));
+        self.tell(|| format!("state machine {number} attaches at index {applied}"));
         self.say_executor_status(number);
     }
 
@@ -316,14 +316,19 @@ impl Cluster {
         let Some(state) = State::decode(&restoring.taken).filter(|state| state.applied == restoring.place)
         else {
             let what = format!(
-                "machine {number} received a snapshot that is not its state at index {}",
+                "state machine {number} received a snapshot that is not its state at index {}",
                 restoring.place
             );
             return self.judge(violation("a snapshot is the state at its index", what));
         };
         let verdict = self.invariants.has_state(number, &state);
         self.judge(verdict);
-        self.tell(|| format!("machine {number} restores its state at index {}", state.applied));
+        self.tell(|| {
+            format!(
+                "state machine {number} restores its state at index {}",
+                state.applied
+            )
+        });
         let machine = &mut self.pod(number).machine;
         machine.state = state;
         machine.cluster = restoring.cluster;

@@ -284,7 +284,7 @@ impl Cluster {
         self.close_stream(number);
     }
 
-    /// Kills both processes of a pod, and loses unsynced data.
+    /// Kills both processes of a pod, and loses data that were not fsynced.
     pub(super) fn power_fails(&mut self, number: NodeNumber) {
         self.kill_node(number, true);
         self.kill_replicator(number, true);
@@ -293,7 +293,7 @@ impl Cluster {
         let now = self.now;
         let pod = self.pod(number);
         pod.suspended = None;
-        // The clock of a pod starts with its machine.
+        // The clock of a pod starts with its host.
         pod.clock = crate::clock::Clock::new(now, shown, rate);
     }
 

@@ -194,7 +194,7 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
          Left out: {left}.\n\
          Forgotten: all sessions; an operation that a client submits again may be appended twice.\n\
          {execution}\n\
-         Never start nodes of the old cluster with their old data again: they would continue as the old cluster, beside the new cluster.\n\
+         Never start nodes of the old cluster with their old data again: they would continue as the old cluster, next to the new cluster.\n\
          To be done: {} becomes the data directory of node {}, at {} and for clients at {}, the only voter of a new cluster, which \
          continues with operation {}.",
         store.url(),

@@ -206,11 +206,7 @@ fn replicator_of_another_cluster_or_with_other_committed_operations_is_refused()
     };
     let own_hash = format!("{:016x}", place(&log, OperationIndex(3)).running_hash);
     for (name, position, parts) in [
-        (
-            "another cluster",
-            foreign,
-            ["cluster 0000000000000002", "directory"],
-        ),
+        ("another cluster", foreign, ["cluster 0000000000000002", "folder"]),
         (
             "other committed operations",
             position(other_place(OperationIndex(3)), other_place(OperationIndex(3))),

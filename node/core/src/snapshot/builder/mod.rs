@@ -1,4 +1,4 @@
-//! Builds snapshots. The node orders the state of the executor from its replicator, which chooses the operation. Meanwhile the builder
+//! Builds snapshots. The node requests the state of the executor from its replicator, which chooses the operation. Meanwhile the builder
 //! brings a replicated state to the same operation, entry by entry from disk, from the last checkpoint on. Both are stored.
 //!
 //! The builder keeps its own replicated state at the newest snapshot, so that it need not read that snapshot back to build the next
@@ -70,7 +70,7 @@ pub(crate) struct SnapshotBuilder {
 #[derive(Debug)]
 enum State {
     Idle,
-    /// The replicator has an order with this ID, and has not responded.
+    /// The replicator has a request with this ID, and has not responded.
     Ordered(u64),
     Writing(Box<SnapshotWriter>),
 }
@@ -183,7 +183,7 @@ impl SnapshotBuilder {
         {
             self.reset(state, index);
         }
-        // The replicator has chosen the operation of an ordered snapshot, perhaps long ago: the checkpoint before it has to stay.
+        // The replicator has chosen the operation of a requested snapshot, perhaps long ago: the checkpoint before it has to stay.
         if !matches!(self.state, State::Ordered(_)) {
             self.checkpoints
                 .update(progress, self.interval, self.applied_through);
@@ -273,7 +273,7 @@ impl SnapshotBuilder {
             State::Writing(writer) => Some(writer.order()),
         };
         if order != Some(chunk.id) {
-            // It answers an order that was given up.
+            // It answers a request that was given up.
             return Ok(());
         }
         let SnapshotChunk {

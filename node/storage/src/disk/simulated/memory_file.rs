@@ -1,4 +1,4 @@
-//! A file of the simulated disk, whose sectors may be lost until they are synced.
+//! A file of the simulated disk, whose sectors may be lost until they are fsynced.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,14 +15,14 @@ pub(super) struct MemoryFile {
     durable_length: usize,
     /// The durable content of the sectors that differ from `shown`.
     unsynced: BTreeMap<usize, Vec<u8>>,
-    /// The sectors whose write has failed. No later sync writes them; they must be written again.
+    /// The sectors whose write has failed. No later fsync writes them; they must be written again.
     given_up: BTreeSet<usize>,
     /// The directory contains the file even after a power failure.
     pub(super) linked: bool,
 }
 
 impl MemoryFile {
-    /// An empty file that is not synced.
+    /// An empty file that is not fsynced.
     pub(super) fn empty(linked: bool) -> Self {
         Self {
             linked,
@@ -68,12 +68,12 @@ impl MemoryFile {
         self.durable_length = self.shown.len();
     }
 
-    /// The write of all sectors that are not synced has failed: no later sync writes them.
+    /// The write of all sectors that are not fsynced has failed: no later fsync writes them.
     pub(super) fn give_up(&mut self) {
         self.given_up = self.unsynced.keys().copied().collect();
     }
 
-    /// Loses some of the sectors that are not synced, and possibly the length that is not synced. Returns whether a
+    /// Loses some of the sectors that are not fsynced, and possibly the length that is not fsynced. Returns whether a
     /// sector survived although an earlier sector was lost.
     pub(super) fn lose(&mut self, random: &mut dyn Rng) -> bool {
         let (mut lost, mut disordered) = (false, false);

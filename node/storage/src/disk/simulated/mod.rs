@@ -24,7 +24,7 @@ pub struct MemoryDisk {
     files_bytes_max: u64,
     fail_next: Option<DiskErrorKind>,
     syncs: u64,
-    /// Writes are reported as complete before they are synced.
+    /// Writes are reported as complete before they are fsynced.
     skips_sync: bool,
 }
 
@@ -41,13 +41,13 @@ impl MemoryDisk {
         }
     }
 
-    /// From now on [`Op::Write`] does not sync, as in a program that forgets the sync.
+    /// From now on [`Op::Write`] does not fsync, as in code that forgets the fsync.
     pub fn skip_sync(&mut self) {
         self.skips_sync = true;
     }
 
     /// The process is killed while these operations are in progress, in the order in which they were started. The
-    /// machine continues to run. A part of the first operation has taken effect, and nothing of it is synced.
+    /// host continues to run. A part of the first operation has taken effect, and nothing of it is fsynced.
     pub fn kill(&mut self, in_flight: &[Op], random: &mut dyn Rng) {
         // The first operation may have stopped at any point; the others have not begun.
         if let Some(op) = in_flight.first() {
@@ -57,7 +57,7 @@ impl MemoryDisk {
     }
 
     /// The operation fails because the device reports an error. A part of it has taken effect and is shown. The
-    /// operating system treats the data that it could not write as written, so that a later sync does not write them.
+    /// operating system treats the data that it could not write as written, so that a later fsync does not write them.
     pub fn fail(&mut self, op: &Op, random: &mut dyn Rng) {
         self.begin(op, random);
         if let Op::Write { file, .. }
@@ -70,7 +70,7 @@ impl MemoryDisk {
         }
     }
 
-    /// The machine loses power while these operations are in progress. Any subset of the sectors that are not synced
+    /// The host loses power while these operations are in progress. Any subset of the sectors that are not fsynced
     /// survives. Returns whether a sector survived although an earlier sector of the same file was lost.
     pub fn power_failure(&mut self, in_flight: &[Op], random: &mut dyn Rng) -> bool {
         self.kill(in_flight, random);
@@ -147,12 +147,12 @@ impl MemoryDisk {
         self.files.clear();
     }
 
-    /// The number of syncs so far.
+    /// The number of fsyncs so far.
     pub fn syncs(&self) -> u64 {
         self.syncs
     }
 
-    /// Executes a part of the operation without a sync. An operation that is a single step takes effect completely or
+    /// Executes a part of the operation without an fsync. An operation that is a single step takes effect completely or
     /// not at all.
     fn begin(&mut self, op: &Op, random: &mut dyn Rng) {
         match op {
@@ -348,7 +348,7 @@ mod tests {
         }
     }
 
-    /// A later sync reports success for pages whose write has failed: only another write puts them on the disk.
+    /// A later fsync reports success for pages whose write has failed: only another write puts them on the disk.
     #[test]
     fn later_sync_does_not_write_pages_whose_write_failed() {
         for seed in 0..50 {

@@ -9,7 +9,7 @@ use crate::wal::options::BATCH_BYTES_MAX;
 const FIRST_SECTOR_FLAG: u64 = 1 << 63;
 /// The length of the stamp: the batch sequence, with which every sector of a batch begins.
 const STAMP_BYTES: usize = 8;
-/// The length of the fields segment sequence, synced lengths, previous CRC, payload length, CRC, and CRC of the header.
+/// The length of the fields segment sequence, fsynced lengths, previous CRC, payload length, CRC, and CRC of the header.
 const HEADER_BYTES: usize = 48;
 /// The number of payload bytes in the first sector of a batch.
 const FIRST_SECTOR_PAYLOAD: usize = SECTOR - STAMP_BYTES - HEADER_BYTES;

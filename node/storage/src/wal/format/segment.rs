@@ -21,7 +21,7 @@ pub(crate) struct SegmentHeader {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DecodedSegmentHeader {
     Good(SegmentHeader),
-    /// A segment of this program in another version of the format.
+    /// A segment in another version of the format.
     Version(u32),
     /// Not completely written, or corrupt.
     Bad,

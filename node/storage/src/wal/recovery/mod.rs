@@ -1,4 +1,4 @@
-//! Opens a log: distinguishes data, batches that were never synced, and corruption. The rules are in the documentation of
+//! Opens a log: distinguishes data, batches that were never fsynced, and corruption. The rules are in the documentation of
 //! the crate.
 
 mod log_reader;
@@ -125,7 +125,7 @@ pub(crate) fn recover<R: Record>(
         })?;
     }
     if log_start != LogStart::default() {
-        // The file may have been renamed without a sync of the directory.
+        // The file may have been renamed without an fsync of the directory.
         files.execute(&LogStart::make_durable())?;
     }
     let spares = files.spares(&found)?;

@@ -212,7 +212,7 @@ impl SegmentFiles<'_> {
         head.follows(link) || self.planted.has(Bug::RecycledPastTrusted)
     }
 
-    /// Makes an empty segment durable, which may have been preallocated without a sync. Its size grows to the current
+    /// Makes an empty segment durable, which may have been preallocated without an fsync. Its size grows to the current
     /// size of segments, and never shrinks.
     pub(super) fn make_durable(
         &mut self,
@@ -270,7 +270,7 @@ impl SegmentFiles<'_> {
         Ok(())
     }
 
-    /// Overwrites the last batch with its own content and syncs it, because it may never have been synced.
+    /// Overwrites the last batch with its own content and fsyncs it, because it may never have been fsynced.
     pub(super) fn rewrite(&mut self, at: Position, bytes: usize) -> Result<(), OpenError> {
         let data = self.read(at.segment, at.offset, bytes)?;
         let file = FileName::segment(at.segment);

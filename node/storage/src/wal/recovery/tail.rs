@@ -1,4 +1,4 @@
-//! Decides whether the sectors after the last batch were never synced, or are corrupt.
+//! Decides whether the sectors after the last batch were never fsynced, or are corrupt.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,7 +23,7 @@ pub(super) struct LogEnd {
 /// The content after the end of the log.
 #[derive(Debug, Default)]
 pub(super) struct Tail {
-    /// A corrupt final batch that may have been synced, with its position and the problem.
+    /// A corrupt final batch that may have been fsynced, with its position and the problem.
     pub(super) suspect: Option<String>,
     /// By segment, the range of sectors that were written but belong to no valid batch.
     pub(super) stale: BTreeMap<u64, (u64, u64)>,
@@ -73,7 +73,7 @@ impl LogEnd {
         }
     }
 
-    /// Checks whether a corrupt batch that may have been synced is at the place of the next batch. Returns the problem,
+    /// Checks whether a corrupt batch that may have been fsynced is at the place of the next batch. Returns the problem,
     /// and the number of bytes that certainly belong to that batch.
     fn check_next_batch(
         &self,
@@ -114,7 +114,7 @@ impl LogEnd {
     }
 
     /// Checks every sector in a range of a segment. Returns the range of the sectors that were written since the
-    /// segment began. A sector of a batch after the next batch proves that the next batch was synced. Only a valid
+    /// segment began. A sector of a batch after the next batch proves that the next batch was fsynced. Only a valid
     /// header, or the stamp of the batch directly after the next batch, counts as such a sector, because other stamps
     /// may be corrupt.
     fn scan(
@@ -144,7 +144,7 @@ impl LogEnd {
     }
 
     /// Returns an error if the sector at `at` belongs to a batch after the next batch, because then the next batch
-    /// was synced.
+    /// was fsynced.
     fn check_later(
         &self,
         files: &SegmentFiles<'_>,

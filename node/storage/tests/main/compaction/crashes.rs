@@ -1,4 +1,4 @@
-//! A log that is compacted while its process or machine crashes at any moment, and while its disk fills up.
+//! A log that is compacted while its process or host crashes at any moment, and while its disk fills up.
 //!
 //! In every case, an opened log starts at the index of some call of `compact`, and not before an index that is known to
 //! be on disk. From there on it contains the result of a prefix of the appends, with everything that was reported as

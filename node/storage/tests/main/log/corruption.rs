@@ -32,7 +32,7 @@ fn corruption_is_never_read_as_data() {
         });
         assert!(visits.starts_with(&found), "only appended data");
         match opened {
-            // Only the last batch can pass as a batch that was never synced, or be reported as suspect.
+            // Only the last batch can pass as a batch that was never fsynced, or be reported as suspect.
             Ok((_, recovery)) => {
                 let lost = whole.batches - recovery.batches;
                 assert!(lost <= 1 && (lost == 0 || recovery.suspect_tail || recovery.dropped_tail));
@@ -105,7 +105,7 @@ fn content_of_another_segment_is_not_read_as_data() {
 }
 
 /// Regression: if the header of the last batch was missing, the previous batch passed as a batch that was never
-/// synced. Both were dropped, although they may have been acknowledged.
+/// fsynced. Both were dropped, although they may have been acknowledged.
 #[test_support::test]
 fn lost_page_in_the_last_two_batches_is_refused() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);

@@ -1,4 +1,4 @@
-//! A log whose process or machine crashes at any moment, and whose disk fills up.
+//! A log whose process or host crashes at any moment, and whose disk fills up.
 //!
 //! Each run appends, truncates, reads, kills the process, cuts the power and fills the disk at random. In every
 //! case, an opened log contains a prefix of the appends in order, with everything that was reported as persisted.

@@ -59,7 +59,7 @@ fn open(disk: &mut MemoryDisk) -> (Wal<Numbered>, Recovery, Vec<Visit<Numbered>>
     (wal, recovery, visits)
 }
 
-/// A synced log of small records in several segments.
+/// An fsynced log of small records in several segments.
 fn long_log(random: &mut ChaCha8Rng) -> (MemoryDisk, Vec<Visit<Numbered>>) {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);
     let (mut wal, ..) = open(&mut disk);

@@ -1,4 +1,4 @@
-//! Corruption in the last batch, which may have been acknowledged, and batches that were never synced.
+//! Corruption in the last batch, which may have been acknowledged, and batches that were never fsynced.
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
@@ -46,7 +46,7 @@ fn suspect_tail_is_remembered_until_it_is_repaired() {
 }
 
 /// Regression: a sector with a corrupt stamp passed as a sector that was never written, and so an acknowledged batch
-/// passed as a batch that was never synced.
+/// passed as a batch that was never fsynced.
 #[test_support::test]
 fn corrupt_stamp_makes_the_last_batch_suspect() {
     let mut disk = MemoryDisk::new(VOLUME_BYTES);

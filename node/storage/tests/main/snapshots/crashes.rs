@@ -1,7 +1,7 @@
-//! Snapshots that are written while the process or machine crashes at any moment, and while the disk fills up.
+//! Snapshots that are written while the process or host crashes at any moment, and while the disk fills up.
 //!
 //! In every case, after a restart every saved snapshot exists with all its data, unless newer snapshots replaced it. No
-//! other snapshot exists. An incomplete snapshot continues at most a chunk before its last synced data.
+//! other snapshot exists. An incomplete snapshot continues at most a chunk before its last fsynced data.
 
 use std::collections::BTreeMap;
 
@@ -397,7 +397,7 @@ fn snapshots_survive_a_crash_at_each_operation() {
             outcomes[usize::from(is_new)] += 1;
             if !is_new {
                 let start = snapshots.begin(new.manifest.clone(), true).unwrap();
-                // The last chunk, which is short after 5 operations, may not have been synced.
+                // The last chunk, which is short after 5 operations, may not have been fsynced.
                 assert!(start >= (at.clamp(2, 5) - 2) * CHUNK_BYTES as u64);
                 let rest = usize::try_from(start).unwrap();
                 snapshots.receive(start, &new.data[rest..]).unwrap();
@@ -412,7 +412,7 @@ fn snapshots_survive_a_crash_at_each_operation() {
     assert!(outcomes[0] > 20 && outcomes[1] > 20, "{outcomes:?}");
 }
 
-/// Data whose write failed are visible to a later process, but may not be on disk, even after later syncs.
+/// Data whose write failed are visible to a later process, but may not be on disk, even after later fsyncs.
 #[test_support::test]
 fn chunk_whose_write_failed_is_written_again() {
     let mut random = ChaCha8Rng::seed_from_u64(13);

@@ -48,7 +48,6 @@ fn made(index: u64, bytes: usize, announced: bool, random: &mut ChaCha8Rng) -> M
     }
 }
 
-/// All data of a snapshot.
 fn data_of(snapshots: &Snapshots, disk: &mut MemoryDisk, index: u64) -> Bytes {
     let mut data = Vec::new();
     loop {
@@ -72,7 +71,6 @@ fn drive(snapshots: &mut Snapshots, disk: &mut dyn Disk) -> Vec<SnapshotEvent> {
     events
 }
 
-/// Saves a snapshot.
 fn save(snapshots: &mut Snapshots, disk: &mut MemoryDisk, made: &Made) {
     assert_eq!(snapshots.begin(made.manifest.clone(), made.announced), Ok(0));
     for (number, piece) in made.data.chunks(100_000).enumerate() {
