@@ -171,7 +171,7 @@ fn open_directory(directory: &Path, config: &NodeConfig) -> Result<(Node, FileDi
     };
     let lock = || {
         let waits = |error: &OpenError| {
-            let seconds = IN_USE_MAX.as_secs();
+            let (seconds, error) = (IN_USE_MAX.as_secs(), error.logged());
             tracing::info!("Node {} waits {seconds} s at most: {error}", config.node);
         };
         FileDisk::open_within(directory, IN_USE_MAX, waits).map_err(|error| error.to_string())

@@ -70,6 +70,20 @@ pub enum OpenError {
     Identity(String),
 }
 
+impl OpenError {
+    /// The error as part of a log line. Released log lines keep their words, because people alert on them.
+    pub fn logged(&self) -> String {
+        match self {
+            Self::InUse { directory, holder } => {
+                format!(
+                    "data folder {directory} is in use by {holder}: stop it, or choose another --data-dir"
+                )
+            }
+            other => other.to_string(),
+        }
+    }
+}
+
 /// The log can no longer be used: report the error and exit. After a failed write or fsync, the content of the disk is
 /// unknown until the next start has checked it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]

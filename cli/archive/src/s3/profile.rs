@@ -121,7 +121,7 @@ impl Profile {
             })
         });
         let credentials = credentials.transpose()?.unwrap_or_default();
-        Ok(Contents {
+        let contents = Contents {
             // The AWS tools work without this file.
             config: self
                 .config
@@ -130,7 +130,20 @@ impl Profile {
                 .unwrap_or_default(),
             // The AWS CLI accepts indented keys, and the SDK does not.
             credentials: credentials.lines().flat_map(|line| [line.trim(), "\n"]).collect(),
-        })
+        };
+        // Version 0.1.0 read only the credentials file, so a mistake in the other file does not take its keys away.
+        let alone = Contents {
+            config: String::new(),
+            credentials: contents.credentials.clone(),
+        };
+        let has_keys = |profiles: ProfileSet| profiles.get("aws_access_key_id").is_some();
+        Ok(
+            if self.parse(&contents).is_err() && self.parse(&alone).is_ok_and(has_keys) {
+                alone
+            } else {
+                contents
+            },
+        )
     }
 
     fn load(&self) -> Result<ProfileSet, Failure> {
@@ -225,6 +238,34 @@ fn explain(error: &CredentialsError) -> String {
             format!(
                 "its credential_process, SSO session or role gives none{cause}; run the process by hand, or 'aws sso login'"
             )
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_mistake_in_the_config_file_matters_only_without_keys() {
+        let directory = tempfile::tempdir().unwrap();
+        let (config, credentials) = (
+            directory.path().join("config"),
+            directory.path().join("credentials"),
+        );
+        std::fs::write(&config, "[profile other\n").unwrap();
+        let profile = Profile {
+            name: "default".to_owned(),
+            config: Some(config),
+            credentials: Some(credentials.clone()),
+            is_expected: true,
+        };
+        for (text, is_usable) in [
+            ("[default]\naws_access_key_id=a\naws_secret_access_key=b\n", true),
+            ("[default]\n", false),
+        ] {
+            std::fs::write(&credentials, text).unwrap();
+            assert_eq!(profile.load().is_ok(), is_usable, "{text}");
         }
     }
 }

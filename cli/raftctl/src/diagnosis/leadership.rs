@@ -53,7 +53,7 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
             ),
             consequence: "A server runs there, but nothing is known about its cluster".to_owned(),
             next:
-                "compare --cacert, --cert and --server-name with the TLS flags and certificates of the nodes"
+                "compare --cacert, --cert and --server-name with the TLS flags and certificates of the nodes, and check the token"
                     .to_owned(),
         };
     }

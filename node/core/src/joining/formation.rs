@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::membership::Member;
-use raftlog_time::Time;
+use raftlog_time::{Backoff, Time};
 
 use crate::api::PeerReport;
 
@@ -30,7 +30,7 @@ pub(crate) struct Formation {
     /// The reports of the round before, for [`Formation::waiting_for`].
     last_reports: BTreeMap<NodeNumber, PeerReport>,
     due: Time,
-    round_interval: Duration,
+    round_intervals: Backoff,
 }
 
 /// The result of a round.
@@ -56,7 +56,7 @@ impl Formation {
             reports: BTreeMap::new(),
             last_reports: BTreeMap::new(),
             due: now,
-            round_interval: ROUND_INTERVAL_MIN,
+            round_intervals: Backoff::new(ROUND_INTERVAL_MIN, ROUND_INTERVAL_MAX),
         }
     }
 
@@ -73,8 +73,7 @@ impl Formation {
     /// Begins a round and returns the peers to ask. Only reports of one round count together, because older reports may be
     /// outdated.
     pub(crate) fn begin_round(&mut self, now: Time) -> Vec<(NodeNumber, String)> {
-        self.due = now + self.round_interval;
-        self.round_interval = (self.round_interval * 2).min(ROUND_INTERVAL_MAX);
+        self.due = now + self.round_intervals.fail();
         if !self.reports.is_empty() {
             self.last_reports = std::mem::take(&mut self.reports);
         }

@@ -160,7 +160,7 @@ impl Raft {
         let operation = self.log.operation_index_at(index);
         let nodes: Vec<String> = nodes.iter().map(ToString::to_string).collect();
         format!(
-            "Node {node} stops, as its log is corrupt: up to index {operation} (log entry {index} of term {term}) its running hash \
+            "Node {node} stops, as its log is damaged: up to index {operation} (log entry {index} of term {term}) its running hash \
              is {:016x}, where a majority, Nodes {}, has {hash:016x}; move its data directory away, start it with an empty directory, and \
              run 'raftctl member replace {node}'",
             check.running_hash,
@@ -188,7 +188,7 @@ impl Raft {
         }
         let (node, Entry { operation_index, .. }) = (self.own_node(), entry);
         self.corrupt = Some(format!(
-            "Node {node} stops, as its memory is corrupt: index {operation_index} (log entry {index}) does not match its \
+            "Node {node} stops, as its memory is damaged: index {operation_index} (log entry {index}) does not match its \
              running hash {:016x}, and a node with the same earlier entries rejects it; restart the node, which then checks its \
              disk",
             entry.running_hash

@@ -92,7 +92,8 @@ impl ReplicatedState {
         let operation_index = OperationIndex(get_u64(from)?);
         let running_hash = get_u64(from)?;
         let executed_through = OperationIndex(get_u64(from)?);
-        if operation_index > OperationIndex(at.0) {
+        // Each operation has an entry of its own.
+        if operation_index.0 > at.0 {
             return Err(DecodeError::Field("operation index"));
         }
         if executed_through > operation_index {

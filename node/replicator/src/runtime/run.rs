@@ -185,7 +185,7 @@ fn open_guard(config: &Config) -> Result<Guard, String> {
 async fn open_directory(config: &Config) -> Result<FileDisk, String> {
     let (node, directory) = (config.node, config.data_dir.clone());
     let waits = move |error: &OpenError| {
-        let seconds = IN_USE_MAX.as_secs();
+        let (seconds, error) = (IN_USE_MAX.as_secs(), error.logged());
         info!(%error, "Node {node}: its replicator waits {seconds} s at most: {error}");
     };
     let opening = tokio::task::spawn_blocking(move || FileDisk::open_within(&directory, IN_USE_MAX, waits));

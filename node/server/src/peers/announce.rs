@@ -8,6 +8,7 @@ use std::time::Duration;
 use raftlog_proto::v1::{self, raft_client::RaftClient};
 use raftlog_raft::ids::NodeNumber;
 use raftlog_raft::membership::Member;
+use raftlog_time::Backoff;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until};
 use tonic::Code;
@@ -44,7 +45,7 @@ impl Announcer {
     pub(crate) async fn run(self) {
         let mut watch = self.core.watch();
         let mut reported = BTreeMap::new();
-        let mut interval = INTERVAL_MIN;
+        let mut intervals = Backoff::new(INTERVAL_MIN, INTERVAL_MAX);
         let mut is_logged = false;
         loop {
             let moved = watch.wait_for(|status| self.listed(status).is_some()).await;
@@ -66,8 +67,7 @@ impl Announcer {
                     })
                     .await;
             }
-            let repeat_at = Instant::now() + interval;
-            interval = (interval * 2).min(INTERVAL_MAX);
+            let repeat_at = Instant::now() + intervals.fail();
             // A new leader may not know the addresses, and a leader makes one change at a time.
             let place = |status: &Status| {
                 let leader = status.leader.as_ref().map(|leader| leader.member_id);
@@ -76,7 +76,7 @@ impl Announcer {
             let before = place(&status);
             tokio::select! {
                 changed = watch.wait_for(|status| place(status) != before) => match changed {
-                    Ok(_) => interval = INTERVAL_MIN,
+                    Ok(_) => intervals.reset(),
                     Err(_) => return,
                 },
                 () = sleep_until(repeat_at) => {}

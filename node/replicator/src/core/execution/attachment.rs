@@ -135,7 +135,7 @@ impl Attachment {
         if applied < log.base() {
             self.state = State::NeedsSnapshot;
             let first = log.base().saturating_add(1);
-            return Err(Refusal::NeedsSnapshot { applied, first });
+            return Err(Refusal::NeedsState { applied, first });
         }
         if let Some(place) = log.known_place(applied, window.executed()) {
             self.adopt(place, config, window, effects);

@@ -63,7 +63,7 @@ pub(in crate::core) fn open(
     wal.repaired();
     let state = recovering.state.clone();
     let tail = recovering
-        .tail(OperationIndex(recovery.compacted_through))
+        .tail(wal.compacted_through())
         .map_err(|problem| OpenError::Corrupt {
             file: format!("{directory}/log-start"),
             offset: 0,
