@@ -1330,7 +1330,7 @@ spec:
                         are 366 days
                       rule: duration(self) <= duration('8784h')
                   url:
-                    description: The bucket and a directory in it, such as `s3://backups/raftlog`.
+                    description: The bucket and a key prefix, such as `s3://backups/raftlog`.
                       Several clusters can share it.
                     maxLength: 512
                     type: string
@@ -1338,7 +1338,8 @@ spec:
                     - message: archive.url must be s3://BUCKET/PREFIX with letters,
                         digits and - . _ =
                       rule: self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')
-                    - message: 'archive.url must have no directory . or ..: remove it'
+                    - message: 'archive.url must have no path segment . or ..: remove
+                        it'
                       rule: '!self.matches(''/[.][.]?(/|$)'')'
                 required:
                 - url
@@ -1389,16 +1390,16 @@ spec:
                           rule: self.matches('^([0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}([.][0-9]{1,9})?(Z|[-+]([01][0-9]|2[0-3]):[0-5][0-9]))?$')
                       url:
                         default: ""
-                        description: The bucket and the directory of the archive, such
-                          as `s3://backups/raftlog`; empty for no archive.
+                        description: The bucket and the key prefix of the archive,
+                          such as `s3://backups/raftlog`; empty for no archive.
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
                         - message: bootstrap.archive.url must be s3://BUCKET/PREFIX
                             with letters, digits and - . _ =
                           rule: self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')
-                        - message: 'bootstrap.archive.url must have no directory . or
-                            ..: remove it'
+                        - message: 'bootstrap.archive.url must have no path segment
+                            . or ..: remove it'
                           rule: '!self.matches(''/[.][.]?(/|$)'')'
                     type: object
                     x-kubernetes-validations:
@@ -1420,8 +1421,8 @@ spec:
                   enabled:
                     default: false
                     description: |-
-                      Whether the page is served. There is no login: all who can connect to the Service can read it. With access rules, it shows operations
-                      only if a rule grants `read` to `ServiceAccount` `NAME-console`.
+                      Whether the page is served. There is no login: all who can connect to the Service can read it. With access rules, it shows
+                      operations only if a rule grants `read` to `ServiceAccount` `NAME-console`.
                     type: boolean
                   hosts:
                     description: Host names by which browsers open the page besides
@@ -1587,7 +1588,7 @@ spec:
                 default:
                   pullPolicy: IfNotPresent
                 description: |-
-                  The programs' images. An omitted image is the operator's default at the first deployment, and does not change with a new operator;
+                  The container images. An omitted image is the operator's default at the first deployment, and does not change with a new operator;
                   status.images has the images in use.
                 properties:
                   node:
@@ -1638,7 +1639,7 @@ spec:
                 default:
                   format: plain
                   level: info
-                description: Format and level of the programs' logs.
+                description: Format and level of the logs of nodes and replicators.
                 properties:
                   format:
                     default: plain
@@ -1671,7 +1672,7 @@ spec:
                 additionalProperties:
                   maxLength: 63
                   type: string
-                description: Labels that a machine must have to run pods.
+                description: Labels that a Kubernetes node must have to run pods.
                 maxProperties: 32
                 type: object
               paused:
@@ -1837,8 +1838,8 @@ spec:
                         description: Runs a command in the replicator's container.
                         properties:
                           command:
-                            description: The program and its arguments. No shell interprets
-                              them.
+                            description: The executable and its arguments. No shell
+                              interprets them.
                             items:
                               maxLength: 131071
                               type: string
@@ -1848,11 +1849,11 @@ spec:
                             x-kubernetes-list-type: atomic
                             x-kubernetes-validations:
                             - message: 'replicator.executor.exec.command must begin
-                                with a program: write for example [''/usr/bin/python3'',
+                                with an executable: write for example [''/usr/bin/python3'',
                                 ''/apply.py'']'
                               rule: self.size() == 0 || self[0] != ''
                             - message: 'replicator.executor.exec.command has more
-                                than 128 KiB, which Linux does not pass to a program:
+                                than 128 KiB, which Linux does not pass to a process:
                                 put a longer script into a file of the image or of
                                 spec.volumes'
                               rule: self.map(argument, bytes(argument).size() + 3).sum()
@@ -1899,7 +1900,7 @@ spec:
                               onFailure:
                                 description: |-
                                   The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation beside the
+                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation next to the
                                   replicator's data and continues with the next operation.
                                 enum:
                                 - Stop
@@ -1984,7 +1985,7 @@ spec:
                               onFailure:
                                 description: |-
                                   The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation beside the
+                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation next to the
                                   replicator's data and continues with the next operation.
                                 enum:
                                 - Stop
@@ -2003,8 +2004,8 @@ spec:
                                 <= duration('1h')
                           tokenSecretName:
                             description: |-
-                              A Secret in the RaftCluster's namespace with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take effect
-                              without a restart.
+                              A Secret in the RaftCluster's namespace with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take
+                              effect without a restart.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -2287,9 +2288,9 @@ spec:
                             type: string
                           livenessProbe:
                             description: |-
-                              Kubernetes restarts the container when this probe fails. To check the program at its socket or port, use exec with a command of its
-                              image. grpc, httpGet and tcpSocket connect from the machine to the pod's address: they reach only ports that the program opens at
-                              0.0.0.0, given by number. With host 127.0.0.1, they check the machine instead of the program.
+                              Kubernetes restarts the container when this probe fails. To check the application at its socket or port, use exec with a command of
+                              its image. grpc, httpGet and tcpSocket connect from the Kubernetes node to the pod's address: they reach only ports that the
+                              application opens at 0.0.0.0, given by number. With host 127.0.0.1, they check the Kubernetes node instead of the application.
                             nullable: true
                             properties:
                               exec:
@@ -2476,8 +2477,8 @@ spec:
                                 has(self.tcpSocket)].filter(given, given).size() ==
                                 1'
                           port:
-                            description: The port to listen on at 127.0.0.1, for a
-                              program that cannot listen on a unix socket.
+                            description: The port to listen on at 127.0.0.1, for an
+                              application that cannot listen on a unix socket.
                             format: int32
                             maximum: 65535
                             minimum: 1024
@@ -3114,15 +3115,15 @@ spec:
                 properties:
                   replaceLostAfter:
                     description: |-
-                      How long the machine of a volume that cannot move has to be gone, or silent, before a new member with an empty volume takes the place
-                      of its member, such as 1h. By default, this never happens.
+                      How long the Kubernetes node of a volume that cannot move has to be gone, or silent, before a new member with an empty volume takes
+                      the place of its member, such as 1h. By default, this never happens.
                     maxLength: 9
                     nullable: true
                     pattern: ^([1-9][0-9]{0,6}(ms|s|m)|[1-9][0-9]{0,4}h)$
                     type: string
                     x-kubernetes-validations:
                     - message: storage.replaceLostAfter must be at least 5m, as a
-                        machine may restart
+                        Kubernetes node may restart
                       rule: duration(self) >= duration('5m')
                   retention:
                     default:
@@ -3195,7 +3196,7 @@ spec:
                     type: string
                 type: object
               tls:
-                description: TLS between nodes and for clients.
+                description: mTLS between nodes, and TLS for clients.
                 properties:
                   clientCA:
                     default: {}
@@ -3235,8 +3236,8 @@ spec:
                   peers:
                     default: Require
                     description: |-
-                      Connections between nodes: Off, Allow, Prefer or Require. The operator moves a running cluster there step by step, without a restart.
-                      Allow accepts plaintext, too: write it before you return to a version without TLS.
+                      Connections between nodes: Off, Allow, Prefer or Require. The operator moves a running cluster there step by step, without a
+                      restart. Allow accepts plaintext, too: write it before you return to a version without TLS.
                     enum:
                     - "Off"
                     - Allow
@@ -3246,8 +3247,8 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   secretName:
                     description: |-
-                      A Secret with your own certificate for clients, with the keys tls.crt and tls.key. Until it exists and its key matches, nodes use the
-                      operator's certificate.
+                      A Secret with your own certificate for clients, with the keys tls.crt and tls.key. Until it exists and its key matches, nodes use
+                      the operator's certificate.
                     maxLength: 253
                     type: string
                 type: object
@@ -3479,8 +3480,8 @@ spec:
                           x-kubernetes-int-or-string: true
                       type: object
                     mountPath:
-                      description: The directory at which containers see it, such as
-                        /etc/certificates.
+                      description: The directory at which containers see it, such
+                        as /etc/certificates.
                       maxLength: 1024
                       minLength: 2
                       type: string
@@ -3505,7 +3506,7 @@ spec:
                         to allow that.
                       properties:
                         claimName:
-                          description: The claim's name.
+                          description: The PVC's name.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -3821,7 +3822,7 @@ spec:
                 nullable: true
                 type: integer
               tls:
-                description: TLS between nodes and for clients.
+                description: mTLS between nodes, and TLS for clients.
                 nullable: true
                 properties:
                   peerCertificateExpires:
@@ -3834,7 +3835,7 @@ spec:
                     type: string
                   servingCertificateExpires:
                     description: When the operator's certificate for clients expires;
-                      absent if the spec names another certificate.
+                      absent if the spec provides another certificate.
                     nullable: true
                     type: string
                 required:
@@ -3906,11 +3907,11 @@ rules:
   - apiGroups: [""]
     resources: [configmaps]
     verbs: [get, list, watch, create, patch]
-  # Programs beside the cluster, such as the console, have their own, which are deleted when the spec disables them.
+  # Workloads next to the cluster, such as the console, have their own, which are deleted when the spec disables them.
   - apiGroups: [""]
     resources: [serviceaccounts, services]
     verbs: [get, list, watch, create, patch, delete]
-  # A StatefulSet's claim template is immutable: for another size, the StatefulSet is deleted without its pods and created again.
+  # A StatefulSet's PVC template is immutable: for another size, the StatefulSet is deleted without its pods and created again.
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get, list, watch, create, patch, delete]
@@ -3924,7 +3925,7 @@ rules:
   - apiGroups: [policy]
     resources: [poddisruptionbudgets]
     verbs: [get, list, watch, create, patch, delete]
-  # Claims are looked up by name before a StatefulSet adopts them, and deleted after scaling down, which the StatefulSet does not do.
+  # PVCs are looked up by name before a StatefulSet adopts them, and deleted after scaling down, which the StatefulSet does not do.
   - apiGroups: [""]
     resources: [persistentvolumeclaims]
     verbs: [get, list, watch, patch, delete]
@@ -3945,7 +3946,7 @@ rules:
   - apiGroups: [""]
     resources: [secrets]
     verbs: [get, create, patch]
-  # Whether the machine of a volume still exists.
+  # Whether the Kubernetes node of a volume still exists.
   - apiGroups: [""]
     resources: [nodes]
     verbs: [list]

@@ -1165,14 +1165,14 @@ spec:
                       rule: duration(self) <= duration('8784h')
                   url:
                     description: >-
-                      The bucket and a directory in it, such as `s3://backups/raftlog`. Several clusters
+                      The bucket and a key prefix, such as `s3://backups/raftlog`. Several clusters
                       can share it.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
                     - message: archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _ =
                       rule: self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')
-                    - message: "archive.url must have no directory . or ..: remove it"
+                    - message: "archive.url must have no path segment . or ..: remove it"
                       rule: "!self.matches('/[.][.]?(/|$)')"
                 required:
                 - url
@@ -1223,8 +1223,8 @@ spec:
                       url:
                         default: ""
                         description: >-
-                          The bucket and the directory of the archive, such as `s3://backups/raftlog`; empty
-                          for no archive.
+                          The bucket and the key prefix of the archive, such as `s3://backups/raftlog`;
+                          empty for no archive.
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
@@ -1232,7 +1232,7 @@ spec:
                             bootstrap.archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _
                             =
                           rule: self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')
-                        - message: "bootstrap.archive.url must have no directory . or ..: remove it"
+                        - message: "bootstrap.archive.url must have no path segment . or ..: remove it"
                           rule: "!self.matches('/[.][.]?(/|$)')"
                     type: object
                     x-kubernetes-validations:
@@ -1250,8 +1250,8 @@ spec:
                   enabled:
                     default: false
                     description: |-
-                      Whether the page is served. There is no login: all who can connect to the Service can read it. With access rules, it shows operations
-                      only if a rule grants `read` to `ServiceAccount` `NAME-console`.
+                      Whether the page is served. There is no login: all who can connect to the Service can read it. With access rules, it shows
+                      operations only if a rule grants `read` to `ServiceAccount` `NAME-console`.
                     type: boolean
                   hosts:
                     description: >-
@@ -1391,7 +1391,7 @@ spec:
                 default:
                   pullPolicy: IfNotPresent
                 description: |-
-                  The programs' images. An omitted image is the operator's default at the first deployment, and does not change with a new operator;
+                  The container images. An omitted image is the operator's default at the first deployment, and does not change with a new operator;
                   status.images has the images in use.
                 properties:
                   node:
@@ -1439,7 +1439,7 @@ spec:
                 default:
                   format: plain
                   level: info
-                description: Format and level of the programs' logs.
+                description: Format and level of the logs of nodes and replicators.
                 properties:
                   format:
                     default: plain
@@ -1471,7 +1471,7 @@ spec:
                 additionalProperties:
                   maxLength: 63
                   type: string
-                description: Labels that a machine must have to run pods.
+                description: Labels that a Kubernetes node must have to run pods.
                 maxProperties: 32
                 type: object
               paused:
@@ -1626,7 +1626,7 @@ spec:
                         description: Runs a command in the replicator's container.
                         properties:
                           command:
-                            description: The program and its arguments. No shell interprets them.
+                            description: The executable and its arguments. No shell interprets them.
                             items:
                               maxLength: 131071
                               type: string
@@ -1635,9 +1635,9 @@ spec:
                             type: array
                             x-kubernetes-list-type: atomic
                             x-kubernetes-validations:
-                            - message: "replicator.executor.exec.command must begin with a program: write for example ['/usr/bin/python3', '/apply.py']"
+                            - message: "replicator.executor.exec.command must begin with an executable: write for example ['/usr/bin/python3', '/apply.py']"
                               rule: self.size() == 0 || self[0] != ''
-                            - message: "replicator.executor.exec.command has more than 128 KiB, which Linux does not pass to a program: put a longer script into a file of the image or of spec.volumes"
+                            - message: "replicator.executor.exec.command has more than 128 KiB, which Linux does not pass to a process: put a longer script into a file of the image or of spec.volumes"
                               rule: self.map(argument, bytes(argument).size() + 3).sum() <= 131046
                           mode:
                             description: |-
@@ -1679,7 +1679,7 @@ spec:
                               onFailure:
                                 description: |-
                                   The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation beside the
+                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation next to the
                                   replicator's data and continues with the next operation.
                                 enum:
                                 - Stop
@@ -1761,7 +1761,7 @@ spec:
                               onFailure:
                                 description: |-
                                   The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation beside the
+                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation next to the
                                   replicator's data and continues with the next operation.
                                 enum:
                                 - Stop
@@ -1778,8 +1778,8 @@ spec:
                               rule: duration(self) >= duration('10ms') && duration(self) <= duration('1h')
                           tokenSecretName:
                             description: |-
-                              A Secret in the RaftCluster's namespace with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take effect
-                              without a restart.
+                              A Secret in the RaftCluster's namespace with a token, which is sent as Authorization: Bearer, in its key `token`. Changes take
+                              effect without a restart.
                             maxLength: 253
                             minLength: 1
                             type: string
@@ -2001,9 +2001,9 @@ spec:
                             type: string
                           livenessProbe:
                             description: |-
-                              Kubernetes restarts the container when this probe fails. To check the program at its socket or port, use exec with a command of its
-                              image. grpc, httpGet and tcpSocket connect from the machine to the pod's address: they reach only ports that the program opens at
-                              0.0.0.0, given by number. With host 127.0.0.1, they check the machine instead of the program.
+                              Kubernetes restarts the container when this probe fails. To check the application at its socket or port, use exec with a command of
+                              its image. grpc, httpGet and tcpSocket connect from the Kubernetes node to the pod's address: they reach only ports that the
+                              application opens at 0.0.0.0, given by number. With host 127.0.0.1, they check the Kubernetes node instead of the application.
                             nullable: true
                             properties:
                               exec:
@@ -2167,8 +2167,8 @@ spec:
                               rule: "[has(self.exec), has(self.grpc), has(self.httpGet), has(self.tcpSocket)].filter(given, given).size() == 1"
                           port:
                             description: >-
-                              The port to listen on at 127.0.0.1, for a program that cannot listen on a unix
-                              socket.
+                              The port to listen on at 127.0.0.1, for an application that cannot listen on a
+                              unix socket.
                             format: int32
                             maximum: 65535.0
                             minimum: 1024.0
@@ -2731,14 +2731,14 @@ spec:
                 properties:
                   replaceLostAfter:
                     description: |-
-                      How long the machine of a volume that cannot move has to be gone, or silent, before a new member with an empty volume takes the place
-                      of its member, such as 1h. By default, this never happens.
+                      How long the Kubernetes node of a volume that cannot move has to be gone, or silent, before a new member with an empty volume takes
+                      the place of its member, such as 1h. By default, this never happens.
                     maxLength: 9
                     nullable: true
                     pattern: ^([1-9][0-9]{0,6}(ms|s|m)|[1-9][0-9]{0,4}h)$
                     type: string
                     x-kubernetes-validations:
-                    - message: storage.replaceLostAfter must be at least 5m, as a machine may restart
+                    - message: storage.replaceLostAfter must be at least 5m, as a Kubernetes node may restart
                       rule: duration(self) >= duration('5m')
                   retention:
                     default:
@@ -2806,7 +2806,7 @@ spec:
                     type: string
                 type: object
               tls:
-                description: TLS between nodes and for clients.
+                description: mTLS between nodes, and TLS for clients.
                 properties:
                   clientCA:
                     default: {}
@@ -2848,8 +2848,8 @@ spec:
                   peers:
                     default: Require
                     description: |-
-                      Connections between nodes: Off, Allow, Prefer or Require. The operator moves a running cluster there step by step, without a restart.
-                      Allow accepts plaintext, too: write it before you return to a version without TLS.
+                      Connections between nodes: Off, Allow, Prefer or Require. The operator moves a running cluster there step by step, without a
+                      restart. Allow accepts plaintext, too: write it before you return to a version without TLS.
                     enum:
                     - "Off"
                     - Allow
@@ -2859,8 +2859,8 @@ spec:
                     x-kubernetes-preserve-unknown-fields: true
                   secretName:
                     description: |-
-                      A Secret with your own certificate for clients, with the keys tls.crt and tls.key. Until it exists and its key matches, nodes use the
-                      operator's certificate.
+                      A Secret with your own certificate for clients, with the keys tls.crt and tls.key. Until it exists and its key matches, nodes use
+                      the operator's certificate.
                     maxLength: 253
                     type: string
                 type: object
@@ -3096,7 +3096,7 @@ spec:
                       description: A volume that all pods share. Its access mode has to allow that.
                       properties:
                         claimName:
-                          description: The claim's name.
+                          description: The PVC's name.
                           maxLength: 253
                           minLength: 1
                           type: string
@@ -3403,7 +3403,7 @@ spec:
                 nullable: true
                 type: integer
               tls:
-                description: TLS between nodes and for clients.
+                description: mTLS between nodes, and TLS for clients.
                 nullable: true
                 properties:
                   peerCertificateExpires:
@@ -3415,8 +3415,8 @@ spec:
                     type: string
                   servingCertificateExpires:
                     description: >-
-                      When the operator's certificate for clients expires; absent if the spec names
-                      another certificate.
+                      When the operator's certificate for clients expires; absent if the spec
+                      provides another certificate.
                     nullable: true
                     type: string
                 required:
