@@ -2,6 +2,7 @@
 //! achieve.
 
 use bytes::Bytes;
+use raftlog_raft::ids::LogIndex;
 
 use crate::disk::{FileName, SECTOR_BYTES};
 use crate::snapshots;
@@ -16,7 +17,7 @@ pub fn segment_name(sequence: u64) -> FileName {
 
 /// The name of the snapshot at this index.
 pub fn snapshot_name(index: u64) -> FileName {
-    FileName::snapshot(index)
+    FileName::snapshot(LogIndex(index))
 }
 
 /// The name of an incomplete snapshot.

@@ -5,6 +5,7 @@
 
 use bytes::Bytes;
 use raftlog_raft::entry::{Entry, HardState};
+use raftlog_raft::ids::LogIndex;
 use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_replicator::core::OperationRecord;
 use raftlog_storage::Record;
@@ -25,10 +26,10 @@ pub fn entry(data: &[u8]) {
         state.encode(&mut written);
         assert_eq!(HardState::decode(written.into()), Ok(state));
     }
-    if let Ok(replicated_state) = ReplicatedState::decode(bytes.clone(), REPLICATED_STATE_INDEX) {
+    if let Ok(replicated_state) = ReplicatedState::decode(bytes.clone(), LogIndex(REPLICATED_STATE_INDEX)) {
         let mut written = Vec::new();
         replicated_state.encode(&mut written);
-        let again = ReplicatedState::decode(written.clone().into(), REPLICATED_STATE_INDEX)
+        let again = ReplicatedState::decode(written.clone().into(), LogIndex(REPLICATED_STATE_INDEX))
             .expect("an encoded state can be decoded");
         let mut rewritten = Vec::new();
         again.encode(&mut rewritten);

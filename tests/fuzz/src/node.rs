@@ -13,7 +13,7 @@ use raftlog_core::{
 };
 use raftlog_proto::v1;
 use raftlog_raft::feature::Supports;
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Planted;
 use raftlog_raft::replicated_state::running_hash;
@@ -300,7 +300,7 @@ impl Rig {
             kind::CHANGE_MEMBERSHIP => Input::ChangeMembership(fuzzing::change_membership(id, bytes)?),
             kind::INVITATION => fuzzing::invitation(self.node.member_id(), bytes)?,
             kind::REMOVED => Input::Removed {
-                version: number(&bytes),
+                version: LogIndex(number(&bytes)),
             },
             kind::SNAPSHOT_STREAM_BROKEN => Input::SnapshotStreamBroken(from),
             kind::STREAM_CLOSED => Input::StreamClosed(CLIENT_STREAM),
@@ -317,7 +317,7 @@ impl Rig {
     fn about_offered(&self, chunk: &Chunk) -> Option<Bytes> {
         let mut response = v1::InstallSnapshotResponse::decode(chunk.bytes.clone()).ok()?;
         if let Some(offered) = self.offered.filter(|_| chunk.kind & 0x80 == 0) {
-            (response.last_log_index, response.crc) = (offered.index, offered.crc);
+            (response.last_log_index, response.crc) = (offered.index.0, offered.crc);
         }
         Some(response.encode_to_vec().into())
     }
@@ -325,7 +325,7 @@ impl Rig {
     /// A term that another member may lead.
     fn leaders_term(&self, raft: &Raft) -> u64 {
         let more = u64::from(raft.role() == RoleName::Leader);
-        raft.term().saturating_add(more).max(1)
+        raft.term().saturating_add(more).max(Term(1)).0
     }
 
     /// An `AppendEntriesRequest` with an entry that follows the log.
@@ -339,32 +339,32 @@ impl Rig {
         );
         let log_index = last.index.checked_add(1)?;
         let mut entry = v1::Entry {
-            log_index,
+            log_index: log_index.0,
             term,
-            operation_index: replicated_state.operation_index,
+            operation_index: replicated_state.operation_index.0,
             running_hash: replicated_state.running_hash,
             ..v1::Entry::decode(entry).ok()?
         };
         match entry.kind.as_mut()? {
             Kind::Operation(operation) => {
-                entry.operation_index = replicated_state.operation_index.checked_add(1)?;
-                let index = entry.operation_index;
+                entry.operation_index = replicated_state.operation_index.checked_add(1)?.0;
+                let index = OperationIndex(entry.operation_index);
                 entry.running_hash =
-                    running_hash(replicated_state.running_hash, index, term, &operation.data);
+                    running_hash(replicated_state.running_hash, index, Term(term), &operation.data);
             }
             Kind::Configuration(configuration) | Kind::JointConfiguration(configuration) => {
-                configuration.version = log_index;
+                configuration.version = log_index.0;
             }
-            Kind::Recovered(recovered) => recovered.configuration.as_mut()?.version = log_index,
+            Kind::Recovered(recovered) => recovered.configuration.as_mut()?.version = log_index.0,
             _ => {}
         }
         let request = v1::AppendEntriesRequest {
             term,
-            previous_log_index: last.index,
-            previous_log_term: last.term,
+            previous_log_index: last.index.0,
+            previous_log_term: last.term.0,
             entries: vec![entry],
-            commit_log_index: last.index,
-            round: log_index,
+            commit_log_index: last.index.0,
+            round: log_index.0,
             ..Default::default()
         };
         Some(request.encode_to_vec().into())
@@ -398,7 +398,7 @@ impl Rig {
         let state_bytes = u64::try_from(state_bytes).ok()?;
         let mut metadata = vec![1];
         for number in [
-            replicated_state.operation_index,
+            replicated_state.operation_index.0,
             term,
             replicated_state.running_hash,
             state_bytes,
@@ -412,14 +412,14 @@ impl Rig {
             ..Default::default()
         };
         let offer = request(Part::Offer(v1::SnapshotManifest {
-            last_log_index: index,
+            last_log_index: index.0,
             last_log_term: term,
             metadata: metadata.into(),
             bytes: u64::try_from(data.len()).ok()?,
             crc,
         }));
         let piece = request(Part::Data(v1::SnapshotPart {
-            last_log_index: index,
+            last_log_index: index.0,
             crc,
             offset: 0,
             data: data.into(),
@@ -445,17 +445,17 @@ impl Rig {
         let log = raft.log();
         let index = log.operation_index_at(raft.commit().min(raft.persisted_index()));
         let mut messages = vec![Message::Progress(v1::Progress {
-            last_index: index,
-            commit_index: index,
-            executed_index: index,
-            durable_executed_index: index,
-            leading_term: raft.executes_in().unwrap_or(0),
+            last_index: index.0,
+            commit_index: index.0,
+            executed_index: index.0,
+            durable_executed_index: index.0,
+            leading_term: raft.executes_in().unwrap_or(Term(0)).0,
         })];
         let at = log.log_index_of(index);
         if let (Some(id), Some(at)) = (self.order, at) {
             let place = v1::Place {
-                index,
-                term: log.term_at(at)?,
+                index: index.0,
+                term: log.term_at(at)?.0,
                 running_hash: log.running_hash_at(at)?,
             };
             messages.push(Message::Snapshot(v1::SnapshotChunk {

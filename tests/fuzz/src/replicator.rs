@@ -4,6 +4,7 @@
 //! and 0x80 sends the message on the previous stream.
 
 use bytes::Bytes;
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_replicator::core::{
     Config, Effect, Event, ExecuteOn, FetchId, Operation, ReadIndexId, Replicator, Retention, StreamId,
@@ -132,8 +133,8 @@ impl Rig {
                 let id = FetchId(self.next_id);
                 Some(Event::Fetch {
                     id,
-                    from,
-                    to,
+                    from: OperationIndex(from),
+                    to: OperationIndex(to),
                     bytes_max,
                 })
             }
@@ -151,7 +152,7 @@ impl Rig {
 
     fn follows(&self, stream: StreamId, data: Bytes) -> Event {
         let last = self.core.position().last;
-        let (index, term) = (last.index.saturating_add(1), last.term.max(1));
+        let (index, term) = (last.index.saturating_add(1), last.term.max(Term(1)));
         let operation = Operation {
             index,
             term,

@@ -5,7 +5,7 @@ use prost::Message as _;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_raft::entry::{Entry, HardState, Payload};
-use raftlog_raft::ids::{ClusterId, MemberId};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::{Configuration, Member, OldVoter};
 use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_replicator::core::{Operation, OperationRecord};
@@ -92,7 +92,7 @@ fn log() -> Vec<Entry> {
 }
 
 fn log_and_replicated_state() -> (Vec<Entry>, ReplicatedState) {
-    let mut replicated_state = ReplicatedState::new(Configuration::new(0, vec![member(1)]));
+    let mut replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member(1)]));
     let operation = raftlog_raft::entry::Operation {
         data: "operation-1".into(),
         session: Some(raftlog_raft::entry::SessionStamp {
@@ -105,13 +105,15 @@ fn log_and_replicated_state() -> (Vec<Entry>, ReplicatedState) {
         Payload::Noop,
         Payload::Operation(operation),
         Payload::SessionOpened,
-        Payload::ExecutionProgress { executed_through: 1 },
-        Payload::Configuration(Configuration::new(1, vec![member(1), member(2)])),
+        Payload::ExecutionProgress {
+            executed_through: OperationIndex(1),
+        },
+        Payload::Configuration(Configuration::new(LogIndex(1), vec![member(1), member(2)])),
         Payload::Configuration(joint()),
     ];
     let mut entries = Vec::new();
     for (log_index, payload) in (1..).zip(payloads) {
-        let entry = replicated_state.next_entry(log_index, 1, payload);
+        let entry = replicated_state.next_entry(LogIndex(log_index), Term(1), payload);
         replicated_state.apply(&entry);
         entries.push(entry);
     }
@@ -128,7 +130,7 @@ fn joint() -> Configuration {
         voter: false,
         ..member(1)
     };
-    Configuration::joint(6, vec![leaving, member(2)], vec![old])
+    Configuration::joint(LogIndex(6), vec![leaving, member(2)], vec![old])
         .expect("a leaving voter is a member without a vote")
 }
 
@@ -164,9 +166,9 @@ fn entries() -> Vec<(&'static str, &'static str, Vec<u8>)> {
 
 fn hard_state() -> Vec<u8> {
     let state = HardState {
-        term: 3,
+        term: Term(3),
         voted_for: Some(id(2)),
-        commit: 1,
+        commit: LogIndex(1),
         ..HardState::default()
     };
     let mut bytes = Vec::new();
@@ -176,9 +178,14 @@ fn hard_state() -> Vec<u8> {
 
 fn first_operation() -> Operation {
     Operation {
-        index: 1,
-        term: 1,
-        running_hash: raftlog_raft::replicated_state::running_hash(0, 1, 1, b"operation-1"),
+        index: OperationIndex(1),
+        term: Term(1),
+        running_hash: raftlog_raft::replicated_state::running_hash(
+            0,
+            OperationIndex(1),
+            Term(1),
+            b"operation-1",
+        ),
         data: "operation-1".into(),
     }
 }
@@ -196,7 +203,7 @@ fn wal_batch() -> Vec<u8> {
     };
     let mut batch = item(1, &[], &hard_state());
     for entry in log() {
-        batch.extend(item(3, &[entry.log_index], &encoded(&entry)));
+        batch.extend(item(3, &[entry.log_index.0], &encoded(&entry)));
     }
     batch
 }
@@ -241,8 +248,8 @@ fn replicator_story() -> Vec<u8> {
     let first = first_operation();
     let feed = replicator_says(Message::Feed(v1::Feed {
         operations: vec![v1::ReplicatedOperation {
-            index: first.index,
-            term: first.term,
+            index: first.index.0,
+            term: first.term.0,
             running_hash: first.running_hash,
             data: first.data,
         }],
@@ -361,9 +368,9 @@ fn wire_entry(entry: Entry) -> v1::Entry {
             })
         }
         Payload::SessionOpened => Kind::SessionOpened(v1::SessionOpened {}),
-        Payload::ExecutionProgress { executed_through } => {
-            Kind::ExecutionProgress(v1::ExecutionProgress { executed_through })
-        }
+        Payload::ExecutionProgress { executed_through } => Kind::ExecutionProgress(v1::ExecutionProgress {
+            executed_through: executed_through.0,
+        }),
         Payload::Configuration(configuration) if configuration.is_joint() => {
             Kind::JointConfiguration(wire_configuration(&configuration))
         }
@@ -380,9 +387,9 @@ fn wire_entry(entry: Entry) -> v1::Entry {
         }),
     };
     v1::Entry {
-        log_index: entry.log_index,
-        term: entry.term,
-        operation_index: entry.operation_index,
+        log_index: entry.log_index.0,
+        term: entry.term.0,
+        operation_index: entry.operation_index.0,
         running_hash: entry.running_hash,
         kind: Some(kind),
     }
@@ -404,7 +411,7 @@ fn wire_configuration(configuration: &Configuration) -> v1::Configuration {
         leaves: old.leaves,
     });
     v1::Configuration {
-        version: configuration.version,
+        version: configuration.version.0,
         members: configuration.members().iter().map(wire_member).collect(),
         old_voters: old_voters.collect(),
     }

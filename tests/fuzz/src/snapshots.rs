@@ -9,6 +9,7 @@
 //! flag 2 replaces the claimed size with the real size.
 
 use bytes::{Buf, Bytes};
+use raftlog_raft::ids::{LogIndex, Term};
 use raftlog_storage::fuzzing::{incoming_name, snapshot_file, snapshot_name};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent, Snapshots, Whole};
@@ -40,7 +41,7 @@ pub fn snapshots(data: &[u8]) {
     let Some(index) = whole.chain(corrupt).max().unwrap_or_default().checked_add(1) else {
         return;
     };
-    save_next(&mut snapshots, &mut disk, index);
+    save_next(&mut snapshots, &mut disk, index.0);
 }
 
 fn name(kind: u8) -> FileName {
@@ -52,7 +53,7 @@ fn name(kind: u8) -> FileName {
 
 fn with_good_crcs(mut bytes: Bytes) -> Vec<u8> {
     let mut byte = || bytes.try_get_u8().unwrap_or_default();
-    let (index, term, metadata) = (byte().into(), byte().into(), usize::from(byte()));
+    let (index, term, metadata) = (LogIndex(byte().into()), Term(byte().into()), usize::from(byte()));
     let (known, claimed) = (
         byte(),
         u64::from_le_bytes([byte(), byte(), byte(), 0, 0, 0, 0, 0]),
@@ -94,8 +95,8 @@ fn read(snapshots: &Snapshots, disk: &mut MemoryDisk, manifest: &Manifest) -> Op
 fn save_next(snapshots: &mut Snapshots, disk: &mut MemoryDisk, index: u64) {
     const DATA: &[u8] = b"the next snapshot";
     let manifest = Manifest {
-        index,
-        term: 1,
+        index: LogIndex(index),
+        term: Term(1),
         metadata: Bytes::from_static(b"metadata"),
         whole: Whole {
             bytes: DATA.len() as u64,
@@ -115,7 +116,7 @@ fn save_next(snapshots: &mut Snapshots, disk: &mut MemoryDisk, index: u64) {
         let events = snapshots
             .complete(id, result)
             .expect("no operation on the disk fails");
-        saved |= events.contains(&SnapshotEvent::Saved(index));
+        saved |= events.contains(&SnapshotEvent::Saved(LogIndex(index)));
     }
     assert!(saved, "the disk had room, and no write failed");
     let (again, corruptions) = Snapshots::open(disk).expect("snapshots that were opened can be opened again");

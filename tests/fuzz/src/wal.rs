@@ -6,6 +6,7 @@
 
 use bytes::Bytes;
 use raftlog_raft::entry::{Entry, Payload};
+use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_replicator::core::{Operation, OperationRecord};
 use raftlog_storage::fuzzing::{segment, segment_name};
 use raftlog_storage::simulated::MemoryDisk;
@@ -32,16 +33,16 @@ pub fn wal(data: &[u8]) {
         disk.overwrite(segment_name(1), 0, &segment(OWNER, &payloads));
     }
     check_recovery(disk.clone(), |log_index| Entry {
-        log_index,
-        term: 1,
-        operation_index: 0,
+        log_index: LogIndex(log_index),
+        term: Term(1),
+        operation_index: OperationIndex(0),
         running_hash: 0,
         payload: Payload::Noop,
     });
     check_recovery(disk, |index| {
         OperationRecord(Operation {
-            index,
-            term: 1,
+            index: OperationIndex(index),
+            term: Term(1),
             running_hash: 0,
             data: Bytes::from_static(b"one more"),
         })
@@ -52,7 +53,7 @@ fn check_recovery<R: Record + PartialEq + std::fmt::Debug>(mut disk: MemoryDisk,
     let Some((mut wal, before)) = open::<R>(&mut disk) else {
         return;
     };
-    let Some(index) = wal.last_index().checked_add(1) else {
+    let Some(index) = u64::checked_add(wal.last_index().into(), 1) else {
         return;
     };
     let more = record(index);
