@@ -38,7 +38,7 @@ pub fn write_all(root: &Path) -> Result<(), String> {
         let path = root.join(&page);
         let text =
             fs::read_to_string(&path).map_err(|error| format!("cannot read {}: {error}", page.display()))?;
-        let generated = generate(root, &text).map_err(|why| format!("{}: {why}", page.display()))?;
+        let generated = generate(&text).map_err(|why| format!("{}: {why}", page.display()))?;
         if generated != text {
             fs::write(&path, generated)
                 .map_err(|error| format!("cannot write {}: {error}", page.display()))?;
@@ -51,7 +51,7 @@ pub fn write_all(root: &Path) -> Result<(), String> {
 ///
 /// # Errors
 /// When it refers to an unknown table, or does not end a table.
-pub fn generate(root: &Path, page: &str) -> Result<String, String> {
+pub fn generate(page: &str) -> Result<String, String> {
     let mut parts = page.split(BEGIN);
     let mut text = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -61,12 +61,12 @@ pub fn generate(root: &Path, page: &str) -> Result<String, String> {
         let (_, rest) = rest
             .split_once(END)
             .ok_or_else(|| format!("table {name} does not end with {END}"))?;
-        text += &format!("{BEGIN}{name}{BEGIN_END}\n{}\n{END}{rest}", table(root, name)?);
+        text += &format!("{BEGIN}{name}{BEGIN_END}\n{}\n{END}{rest}", table(name)?);
     }
     Ok(text)
 }
 
-fn table(root: &Path, name: &str) -> Result<String, String> {
+fn table(name: &str) -> Result<String, String> {
     Ok(match name {
         "flags-raft-node" => flags::table(&raftlog_server::command()),
         "flags-raft-replicator" => flags::table(&raftlog_replicator::command()),
@@ -99,10 +99,7 @@ fn table(root: &Path, name: &str) -> Result<String, String> {
         "metrics-raft-operator" => metrics::table(&["raft-operator", "raftlog-net", "raftlog-telemetry"])?,
         "metrics-archiver" => metrics::table(&["raftctl"])?,
         "metrics-tracing" => metrics::table(&["raftlog-trace"])?,
-        "error-reasons" => {
-            let source = fs::read_to_string(root.join("proto/src/reason.rs"));
-            reasons::table(&source.map_err(|error| format!("cannot read proto/src/reason.rs: {error}"))?)?
-        }
+        "error-reasons" => reasons::table()?,
         other => return Err(format!("there is no table {other}")),
     })
 }

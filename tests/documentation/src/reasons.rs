@@ -1,22 +1,37 @@
-//! The table of error reasons, from the constants in `proto/src/reason.rs` and their documentation.
+//! The table of error reasons, from the enum `ErrorReason` and its comments in the descriptors of the protocol.
 
+use prost::Message as _;
+use prost_types::FileDescriptorSet;
 use raftlog_proto::reason::{NOTHING_APPENDED, Retry, retry};
-use regex::Regex;
 
 use crate::cell;
+
+/// The path of the values of a file's first enum, in the field numbers of `descriptor.proto`.
+const VALUES: [i32; 3] = [5, 0, 2];
 
 /// Every reason, with whether nothing was appended, and whether to retry.
 ///
 /// # Errors
-/// When the source has no such constants.
-pub fn table(source: &str) -> Result<String, String> {
-    let constant = Regex::new(r#"((?:\s*///[^\n]*\n)+)\s*pub const [A-Z_]+: &str = "([A-Z_]+)";"#)
-        .map_err(|error| error.to_string())?;
+/// When the descriptors lack the enum, or a value has no comment.
+pub fn table() -> Result<String, String> {
+    let files = FileDescriptorSet::decode(raftlog_proto::DESCRIPTORS).map_err(|error| error.to_string())?;
+    let found = files.file.iter().find_map(|file| {
+        let reasons = file
+            .enum_type
+            .first()
+            .filter(|first| first.name() == "ErrorReason")?;
+        Some((reasons, file.source_code_info.as_ref()?))
+    });
+    let (reasons, source) = found.ok_or("no .proto file begins with the enum ErrorReason")?;
     let mut text = "| reason | nothing appended | retry | meaning |\n| --- | --- | --- | --- |\n".to_owned();
-    let header = text.len();
-    for found in constant.captures_iter(source) {
-        let (comment, reason) = (&found[1], &found[2]);
-        let meaning = comment.replace("///", " ");
+    for (at, value) in (0..).zip(&reasons.value).filter(|(_, value)| value.number() != 0) {
+        let reason = value.name();
+        let location = source
+            .location
+            .iter()
+            .find(|location| location.path.split_last() == Some((&at, &VALUES[..])));
+        let meaning = location.and_then(|location| location.leading_comments.as_deref());
+        let meaning = meaning.ok_or_else(|| format!("{reason} has no comment in error.proto"))?;
         let safe = if NOTHING_APPENDED.contains(&reason) {
             "yes"
         } else {
@@ -27,10 +42,7 @@ pub fn table(source: &str) -> Result<String, String> {
             Retry::Never => "no",
             Retry::SameSession => "in the same session",
         };
-        text += &format!("| `{reason}` | {safe} | {again} | {} |\n", cell(&meaning));
-    }
-    if text.len() == header {
-        return Err("proto/src/reason.rs has no reasons".to_owned());
+        text += &format!("| `{reason}` | {safe} | {again} | {} |\n", cell(meaning));
     }
     Ok(text)
 }
@@ -41,11 +53,7 @@ mod tests {
 
     #[test]
     fn a_reason_is_listed_with_its_meaning() {
-        let source = "/// Full:\n/// wait.\npub const DISK_FULL: &str = \"DISK_FULL\";\n/// Gone.\npub const SNAPSHOT_GONE: &str = \"SNAPSHOT_GONE\";\n";
-        let table = table(source).unwrap();
-        assert!(
-            table.ends_with("| `DISK_FULL` | yes | later or elsewhere | Full: wait. |\n| `SNAPSHOT_GONE` |  | no | Gone. |\n"),
-            "{table}"
-        );
+        let row = "\n| `DISK_FULL` | yes | later or elsewhere | The leader's disk is full. Nothing was appended. |\n";
+        assert!(table().unwrap().contains(row));
     }
 }

@@ -16,8 +16,7 @@ use regex::Regex;
 fn generated_tables_are_up_to_date() {
     for page in pages::all(&root()).unwrap() {
         let text = fs::read_to_string(root().join(&page)).unwrap();
-        let generated =
-            pages::generate(&root(), &text).unwrap_or_else(|why| panic!("{}: {why}", page.display()));
+        let generated = pages::generate(&text).unwrap_or_else(|why| panic!("{}: {why}", page.display()));
         assert!(
             generated == text,
             "{} differs from the code: run `cargo run --bin documentation` and commit it",
