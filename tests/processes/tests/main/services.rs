@@ -127,7 +127,7 @@ async fn http_serves_health_metrics_and_status() {
 }
 
 #[test_support::test]
-async fn json_logs_have_one_object_per_line() {
+async fn json_logs_have_one_object_with_fields_per_line() {
     let json = ["--log-format", "json"].map(str::to_owned).to_vec();
     let mut options = Options {
         nodes: 1,
@@ -146,6 +146,7 @@ async fn json_logs_have_one_object_per_line() {
         .process()
         .wait_for_line_after(0, "the execution", |line| line.contains(executes))
         .await;
+    let mut seen = [false; 3];
     for line in cluster
         .node(1)
         .outputs()
@@ -155,8 +156,23 @@ async fn json_logs_have_one_object_per_line() {
     {
         let object: serde_json::Value =
             serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"));
-        assert!(object.is_object(), "{line}");
+        assert_eq!(object["fields"]["node"], 1, "{line}");
+        let message = object["message"].as_str().expect("a line has a message");
+        for (at, (words, field)) in [
+            ("became Leader", "term"),
+            ("commitIndex=1", "index"),
+            ("executes op=", "index"),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            if message.contains(words) {
+                assert_eq!(object["fields"][field], 1, "{line}");
+                seen[at] = true;
+            }
+        }
     }
+    assert_eq!(seen, [true; 3]);
 }
 
 /// A node and its replicator, which are configured by environment variables and have separate ports.
