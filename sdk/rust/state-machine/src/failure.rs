@@ -120,7 +120,7 @@ mod tests {
         );
         assert_eq!(Failed::at(7, "bad").operation(), Some(7));
         assert_eq!(
-            Failed::new("x".repeat(9_999)).to_string().len(),
+            Failed::new("x".repeat(9_999)).to_string().chars().count(),
             MESSAGE_CHARS_MAX
         );
     }
