@@ -30,6 +30,8 @@ pub(crate) struct Exporter {
     resource: Resource,
     delay: Duration,
     warn: fn(&str),
+    /// The subscriber of the process, to which `warn` may write. The export runs under another, which discards events.
+    log: Dispatch,
     warned_at: Option<Instant>,
 }
 
@@ -42,6 +44,7 @@ impl Exporter {
             resource: export.resource,
             delay: export.delay,
             warn,
+            log: tracing::dispatcher::get_default(Dispatch::clone),
             warned_at: None,
         })
     }
@@ -108,9 +111,10 @@ impl Exporter {
             self.warned_at = Some(Instant::now());
             let collector = &self.collector;
             let why = one_line(&collector.without_secrets(why), REASON_CHARS_MAX);
-            (self.warn)(&format!(
+            let line = format!(
                 "cannot export spans to {collector}: {why}; check the collector, its port and OTEL_EXPORTER_OTLP_PROTOCOL"
-            ));
+            );
+            tracing::dispatcher::with_default(&self.log, || (self.warn)(&line));
         }
     }
 }

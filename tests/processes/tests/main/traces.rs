@@ -213,7 +213,7 @@ async fn operations_succeed_without_a_collector() {
     let socket = tokio::net::TcpSocket::new_v4().unwrap();
     socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
     let url = format!("http://{}", socket.local_addr().unwrap());
-    let cluster = Cluster::start(traced(1, &url, &[])).await;
+    let mut cluster = Cluster::start(traced(1, &url, &[])).await;
     for (variables, warning) in [
         ("", "Connection refused"),
         ("OTEL_TRACES_SAMPLER=x", "using parentbased_always_on"),
@@ -237,6 +237,12 @@ async fn operations_succeed_without_a_collector() {
         (dropped > Some(0.0)).then_some(()).ok_or(format!("{dropped:?}"))
     })
     .await;
+    let warns = |line: &str| line.contains("cannot export spans to");
+    cluster
+        .node(1)
+        .process()
+        .wait_for_line_after(0, "the warning", warns)
+        .await;
 }
 
 #[test_support::test]
