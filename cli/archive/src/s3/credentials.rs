@@ -126,9 +126,10 @@ fn incomplete(set: &str, missing: &str) -> Error {
 
 /// Reads a file with a secret.
 pub(crate) fn read(path: &Path) -> io::Result<String> {
-    let mut text = String::new();
-    File::open(path)?.take(FILE_BYTES_MAX).read_to_string(&mut text)?;
-    Ok(text)
+    let mut bytes = Vec::new();
+    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+    // A comment in another encoding does no harm.
+    Ok(String::from_utf8_lossy(&bytes).into_owned())
 }
 
 /// Where credentials that expire or change come from.

@@ -121,29 +121,45 @@ impl Profile {
             })
         });
         let credentials = credentials.transpose()?.unwrap_or_default();
-        let contents = Contents {
-            // The AWS tools work without this file.
-            config: self
-                .config
-                .as_ref()
-                .and_then(|path| read(path).ok())
-                .unwrap_or_default(),
+        // The AWS tools work without this file.
+        let config = self.config.as_ref().and_then(|path| read(path).ok());
+        let without_mark = |text: &str| text.trim_start_matches('\u{feff}').to_owned();
+        Ok(Contents {
+            config: without_mark(&config.unwrap_or_default()),
             // The AWS CLI accepts indented keys, and the SDK does not.
-            credentials: credentials.lines().flat_map(|line| [line.trim(), "\n"]).collect(),
+            credentials: without_mark(&credentials)
+                .lines()
+                .flat_map(|line| [line.trim(), "\n"])
+                .collect(),
+        })
+    }
+
+    /// The keys of the profile in the credentials file, unless it assumes a role with them. As in the AWS CLI and in version 0.1.0, they
+    /// come before other settings, whereas the SDK prefers those, and refuses both files for a mistake in any profile.
+    fn keys(&self, contents: &Contents) -> Option<Credentials> {
+        let value = |name: &str| {
+            let mut is_in_profile = false;
+            let values = contents.credentials.lines().filter_map(|line| {
+                if let Some(section) = line.strip_prefix('[').and_then(|rest| rest.split(']').next()) {
+                    is_in_profile = section.trim() == self.name;
+                    return None;
+                }
+                let (key, value) = line.split_once('=').filter(|_| is_in_profile)?;
+                key.trim()
+                    .eq_ignore_ascii_case(name)
+                    .then(|| value.trim().to_owned())
+            });
+            values.last().filter(|value| !value.is_empty())
         };
-        // Version 0.1.0 read only the credentials file, so a mistake in the other file does not take its keys away.
-        let alone = Contents {
-            config: String::new(),
-            credentials: contents.credentials.clone(),
+        let (id, secret) = (value("aws_access_key_id")?, value("aws_secret_access_key")?);
+        let has_role = |profiles: ProfileSet| {
+            profiles
+                .get("role_arn")
+                .and(profiles.get("source_profile"))
+                .is_some()
         };
-        let has_keys = |profiles: ProfileSet| profiles.get("aws_access_key_id").is_some();
-        Ok(
-            if self.parse(&contents).is_err() && self.parse(&alone).is_ok_and(has_keys) {
-                alone
-            } else {
-                contents
-            },
-        )
+        let keys = Credentials::new(id, secret, value("aws_session_token"), None, "file");
+        (!self.parse(contents).is_ok_and(has_role)).then_some(keys)
     }
 
     fn load(&self) -> Result<ProfileSet, Failure> {
@@ -172,6 +188,9 @@ impl Profile {
         http: &Http,
         container: Option<&Service>,
     ) -> Result<Credentials, Failure> {
+        if let Some(keys) = self.keys(contents) {
+            return Ok(keys);
+        }
         if self.parse(contents)?.get_profile(&self.name).is_none() {
             return Err(self.failure("there is no such profile; add it, or correct AWS_PROFILE"));
         }
@@ -247,25 +266,38 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_mistake_in_the_config_file_matters_only_without_keys() {
+    fn keys_of_the_credentials_file_are_used_whatever_else_the_files_contain() {
         let directory = tempfile::tempdir().unwrap();
         let (config, credentials) = (
             directory.path().join("config"),
             directory.path().join("credentials"),
         );
-        std::fs::write(&config, "[profile other\n").unwrap();
-        let profile = Profile {
-            name: "default".to_owned(),
-            config: Some(config),
-            credentials: Some(credentials.clone()),
-            is_expected: true,
-        };
-        for (text, is_usable) in [
-            ("[default]\naws_access_key_id=a\naws_secret_access_key=b\n", true),
-            ("[default]\n", false),
+        for (name, before, settings) in [
+            ("default", "\u{feff}", ""),
+            ("default", "// comment\n[other]\nregion: x\n", ""),
+            ("my büro", "", ""),
+            ("default", "", "[profile other\n"),
+            (
+                "default",
+                "",
+                "[default]\ncredential_process = other\nsso_session = gone\nrole_arn = alone\n",
+            ),
         ] {
-            std::fs::write(&credentials, text).unwrap();
-            assert_eq!(profile.load().is_ok(), is_usable, "{text}");
+            let keys = format!("{before}[{name}]\naws_access_key_id = a\naws_secret_access_key = b=\n");
+            std::fs::write(&credentials, keys).unwrap();
+            std::fs::write(&config, settings).unwrap();
+            let profile = Profile {
+                name: name.to_owned(),
+                config: Some(config.clone()),
+                credentials: Some(credentials.clone()),
+                is_expected: true,
+            };
+            let keys = profile.keys(&profile.read().unwrap()).expect("there are keys");
+            assert_eq!(
+                (keys.access_key_id(), keys.secret_access_key()),
+                ("a", "b="),
+                "{before}{settings}"
+            );
         }
     }
 }

@@ -33,8 +33,13 @@ impl Settings {
             .or_else(|| first(["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]));
         let profile = Profile::find(&variable);
         let region = first(["AWS_REGION", "AWS_DEFAULT_REGION"])
-            .or_else(|| Some(("the region of the AWS profile", profile.region()?)))
-            .map(|(origin, region)| address::region(origin, &region));
+            .map(|(origin, region)| address::region(origin, &region))
+            // An error would quote the value, which has a secret in it if lines were joined.
+            .or_else(|| {
+                address::region("the AWS profile", &profile.region()?)
+                    .ok()
+                    .map(Ok)
+            });
         let ca_file = variable("AWS_CA_BUNDLE").map(PathBuf::from);
         Ok(Self {
             endpoint: endpoint
