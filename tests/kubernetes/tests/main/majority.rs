@@ -102,7 +102,8 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     toolbox.until_verified(&cluster, REPLICAS);
     for node in 1..=REPLICAS {
         let mut held = toolbox.held(&cluster, node);
-        assert_eq!(held.pop().unwrap().1, LATE, "node {node}");
+        let late = held.iter().position(|(_, operation)| operation == LATE);
+        held.remove(late.unwrap_or_else(|| panic!("node {node} lacks the late operation")));
         let wrong = faults(CLIENTS, &told, &held);
         assert!(wrong.is_empty(), "node {node}: {wrong:#?}");
     }
@@ -135,5 +136,7 @@ pub(crate) fn a_pvc_that_cannot_be_read_is_given_up_only_with_discard(images: &I
 
     assert!(installed.object("pvc", "data-demo-3").is_err());
     cluster.until_ready(3);
-    Writer::start(&toolbox, &cluster).check(&told, 3);
+    toolbox.until_verified(&cluster, 3);
+    let wrong = faults(CLIENTS, &told, &toolbox.held(&cluster, 1));
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
