@@ -74,16 +74,18 @@ build_shipped() {
   CARGO_PROFILE_DIST_STRIP=symbols cargo build --locked --profile dist "${shipped[@]/#/--package=}"
 }
 
-# The binaries that users get pass the tests of real processes. Each may add 30 MB to the base of its image.
+# The binaries that users get pass the tests of real processes. Each may add 30 MB to the base of its image, and raftctl, which
+# contains both servers and the AWS SDK, 36 MB.
 step_optimized() {
-  local directory=target/ci/optimized name size
+  local directory=target/ci/optimized name size limit
   build_shipped
   rm -rf "$directory"
   mkdir -p "$directory"
   for name in "${shipped[@]}"; do
     size=$(stat --format %s "target/dist/$name")
     echo "$name: $((size / 1000000)) MB"
-    ((size <= 30000000)) || fail "$name may have 30 MB: see what it links"
+    if [[ $name == raftctl ]]; then limit=36; else limit=30; fi
+    ((size <= limit * 1000000)) || fail "$name may have $limit MB: see what it links"
     cp "target/dist/$name" "$directory"
   done
   # These are in no image.
