@@ -5,14 +5,14 @@ cluster_paths='operator/|charts/|deploy/|proto/|tests/kubernetes/'
 suites=(
   "kubernetes_operator 19 ^($cluster_paths)"
   "kubernetes_storage  14 ^($cluster_paths|docs/operating/(backup|recovery)\.md|cli/archive/|node/storage/)"
-  "kubernetes_security 12 ^($cluster_paths|common/(net|tls|access)/)"
-  "kubernetes_others   12 ^($cluster_paths|cli/raftctl/|node/replicator/|sdk/)"
+  "kubernetes_security  8 ^($cluster_paths|common/(net|tls|access)/)"
+  "kubernetes_others   10 ^($cluster_paths|cli/raftctl/|node/replicator/|sdk/)"
   'planted             12 ^(node|tests/simulation)/'
   'fuzz                12 ^(node|proto|tests/fuzz)/'
   'docs                 4 ^(cli|common|node|operator|proto|sdk)/'
   'instructions        12 ^(Cargo\.|proto/|node/(raft|storage|core|server)/)'
-  'optimized           30 ^(Cargo\.|(cli|common|node|operator|proto|sdk|tests/processes)/)'
-  'packages            30 ^(Cargo\.|deploy/package|cli/raftctl/)'
+  'optimized           32 ^(Cargo\.|(cli|common|node|operator|proto|sdk|tests/processes)/)'
+  'packages            35 ^(Cargo\.|deploy/package|cli/raftctl/)'
 )
 
 # The files that differ from CI_BASE. By default these are the files of the last half day's commits, because many commits arrive together.

@@ -1,6 +1,6 @@
 //! The permanent loss of a majority: how it is reported, and the recovery that docs/operating/recovery.md describes.
 
-use kubernetes_tests::history::faults;
+use kubernetes_tests::history::{Acknowledgement, faults};
 use kubernetes_tests::installation::Installation;
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::requirements::Images;
@@ -23,6 +23,22 @@ fn refuses(terminal: &Terminal, cluster: &RaftCluster<'_>, commands: &str, why: 
     let said = terminal.run(commands).unwrap_err();
     assert!(said.contains(why), "{said}");
     assert_eq!(cluster.claim_uids(), claims, "{said}");
+}
+
+/// Checks the log up to the last acknowledgement. The writers outlive `kubectl exec`, and a recovery forgets their sessions, so a later
+/// operation may be there twice.
+fn assert_holds(told: &[Acknowledgement], held: &[(u64, String)]) {
+    let last = told
+        .iter()
+        .map(|told| told.index)
+        .max()
+        .expect("the writers made progress");
+    let wrong = faults(
+        CLIENTS,
+        told,
+        &held[..held.partition_point(|(index, _)| *index <= last)],
+    );
+    assert!(wrong.is_empty(), "{wrong:#?}");
 }
 
 /// The first three pods lose their volumes. Of the others, the last has missed an operation.
@@ -101,11 +117,9 @@ pub(crate) fn a_lost_majority_is_reported_and_a_survivor_recovers_the_cluster(im
     assert_ne!(cluster.text("/status/clusterId").unwrap(), before);
     toolbox.until_verified(&cluster, REPLICAS);
     for node in 1..=REPLICAS {
-        let mut held = toolbox.held(&cluster, node);
-        let late = held.iter().position(|(_, operation)| operation == LATE);
-        held.remove(late.unwrap_or_else(|| panic!("node {node} lacks the late operation")));
-        let wrong = faults(CLIENTS, &told, &held);
-        assert!(wrong.is_empty(), "node {node}: {wrong:#?}");
+        let held = toolbox.held(&cluster, node);
+        assert!(held.iter().any(|(_, operation)| operation == LATE), "node {node}");
+        assert_holds(&told, &held);
     }
 }
 
@@ -137,6 +151,5 @@ pub(crate) fn a_pvc_that_cannot_be_read_is_given_up_only_with_discard(images: &I
     assert!(installed.object("pvc", "data-demo-3").is_err());
     cluster.until_ready(3);
     toolbox.until_verified(&cluster, 3);
-    let wrong = faults(CLIENTS, &told, &toolbox.held(&cluster, 1));
-    assert!(wrong.is_empty(), "{wrong:#?}");
+    assert_holds(&told, &toolbox.held(&cluster, 1));
 }
