@@ -74,24 +74,24 @@ build_shipped() {
   CARGO_PROFILE_DIST_STRIP=symbols cargo build --locked --profile dist "${shipped[@]/#/--package=}"
 }
 
-# The binaries that users get pass the tests of real processes. Each may add 30 MB to the base of its image, and raftctl, which
-# contains both servers and the AWS SDK, 36 MB.
+# The binaries that users get pass the tests of real processes. Each may add 30 MB to the base of its image. A binary that is
+# too large fails the suite at its end, so that the tests still run.
 step_optimized() {
-  local directory=target/ci/optimized name size limit
+  local directory=target/ci/optimized name size too_large=()
   build_shipped
   rm -rf "$directory"
   mkdir -p "$directory"
   for name in "${shipped[@]}"; do
     size=$(stat --format %s "target/dist/$name")
     echo "$name: $((size / 1000000)) MB"
-    if [[ $name == raftctl ]]; then limit=36; else limit=30; fi
-    ((size <= limit * 1000000)) || fail "$name may have $limit MB: see what it links"
+    ((size <= 30000000)) || too_large+=("$name")
     cp "target/dist/$name" "$directory"
   done
   # These are in no image.
   cp target/debug/{raft-node-later,raftctl-archive} "$directory"
   check_released check "$directory"
   RAFT_TEST_PROGRAMS=$directory run_tests cargo test -p processes --tests
+  ((${#too_large[@]} == 0)) || fail "${too_large[*]} may have 30 MB: see what it links"
 }
 
 # The packages, and the binaries of cargo install, run without the source.
