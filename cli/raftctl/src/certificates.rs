@@ -55,7 +55,8 @@ impl Directory<'_> {
     /// The CA that was created under this name.
     pub(crate) fn authority(&self, name: &str) -> Result<Authority, String> {
         let read = |file: PathBuf| {
-            fs::read_to_string(&file).map_err(|error| {
+            let text = fs::read(&file).map(|contents| String::from_utf8_lossy(&contents).into_owned());
+            text.map_err(|error| {
                 format!(
                     "cannot read {}: {error}; create the CA with `raftctl cert ca`, or choose another with --ca",
                     file.display()

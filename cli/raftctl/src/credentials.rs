@@ -208,8 +208,9 @@ struct Modes {
 impl Modes {
     /// The modes in an access file, which replace those of the flags.
     fn in_file(file: &Path) -> Self {
-        let text = std::fs::read_to_string(file).unwrap_or_default();
-        serde_saphyr::from_str(&text).unwrap_or_default()
+        let contents = std::fs::read(file).unwrap_or_default();
+        serde_saphyr::from_str(&String::from_utf8_lossy(&raftlog_tls::saved::decode(&contents)))
+            .unwrap_or_default()
     }
 
     fn or(self, other: Self) -> Self {

@@ -21,6 +21,8 @@ use rcgen::{
 };
 use time::OffsetDateTime;
 
+use crate::saved;
+
 /// Certificates are valid this long before their creation, because clocks differ.
 const BACKDATED: Duration = Duration::from_hours(24);
 /// Certificates are valid this long after their creation. Members exchange them earlier.
@@ -72,9 +74,9 @@ impl Authority {
     /// The CA whose certificate and key are stored.
     pub fn open(pair: Pair) -> Result<Self, String> {
         // The errors of the parser can quote the key.
-        let key = KeyPair::from_pem(&pair.key)
+        let key = KeyPair::from_pem(&saved::pem(pair.key.as_bytes()))
             .map_err(|_| "the key of the CA is invalid: give an unencrypted PEM file with BEGIN PRIVATE KEY and its line breaks")?;
-        let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key)
+        let issuer = Issuer::from_ca_cert_pem(&saved::pem(pair.certificate.as_bytes()), key)
             .map_err(|_| "the certificate of the CA is invalid: give a PEM file with BEGIN CERTIFICATE and its line breaks")?;
         Ok(Self { pair, issuer })
     }

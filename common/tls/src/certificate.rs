@@ -1,14 +1,30 @@
 //! Facts about a certificate.
 
-use rustls::pki_types::CertificateDer;
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+
+use rustls::client::verify_server_name;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
 use x509_parser::der_parser::{Oid, oid};
 use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::{FromDer as _, X509Certificate};
+use x509_parser::prelude::{FromDer as _, X509Certificate, X509Version};
 
 /// The curve P-521, also called secp521r1.
 const P521: Oid<'_> = oid!(1.3.132.0.35);
 /// Maximum length of a name in messages.
 const LABEL_CHARS_MAX: usize = 100;
+
+/// Why a certificate of version 1 is refused. It continues "the certificate".
+pub(crate) const VERSION_1: &str = "has X.509 version 1 (v1), and version 3 is needed: issue it with an extension, such as subjectAltName or \
+    extendedKeyUsage (openssl x509 -extfile)";
+
+/// The side of a connection on which a certificate is shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Usage {
+    Server,
+    Client,
+}
 
 /// The names for which a certificate was issued. Access rules refer to them.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
@@ -62,9 +78,83 @@ impl Names {
     }
 }
 
-/// The end of a certificate's validity, in seconds since 1970.
-pub(crate) fn expiry(certificate: &CertificateDer<'_>) -> Result<i64, String> {
-    Ok(parse(certificate)?.validity().not_after.timestamp())
+/// The time in which a certificate is valid, in seconds since 1970.
+pub(crate) fn validity(certificate: &CertificateDer<'_>) -> Result<RangeInclusive<i64>, String> {
+    let certificate = parse(certificate)?;
+    let validity = certificate.validity();
+    Ok(validity.not_before.timestamp()..=validity.not_after.timestamp())
+}
+
+/// A time in the unit of [`validity`].
+pub(crate) fn seconds(time: UnixTime) -> i64 {
+    i64::try_from(time.as_secs()).unwrap_or(i64::MAX)
+}
+
+/// Whether the extended key usage allows this use. A certificate without that extension allows all.
+pub(crate) fn allows(certificate: &CertificateDer<'_>, usage: Usage) -> bool {
+    parse(certificate).is_ok_and(|certificate| match (certificate.extended_key_usage(), usage) {
+        (Ok(None), _) => true,
+        (Ok(Some(listed)), Usage::Server) => listed.value.server_auth,
+        (Ok(Some(listed)), Usage::Client) => listed.value.client_auth,
+        (Err(_), _) => false,
+    })
+}
+
+/// The DNS names and IP addresses in a certificate.
+pub(crate) fn hosts(certificate: &CertificateDer<'_>) -> Vec<String> {
+    let Ok(certificate) = parse(certificate) else {
+        return Vec::new();
+    };
+    let listed = certificate.subject_alternative_name().ok().flatten();
+    let names = listed.iter().flat_map(|listed| &listed.value.general_names);
+    let host = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => Some(name.to_owned()),
+        GeneralName::IPAddress(octets) => {
+            let short = <[u8; 4]>::try_from(octets).map(IpAddr::from);
+            let address = short.or_else(|_| <[u8; 16]>::try_from(octets).map(IpAddr::from));
+            Some(address.ok()?.to_string())
+        }
+        _ => None,
+    };
+    names.filter_map(host).collect()
+}
+
+/// The name that the certificate of the server at `host` needs. An IPv6 address may be in brackets.
+pub(crate) fn server_name(host: &str) -> Result<ServerName<'static>, String> {
+    let bare = host.trim_start_matches('[').trim_end_matches(']');
+    ServerName::try_from(bare.to_owned()).map_err(|_| format!("{host:?} is not a host name or an address"))
+}
+
+/// Whether a client that connects to `host` accepts the names in the certificate.
+pub(crate) fn is_for(certificate: &CertificateDer<'_>, host: &str) -> bool {
+    match (ParsedCertificate::try_from(certificate), server_name(host)) {
+        (Ok(certificate), Ok(name)) => verify_server_name(&certificate, &name).is_ok(),
+        _ => false,
+    }
+}
+
+/// The public key of a certificate, without its algorithm, which has several encodings.
+pub(crate) fn public_key(certificate: &CertificateDer<'_>) -> Result<Vec<u8>, String> {
+    Ok(parse(certificate)?.public_key().subject_public_key.data.to_vec())
+}
+
+pub(crate) fn is_version_1(certificate: &CertificateDer<'_>) -> bool {
+    parse(certificate).is_ok_and(|certificate| certificate.version() == X509Version::V1)
+}
+
+pub(crate) fn is_authority(certificate: &CertificateDer<'_>) -> bool {
+    parse(certificate).is_ok_and(|certificate| certificate.is_ca())
+}
+
+/// Whether the certificate names itself as its issuer, as a root does.
+pub(crate) fn is_self_issued(certificate: &CertificateDer<'_>) -> bool {
+    parse(certificate)
+        .is_ok_and(|certificate| certificate.subject().as_raw() == certificate.issuer().as_raw())
+}
+
+/// Whether the certificate has this key, given as a `SubjectPublicKeyInfo` in DER.
+pub(crate) fn has_key(certificate: &CertificateDer<'_>, key: &[u8]) -> bool {
+    parse(certificate).is_ok_and(|certificate| certificate.public_key().raw == key)
 }
 
 /// The distinguished name of a certificate's issuer, in DER.

@@ -8,25 +8,31 @@ use std::task::{Context, Poll};
 
 use http::Uri;
 use hyper_util::rt::TokioIo;
-use rustls::client::WebPkiServerVerifier;
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::version::TLS13;
-use rustls::{ClientConfig, DigitallySignedStruct, DistinguishedName, Error, RootCertStore, SignatureScheme};
+use rustls::sign::CertifiedKey;
+use rustls::{AlertDescription, ClientConfig, DistinguishedName, Error};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tower::Service;
 
-use crate::files::provider;
+use crate::anchors::Anchors;
+use crate::certificate::{Usage, issuer, server_name};
+use crate::flaws::{self, Needs};
 use crate::server::PROTOCOL;
+use crate::verifier::Verifier;
+use crate::version::Version;
+
+/// Limits on the CAs that a `ClientHello` lists. Some servers and proxies refuse a long one, and a system trusts over a hundred CAs.
+const HINTS_MAX: usize = 16;
+const HINTS_BYTES_MAX: usize = 2 << 10;
 
 /// How a process connects with TLS. Clones share it.
 #[derive(Debug, Clone)]
 pub struct Client {
     config: Arc<ClientConfig>,
+    own: Option<Arc<CertifiedKey>>,
     /// The name in the server's certificate, if it is not the host of the address.
     server_name: Option<ServerName<'static>>,
 }
@@ -37,31 +43,33 @@ impl Client {
         authorities: &[CertificateDer<'static>],
         own: Option<Arc<CertifiedKey>>,
     ) -> Result<Self, String> {
-        let mut roots = RootCertStore::empty();
-        for certificate in authorities {
-            let added = roots.add(certificate.clone());
-            added.map_err(|error| format!("a certificate of the server's CA cannot be used: {error}"))?;
-        }
-        let hints = roots.subjects();
-        let provider = provider();
-        let verifier =
-            WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider)).build();
-        let verifier = verifier.map_err(|error| format!("the server's CA cannot be used: {error}"))?;
-        let builder = ClientConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13]);
-        let builder = builder
-            .map_err(|error| format!("TLS 1.3 is not available: {error}"))?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(WithHints { verifier, hints }));
-        let mut config = match own {
-            Some(own) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
-            None => builder.with_no_client_auth(),
-        };
+        Self::trusting(Anchors::new("server's CA", authorities)?, own)
+    }
+
+    pub(crate) fn trusting(anchors: Anchors, own: Option<Arc<CertifiedKey>>) -> Result<Self, String> {
+        let hints = hints(anchors.subjects(), own.as_deref());
+        let mut config = Verifier { anchors, hints }.into_config(Version::Tls13, own.clone())?;
         config.alpn_protocols = vec![PROTOCOL.to_vec()];
         config.resumption = rustls::client::Resumption::disabled();
         Ok(Self {
             config: Arc::new(config),
+            own,
             server_name: None,
         })
+    }
+
+    /// Whether its certificate is no worse than that of `previous`: servers would not refuse it as expired, for example.
+    pub fn may_replace(&self, previous: &Self) -> bool {
+        let needs = Needs {
+            usages: &[Usage::Client],
+            hosts: &[],
+            peers: None,
+        };
+        let flaws = |client: &Self| {
+            let own = client.own.as_ref();
+            own.map_or_else(Vec::new, |own| needs.flaws(&own.cert, UnixTime::now()))
+        };
+        flaws::added(flaws(self), &flaws(previous)).is_none()
     }
 
     /// Expects this name in certificates of servers, whatever their addresses are.
@@ -84,9 +92,16 @@ impl Client {
     }
 }
 
-fn server_name(host: &str) -> Result<ServerName<'static>, String> {
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    ServerName::try_from(bare.to_owned()).map_err(|_| format!("{host:?} is not a host name or an address"))
+/// The trusted CAs that the `ClientHello` lists, so that a server can choose among its certificates. Of a large bundle, these are only the
+/// CAs of the client's own certificate, which is enough for a member.
+fn hints(mut trusted: Vec<DistinguishedName>, own: Option<&CertifiedKey>) -> Vec<DistinguishedName> {
+    let bytes: usize = trusted.iter().map(|name| name.as_ref().len()).sum();
+    if trusted.len() > HINTS_MAX || bytes > HINTS_BYTES_MAX {
+        let chain = own.iter().flat_map(|own| &own.cert);
+        let issuers: Vec<_> = chain.filter_map(|link| issuer(link).ok()).collect();
+        trusted.retain(|name| issuers.iter().any(|issuer| issuer == name.as_ref()));
+    }
+    trusted
 }
 
 /// The error of a handshake, with the next step.
@@ -109,6 +124,10 @@ fn explained(expected: &str, error: io::Error) -> io::Error {
             }
             other => format!("the server's certificate is invalid: {other}"),
         },
+        Some(Error::Other(why)) => format!("the server is not trusted, as {why}"),
+        Some(Error::AlertReceived(AlertDescription::ProtocolVersion) | Error::PeerIncompatible(_)) => {
+            "the server does not support TLS 1.3: enable it there".to_owned()
+        }
         Some(Error::InvalidMessage(_)) => {
             "the server answers without TLS: connect without TLS, or enable TLS there".to_owned()
         }
@@ -118,55 +137,6 @@ fn explained(expected: &str, error: io::Error) -> io::Error {
         _ => return error,
     };
     io::Error::new(error.kind(), message)
-}
-
-/// Verifies servers as usual, and tells them which CAs are trusted: see the server's choice of a certificate.
-#[derive(Debug)]
-struct WithHints {
-    verifier: Arc<WebPkiServerVerifier>,
-    hints: Vec<DistinguishedName>,
-}
-
-impl ServerCertVerifier for WithHints {
-    fn verify_server_cert(
-        &self,
-        certificate: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        name: &ServerName<'_>,
-        ocsp: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        self.verifier
-            .verify_server_cert(certificate, intermediates, name, ocsp, now)
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier
-            .verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.verifier
-            .verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.verifier.supported_verify_schemes()
-    }
-
-    fn root_hint_subjects(&self) -> Option<&[DistinguishedName]> {
-        Some(&self.hints)
-    }
 }
 
 /// A connection with or without TLS.

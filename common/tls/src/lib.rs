@@ -1,4 +1,4 @@
-//! TLS 1.3 for connections between nodes, replicators and clients. Members of a cluster use mutual TLS (mTLS).
+//! TLS for connections between nodes, replicators and clients, and to other servers ([`web`]). Members of a cluster use mutual TLS (mTLS).
 //!
 //! Two CAs are kept apart. The peer CA signs only the certificates of the members of one cluster; the client CA signs
 //! those of its clients. A server accepts the handshake of every client that holds the key of its certificate, and decides afterwards
@@ -12,18 +12,24 @@
 //! assert!(!Mode::Require.accepts_plaintext() && Mode::Require.dials_tls());
 //! ```
 
+mod anchors;
 pub mod ca;
 mod certificate;
 mod client;
 mod files;
+mod flaws;
 mod mode;
 mod reload;
+pub mod saved;
 pub mod secrets;
 mod security;
 mod server;
 mod serving;
 mod settings;
 mod trust;
+mod verifier;
+mod version;
+pub mod web;
 
 pub use certificate::{Names, fingerprint};
 pub use client::{Client, Connector, Stream};
@@ -33,3 +39,4 @@ pub use reload::Changes;
 pub use security::Security;
 pub use settings::{Files, Settings};
 pub use trust::{Presented, Trust};
+pub use version::Version;

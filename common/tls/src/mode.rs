@@ -90,6 +90,8 @@ pub enum Audience {
     Clients,
     /// Members and clients.
     Both,
+    /// Members, and clients that administer the cluster.
+    Administration,
 }
 
 #[cfg(test)]

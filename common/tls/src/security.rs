@@ -7,7 +7,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use rustls::pki_types::UnixTime;
 
+use crate::certificate::seconds;
 use crate::mode::{Mode, Modes};
 use crate::settings::{Files, Material, Settings};
 
@@ -27,9 +29,9 @@ struct Shared {
 
 raftlog_metrics::declare! {
     struct Metrics {
-        /// Earliest end of the validity of this process's certificates, in seconds since 1970; 0 without certificates
+        /// Earliest end of the validity of this process's certificates, their intermediate CAs and the CAs that it trusts, in seconds since 1970; 0 without certificates
         expires: Gauge = "raftlog_certificate_expiry_seconds",
-        /// Attempts to read changed certificates, keys or access rules that failed; the previous versions stay in force
+        /// Attempts to put changed certificates, keys or access rules in force that failed; the previous versions stay in force
         failures: Counter = "raftlog_certificate_reload_failures",
     }
 }
@@ -53,6 +55,7 @@ impl Security {
         let settings = Settings {
             modes: Modes::default(),
             material: Arc::default(),
+            problem: None,
             end: tokio_util::sync::CancellationToken::new(),
         };
         Self {
@@ -88,10 +91,10 @@ impl Security {
         Arc::clone(&self.lock().settings)
     }
 
-    /// The latest problem with changed files, whose previous version stays in force, or with a certificate that another replaces.
+    /// The latest problem with changed files, whose previous version stays in force, or with a certificate in use.
     pub fn problem(&self) -> Option<String> {
         let state = self.lock();
-        let partly = || state.settings.problem().cloned();
+        let partly = || state.settings.problem.clone();
         state.problem.clone().or_else(partly)
     }
 
@@ -110,21 +113,22 @@ impl Security {
         state.problem = problem;
     }
 
-    /// Reads the files. `peers` and `clients` replace the modes of the flags. If the files cannot be read, the latest certificates stay in
-    /// force, if possible in the new modes.
+    /// Reads the files. `peers` and `clients` replace the modes of the flags. If the files cannot be read, or their certificates are
+    /// worse than those in force, the latter stay in force, if possible in the new modes.
     pub fn load(&self, peers: Option<Mode>, clients: Option<Mode>) -> Result<(), String> {
         let Shared { files, given, .. } = &*self.shared;
         let modes = Modes {
             peers: peers.unwrap_or(given.peers),
             clients: clients.unwrap_or(given.clients),
         };
+        let now = UnixTime::now();
         let install = |material| {
-            let settings = Settings::new(modes, material, files.for_dialing)?;
+            let settings = Settings::new(modes, material, files, now)?;
             self.install(settings);
             Ok(())
         };
         let latest = self.current();
-        match Material::read(files, modes == Modes::default(), &latest.material) {
+        match Material::read(files, modes == Modes::default(), &latest.material, now) {
             Ok(material) => install(Arc::new(material)),
             Err(why) => {
                 if latest.modes != modes {
@@ -136,15 +140,32 @@ impl Security {
         }
     }
 
+    /// Reads unchanged files again if time may have changed their verdict: a certificate expires, or becomes valid.
+    pub fn review(&self) {
+        let (files, latest, now) = (&self.shared.files, self.current(), UnixTime::now());
+        let has_expired = latest.material.any_expires.is_some_and(|end| end < seconds(now));
+        if latest.problem.is_none() && !has_expired {
+            return;
+        }
+        let material = Material::read(files, latest.modes == Modes::default(), &latest.material, now);
+        let settings =
+            material.and_then(|material| Settings::new(latest.modes, Arc::new(material), files, now));
+        if let Ok(settings) = settings
+            && settings.problem != latest.problem
+        {
+            self.install(settings);
+        }
+    }
+
     fn install(&self, settings: Settings) {
         self.shared
             .metrics
             .expires
-            .set(settings.expires().unwrap_or_default());
+            .set(settings.material.any_expires.unwrap_or_default());
         let now = Arc::new(settings);
         let before = std::mem::replace(&mut self.lock().settings, Arc::clone(&now));
-        if let Some(problem) = now.problem()
-            && before.problem() != Some(problem)
+        if let Some(problem) = &now.problem
+            && before.problem != now.problem
         {
             self.shared.metrics.failures.inc();
             tracing::warn!("{problem}");

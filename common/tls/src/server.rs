@@ -8,12 +8,12 @@ use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::server::{ClientHello, NoServerSessionStorage, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::version::TLS13;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, ServerConfig, SignatureScheme};
 
 use crate::certificate::issuer;
 use crate::files::provider;
 use crate::trust::Trust;
+use crate::version::Version;
 
 /// The only protocol after the handshake: HTTP/2.
 pub(crate) const PROTOCOL: &[u8] = b"h2";
@@ -62,17 +62,21 @@ impl ResolvesServerCert for Certificates {
 }
 
 /// The settings for the handshakes of a server.
-pub(crate) fn config(certificates: Certificates, trust: &Trust) -> Result<ServerConfig, String> {
+pub(crate) fn config(
+    certificates: Arc<Certificates>,
+    trust: &Trust,
+    oldest: Version,
+) -> Result<ServerConfig, String> {
     let provider = provider();
     let verifier = AnyCertificate {
         algorithms: provider.signature_verification_algorithms,
         hints: trust.hints(),
     };
-    let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(&[&TLS13]);
+    let builder = ServerConfig::builder_with_provider(provider).with_protocol_versions(oldest.and_later());
     let mut config = builder
-        .map_err(|error| format!("TLS 1.3 is not available: {error}"))?
+        .map_err(|error| format!("TLS is not available: {error}"))?
         .with_client_cert_verifier(Arc::new(verifier))
-        .with_cert_resolver(Arc::new(certificates));
+        .with_cert_resolver(certificates);
     config.alpn_protocols = vec![PROTOCOL.to_vec()];
     // A resumed session would skip the check of the certificate.
     config.send_tls13_tickets = 0;

@@ -3,9 +3,12 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use rustls::pki_types::UnixTime;
 use rustls::sign::CertifiedKey;
 
+use crate::certificate::Usage;
 use crate::files::key_pair;
+use crate::flaws::{self, Flaw, Needs};
 
 /// The certificates for clients, in the order of preference.
 #[derive(Debug, Default)]
@@ -17,21 +20,30 @@ pub(crate) struct Serving {
 }
 
 impl Serving {
-    /// Reads the pairs. A single pair has to be usable. Of several, those that cannot be read keep their previous version or are left out,
-    /// if any other can be read. Then a wrong certificate of a user does not keep a process from starting, nor from renewing other
-    /// certificates. With `may_lack`, missing files count as not given.
+    /// Reads the pairs. A single pair has to be usable: readable, and no worse for a server at `hosts` than its previous version. Of
+    /// several, those that are not keep their previous version or are left out, if any other is usable. Then a wrong certificate of a user
+    /// does not keep a process from starting, nor from renewing other certificates. With `may_lack`, missing files count as not given.
     pub(crate) fn read(
         pairs: &[(&PathBuf, &PathBuf)],
         may_lack: bool,
         previous: &Self,
+        (hosts, now): (&[String], UnixTime),
     ) -> Result<Self, String> {
-        let read = |(certificate, key): &(&PathBuf, &PathBuf)| {
-            let is_given = !may_lack || (certificate.exists() && key.exists());
-            is_given.then(|| key_pair(certificate, key).map(Arc::new))
-        };
-        let read: Vec<Option<Result<_, String>>> = pairs.iter().map(read).collect();
-        let usable = read.iter().position(|pair| matches!(pair, Some(Ok(_))));
         let previous = |place: usize| previous.places.get(place).cloned().flatten();
+        let verified = |place, certificate: &PathBuf, key: &PathBuf| {
+            let pair = key_pair(certificate, key)?;
+            let before = previous(place).map(|before| flaws(&before, hosts, now));
+            match before.and_then(|before| flaws::added(flaws(&pair, hosts, now), &before)) {
+                Some(flaw) => Err(flaw.in_file(certificate)),
+                None => Ok(Arc::new(pair)),
+            }
+        };
+        let read = |(place, (certificate, key)): (usize, &(&PathBuf, &PathBuf))| {
+            let is_given = !may_lack || (certificate.exists() && key.exists());
+            is_given.then(|| verified(place, certificate, key))
+        };
+        let read: Vec<Option<Result<_, String>>> = pairs.iter().enumerate().map(read).collect();
+        let usable = read.iter().position(|pair| matches!(pair, Some(Ok(_))));
         // A pair after the first usable pair may be missing on purpose.
         let mut all = read.iter().zip(pairs).enumerate();
         let wrong = all.find_map(|(place, (pair, (certificate, _)))| {
@@ -64,6 +76,22 @@ impl Serving {
     pub(crate) fn pairs(&self) -> impl Iterator<Item = &Arc<CertifiedKey>> {
         self.places.iter().flatten()
     }
+
+    /// Why clients refuse a certificate in use. `files` has the file of each.
+    pub(crate) fn flaw(&self, files: &[PathBuf], now: UnixTime) -> Option<String> {
+        let mut places = self.places.iter().zip(files);
+        // Clients may use any name, such as that of a load balancer.
+        places.find_map(|(pair, file)| Some(flaws(pair.as_ref()?, &[], now).first()?.in_file(file)))
+    }
+}
+
+fn flaws(pair: &CertifiedKey, hosts: &[String], now: UnixTime) -> Vec<Flaw> {
+    let needs = Needs {
+        usages: &[Usage::Server],
+        hosts,
+        peers: None,
+    };
+    needs.flaws(&pair.cert, now)
 }
 
 #[cfg(test)]
@@ -75,6 +103,10 @@ mod tests {
     use crate::ca::{Authority, Purpose};
 
     use super::*;
+
+    fn read(pairs: &[(&PathBuf, &PathBuf)], may_lack: bool, previous: &Serving) -> Result<Serving, String> {
+        Serving::read(pairs, may_lack, previous, (&[], UnixTime::now()))
+    }
 
     /// Writes a new certificate with its key.
     fn write(directory: &Path, name: &str) -> [PathBuf; 2] {
@@ -95,7 +127,7 @@ mod tests {
         let [own, operators] = ["own", "operators"].map(|name| write(directory.path(), name));
         let pairs = [(&own[0], &own[1]), (&operators[0], &operators[1])];
         let first = |serving: &Serving| serving.pairs().next().unwrap().cert[0].clone();
-        let good = Serving::read(&pairs, false, &Serving::default()).unwrap();
+        let good = read(&pairs, false, &Serving::default()).unwrap();
         assert_eq!((good.pairs().count(), good.problem.as_ref()), (2, None));
 
         let key = fs::read(&own[1]).unwrap();
@@ -105,7 +137,7 @@ mod tests {
                 "no text" => fs::write(&own[1], "x").unwrap(),
                 _ => fs::remove_file(&own[1]).unwrap(),
             }
-            let started = Serving::read(&pairs, false, &Serving::default()).unwrap();
+            let started = read(&pairs, false, &Serving::default()).unwrap();
             assert_eq!(started.pairs().count(), 1, "{corruption}");
             assert_ne!(first(&started), first(&good), "{corruption}");
             let problem = started.problem.unwrap();
@@ -113,28 +145,28 @@ mod tests {
                 problem.contains("own.key") && problem.contains("clients get that in"),
                 "{problem}"
             );
-            let running = Serving::read(&pairs, false, &good).unwrap();
+            let running = read(&pairs, false, &good).unwrap();
             assert_eq!(first(&running), first(&good), "{corruption}");
             let problem = running.problem.unwrap();
             assert!(problem.contains("previous version"), "{problem}");
             assert!(
-                Serving::read(&pairs[..1], false, &good).is_err(),
+                read(&pairs[..1], false, &good).is_err(),
                 "{corruption}: a single pair"
             );
         }
         fs::write(&own[1], key).unwrap();
         let operators_key = fs::read(&operators[1]).unwrap();
         fs::write(&operators[1], "x").unwrap();
-        let with_wrong_next = Serving::read(&pairs, false, &good).unwrap();
+        let with_wrong_next = read(&pairs, false, &good).unwrap();
         assert!(with_wrong_next.problem.unwrap().contains("operators.key"));
         fs::write(&operators[1], operators_key).unwrap();
         fs::remove_file(&operators[0]).unwrap();
-        let without_next = Serving::read(&pairs, false, &Serving::default()).unwrap();
+        let without_next = read(&pairs, false, &Serving::default()).unwrap();
         assert_eq!(first(&without_next), first(&good));
         assert_eq!(without_next.problem, None, "the preferred pair is in use");
         fs::remove_file(&own[0]).unwrap();
-        assert!(Serving::read(&pairs, false, &Serving::default()).is_err());
-        let without_any = Serving::read(&pairs, true, &Serving::default()).unwrap();
+        assert!(read(&pairs, false, &Serving::default()).is_err());
+        let without_any = read(&pairs, true, &Serving::default()).unwrap();
         assert_eq!((without_any.pairs().count(), without_any.problem), (0, None));
     }
 }

@@ -6,17 +6,20 @@ use std::sync::Arc;
 
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::sign::CertifiedKey;
 use tokio_util::sync::CancellationToken;
 
-use crate::certificate::expiry;
+use crate::certificate::{Usage, validity};
 use crate::client::Client;
 use crate::files::{authorities, key_pair};
+use crate::flaws::{self, Needs};
 use crate::mode::{Audience, Mode, Modes};
 use crate::server::{self, Certificates};
 use crate::serving::Serving;
 use crate::trust::{Presented, Trust};
+use crate::version::Version;
 
-/// The files with certificates and keys.
+/// The files with certificates and keys, and what they are used for.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Files {
     /// The certificate of this member, which other members see.
@@ -34,6 +37,12 @@ pub struct Files {
     pub client_ca: Option<PathBuf>,
     /// Whether the process connects to members, and needs a certificate for that.
     pub for_dialing: bool,
+    /// The host at which members reach the process, if that is certain.
+    pub peer_host: Option<String>,
+    /// Hosts at which clients may reach the process. A certificate need not be for them, but a renewal must not lose them.
+    pub client_hosts: Vec<String>,
+    /// The oldest version of TLS that clients may use.
+    pub min_version: Version,
 }
 
 impl Files {
@@ -46,7 +55,7 @@ impl Files {
             serving_cert,
             serving_key,
             client_ca,
-            for_dialing: _,
+            ..
         } = self;
         let paths = [peer_cert, peer_key, peer_ca, client_ca].into_iter().flatten();
         paths.chain(serving_cert).chain(serving_key).cloned().collect()
@@ -85,16 +94,26 @@ impl Files {
 pub(crate) struct Material {
     trust: Trust,
     /// The earliest end of the validity of an own certificate, in seconds since 1970.
-    pub(crate) expires: Option<i64>,
+    expires: Option<i64>,
+    /// Likewise, including their chains and the trusted CAs.
+    pub(crate) any_expires: Option<i64>,
+    peer: Option<Arc<CertifiedKey>>,
     server: Option<Arc<ServerConfig>>,
+    /// For ports on which clients may use an older version of TLS.
+    server_for_clients: Option<Arc<ServerConfig>>,
     client: Option<Client>,
     serving: Serving,
 }
 
 impl Material {
     /// Reads the files. Files that do not exist count as not given if `may_lack` says so: Kubernetes adds them later. `previous` is the
-    /// material in force.
-    pub(crate) fn read(files: &Files, may_lack: bool, previous: &Self) -> Result<Self, String> {
+    /// material in force: fails if others would refuse a certificate now for a new reason.
+    pub(crate) fn read(
+        files: &Files,
+        may_lack: bool,
+        previous: &Self,
+        now: UnixTime,
+    ) -> Result<Self, String> {
         let exists = |path: &&PathBuf| !may_lack || path.exists();
         let pair = |cert: &Option<PathBuf>, key: &Option<PathBuf>| {
             let (cert, key) = (cert.as_ref().filter(exists), key.as_ref().filter(exists));
@@ -107,25 +126,77 @@ impl Material {
         };
         let peer = pair(&files.peer_cert, &files.peer_key)?;
         let serving: Vec<_> = files.serving_cert.iter().zip(&files.serving_key).collect();
-        let serving = Serving::read(&serving, may_lack, &previous.serving)?;
+        let serving = Serving::read(&serving, may_lack, &previous.serving, (&files.client_hosts, now))?;
         let (peer_ca, client_ca) = (roots(&files.peer_ca)?, roots(&files.client_ca)?);
         let trust = Trust::new(peer_ca.as_deref(), client_ca.as_deref())?;
-        let own = peer.iter().chain(serving.pairs());
-        let expires: Result<Vec<i64>, String> =
-            own.filter_map(|pair| pair.cert.first()).map(expiry).collect();
-        let client = match &peer_ca {
-            Some(authorities) if peer.is_some() => Some(Client::new(authorities, peer.clone())?),
+        let chains = || peer.iter().chain(serving.pairs()).map(|pair| &pair.cert);
+        let expires = earliest_end(chains().filter_map(|chain| chain.first()));
+        let any_expires = earliest_end(chains().flatten().chain(trust.certificates()));
+        let client = match &trust.peers {
+            Some(anchors) if peer.is_some() => Some(Client::trusting(anchors.clone(), peer.clone())?),
             _ => None,
         };
-        let certificates = Certificates::new(peer, serving.pairs())?;
-        let server = certificates.map(|certificates| server::config(certificates, &trust));
-        Ok(Self {
-            trust,
-            expires: expires?.into_iter().min(),
-            server: server.transpose()?.map(Arc::new),
+        let certificates = Certificates::new(peer.clone(), serving.pairs())?.map(Arc::new);
+        let server = |oldest| {
+            let config = certificates
+                .clone()
+                .map(|all| server::config(all, &trust, oldest));
+            config.transpose().map(|config| config.map(Arc::new))
+        };
+        let material = Self {
+            expires,
+            any_expires,
+            peer,
+            server: server(Version::Tls13)?,
+            server_for_clients: server(files.min_version)?,
             client,
             serving,
-        })
+            trust,
+        };
+        material.worsening(files, previous, now).map_or(Ok(material), Err)
+    }
+
+    /// What the certificate of a member is needed for. Without a peer CA, it only serves clients.
+    fn of_member<'a>(&'a self, files: &Files, hosts: &'a [String]) -> Needs<'a> {
+        let peers = self.trust.peers.as_ref();
+        let usages: &[Usage] = if peers.is_some() && files.for_dialing {
+            &[Usage::Server, Usage::Client]
+        } else {
+            &[Usage::Server]
+        };
+        Needs { usages, hosts, peers }
+    }
+
+    /// Why others would refuse the certificate of this member, if they had no such reason before. The cause may also be the peer CA.
+    fn worsening(&self, files: &Files, previous: &Self, now: UnixTime) -> Option<String> {
+        let (new, before) = (&self.peer.as_ref()?.cert, &previous.peer.as_ref()?.cert);
+        let mut hosts = Vec::from_iter(files.peer_host.clone());
+        if files.serving_cert.is_empty() {
+            hosts.extend_from_slice(&files.client_hosts);
+        }
+        let needs = self.of_member(files, &hosts);
+        let known = previous.of_member(files, &hosts).flaws(before, now);
+        let flaw = flaws::added(needs.flaws(new, now), &known).or_else(|| needs.renaming(new, before))?;
+        Some(flaw.in_file(files.peer_cert.as_ref()?))
+    }
+
+    /// Why others refuse a certificate that is in use in these modes.
+    fn flaw(&self, files: &Files, modes: Modes, now: UnixTime) -> Option<String> {
+        let of_peer = |needs: Needs<'_>| {
+            let flaws = needs.flaws(&self.peer.as_ref()?.cert, now);
+            Some(flaws.first()?.in_file(files.peer_cert.as_ref()?))
+        };
+        let for_members = || of_peer(self.of_member(files, files.peer_host.as_slice()));
+        let for_clients = || match self.serving.pairs().next() {
+            Some(_) => self.serving.flaw(&files.serving_cert, now),
+            None => of_peer(Needs {
+                usages: &[Usage::Server],
+                hosts: &[],
+                peers: None,
+            }),
+        };
+        let flaw = modes.peers.accepts_tls().then(for_members).flatten();
+        flaw.or_else(|| modes.clients.accepts_tls().then(for_clients).flatten())
     }
 
     /// Checks that the material suffices for the modes.
@@ -148,21 +219,37 @@ impl Material {
     }
 }
 
+fn earliest_end<'a>(certificates: impl Iterator<Item = &'a CertificateDer<'static>>) -> Option<i64> {
+    let validities = certificates.filter_map(|certificate| validity(certificate).ok());
+    validities.map(|validity| *validity.end()).min()
+}
+
 /// The settings that are in force.
 #[derive(Debug)]
 pub struct Settings {
     /// Which connections are accepted, and made.
     pub modes: Modes,
     pub(crate) material: Arc<Material>,
+    /// Why others refuse a certificate in use, or why a preferred certificate for clients is not in use.
+    pub(crate) problem: Option<String>,
     /// Cancelled once other settings are in force.
     pub(crate) end: CancellationToken,
 }
 
 impl Settings {
-    pub(crate) fn new(modes: Modes, material: Arc<Material>, for_dialing: bool) -> Result<Self, String> {
-        material.check(modes, for_dialing)?;
+    /// A flawed certificate is better than none: the clock may be wrong for a moment, or nobody may depend on what it lacks.
+    pub(crate) fn new(
+        modes: Modes,
+        material: Arc<Material>,
+        files: &Files,
+        now: UnixTime,
+    ) -> Result<Self, String> {
+        material.check(modes, files.for_dialing)?;
+        let flaw = material.flaw(files, modes, now);
+        let flaw = flaw.map(|flaw| format!("connections with TLS may fail, as {flaw}"));
         Ok(Self {
             modes,
+            problem: flaw.or_else(|| material.serving.problem.clone()),
             material,
             end: CancellationToken::new(),
         })
@@ -173,22 +260,21 @@ impl Settings {
         self.material.trust.peer_authorities()
     }
 
-    /// The earliest end of the validity of an own certificate, in seconds since 1970.
+    /// The earliest end of the validity of an own certificate, in seconds since 1970. The operator tells by it which certificate is in use, so
+    /// CAs do not count.
     pub fn expires(&self) -> Option<i64> {
         self.material.expires
     }
 
-    /// Why a preferred certificate for clients is not in use.
-    pub(crate) fn problem(&self) -> Option<&String> {
-        self.material.serving.problem.as_ref()
-    }
-
     /// The settings for handshakes on a port for this audience; `None` if the port accepts no TLS.
     pub fn server(&self, audience: Audience) -> Option<&Arc<ServerConfig>> {
-        self.material
-            .server
-            .as_ref()
-            .filter(|_| self.modes.accept_tls(audience))
+        let config = match audience {
+            Audience::Clients | Audience::Both if self.modes.clients.accepts_tls() => {
+                &self.material.server_for_clients
+            }
+            _ => &self.material.server,
+        };
+        config.as_ref().filter(|_| self.modes.accept_tls(audience))
     }
 
     /// How to connect to members with TLS; `None` without a certificate.

@@ -3,19 +3,18 @@
 use std::sync::Arc;
 
 use rustls::pki_types::{CertificateDer, UnixTime};
-use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::ClientCertVerifier;
-use rustls::{CertificateError, DistinguishedName, Error, RootCertStore};
+use rustls::{CertificateError, DistinguishedName, Error};
 
-use crate::certificate::{Names, fingerprint, vouches_for};
-use crate::files::{USABLE_KEYS, provider};
+use crate::anchors::Anchors;
+use crate::certificate::{Names, Usage, fingerprint, vouches_for};
+use crate::files::USABLE_KEYS;
 
 /// The identity that a client has shown by a certificate.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Presented {
     /// It has shown no certificate.
     Nothing,
-    /// A member of the cluster, or its operator: the peer CA has signed its certificate.
+    /// A member of the cluster, or its operator: its chain leads to the peer CA, and not through the client CA.
     Member,
     /// A client: the client CA has signed its certificate.
     Client(Arc<Names>),
@@ -26,19 +25,15 @@ pub enum Presented {
 /// The CAs that a server trusts.
 #[derive(Debug, Clone, Default)]
 pub struct Trust {
-    peers: Option<Authority>,
-    clients: Option<Authority>,
-}
-
-#[derive(Debug, Clone)]
-struct Authority {
-    verifier: Arc<dyn ClientCertVerifier>,
+    /// Trusts no chain through the client CA, which a common root may have signed.
+    pub(crate) peers: Option<Anchors>,
+    clients: Option<Anchors>,
+    /// Those of the peer CAs.
     fingerprints: Vec<String>,
 }
 
 impl Trust {
-    /// Trusts the certificates of these CAs. A client CA must not be a peer CA, nor be signed by a peer CA, because then every client
-    /// would be a member.
+    /// Trusts the certificates of these CAs. A client CA must not be a peer CA, nor be signed by a peer CA.
     pub fn new(
         peers: Option<&[CertificateDer<'static>]>,
         clients: Option<&[CertificateDer<'static>]>,
@@ -47,26 +42,26 @@ impl Trust {
             for peer in peers.unwrap_or_default() {
                 if vouches_for(peer, client)? {
                     return Err(
-                        "the client CA (--client-ca) is the peer CA (--tls-ca) or signed by it, so every client would be a member of the \
-                         cluster: create a CA of its own for clients"
+                        "the client CA (--client-ca) is the peer CA (--tls-ca) or signed by it: give a CA that signs only members as \
+                         --tls-ca, and a CA of its own for clients"
                             .to_owned(),
                     );
                 }
             }
         }
+        let of_peers = |roots| Anchors::new("peer CA", roots)?.barring(clients.unwrap_or_default());
         Ok(Self {
-            peers: peers.map(|roots| Authority::new("peer CA", roots)).transpose()?,
+            peers: peers.map(of_peers).transpose()?,
             clients: clients
-                .map(|roots| Authority::new("client CA", roots))
+                .map(|roots| Anchors::new("client CA", roots))
                 .transpose()?,
+            fingerprints: peers.unwrap_or_default().iter().map(fingerprint).collect(),
         })
     }
 
     /// The fingerprints of the peer CAs.
     pub fn peer_authorities(&self) -> &[String] {
-        self.peers
-            .as_ref()
-            .map_or(&[], |authority| &authority.fingerprints)
+        &self.fingerprints
     }
 
     /// Judges the certificate chain of a client.
@@ -74,11 +69,8 @@ impl Trust {
         let Some((certificate, intermediates)) = chain.split_first() else {
             return Presented::Nothing;
         };
-        let judge = |authority: &Option<Authority>| match authority {
-            Some(authority) => authority
-                .verifier
-                .verify_client_cert(certificate, intermediates, now)
-                .map(drop),
+        let judge = |anchors: &Option<Anchors>| match anchors {
+            Some(anchors) => anchors.verify(certificate, intermediates, Usage::Client, now),
             None => Err(Error::InvalidCertificate(CertificateError::UnknownIssuer)),
         };
         let as_member = judge(&self.peers);
@@ -101,31 +93,19 @@ impl Trust {
             }
         }
     }
-}
 
-impl Authority {
-    fn new(name: &str, certificates: &[CertificateDer<'static>]) -> Result<Self, String> {
-        let mut roots = RootCertStore::empty();
-        for certificate in certificates {
-            let added = roots.add(certificate.clone());
-            added.map_err(|error| format!("a certificate of the {name} cannot be used: {error}"))?;
-        }
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build();
-        Ok(Self {
-            verifier: verifier.map_err(|error| format!("the {name} cannot be used: {error}"))?,
-            fingerprints: certificates.iter().map(fingerprint).collect(),
-        })
-    }
-}
-
-impl Trust {
     /// The names of the CAs, which servers send so that clients choose the right certificate.
     pub(crate) fn hints(&self) -> Vec<DistinguishedName> {
-        let authorities = self.peers.iter().chain(&self.clients);
-        authorities
-            .flat_map(|authority| authority.verifier.root_hint_subjects())
-            .cloned()
-            .collect()
+        self.all().flat_map(Anchors::subjects).collect()
+    }
+
+    /// The certificates of all CAs.
+    pub(crate) fn certificates(&self) -> impl Iterator<Item = &CertificateDer<'static>> {
+        self.all().flat_map(Anchors::certificates)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &Anchors> {
+        self.peers.iter().chain(&self.clients)
     }
 }
 
@@ -155,6 +135,7 @@ fn refusal(label: &str, why: Option<&Error>) -> String {
             }
             other => format!("is invalid: {other}"),
         },
+        Some(Error::Other(why)) => format!("is refused, as {why}"),
         Some(other) => format!("is invalid: {other}"),
         None => "is invalid".to_owned(),
     };

@@ -22,8 +22,8 @@ use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
 use opentelemetry_sdk::trace::SpanExporter as _;
 use prometheus_client::metrics::counter::Counter;
 use raftlog_text::{causes, root_cause};
-use rustls::sign::SingleCertAndKey;
-use rustls::{CertificateError, ClientConfig, RootCertStore};
+use raftlog_tls::web;
+use rustls::{CertificateError, ClientConfig};
 use tokio::time::error::Elapsed;
 use tonic::metadata::MetadataMap;
 use tonic::transport::{Channel, Endpoint};
@@ -198,29 +198,19 @@ impl HttpClient for Http {
 /// For `http://`, no file is read, and nothing is trusted.
 fn tls(to: &Destination) -> Result<Arc<ClientConfig>, String> {
     let has_tls = to.url.scheme_str() == Some("https");
-    let mut roots = RootCertStore::empty();
-    if has_tls {
-        roots.add_parsable_certificates(match &to.ca_file {
-            Some(file) => raftlog_tls::authorities(file)?,
-            None => rustls_native_certs::load_native_certs().certs,
-        });
-        if roots.is_empty() {
-            return Err(
-                "there is no usable CA; give the collector's CA in OTEL_EXPORTER_OTLP_CERTIFICATE".into(),
-            );
-        }
-    }
-    let builder = ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
-        .with_protocol_versions(&[&rustls::version::TLS13])
-        .map_err(|error| format!("TLS 1.3 is not available: {error}"))?
-        .with_root_certificates(roots);
-    let mut config = match &to.identity {
-        Some((certificate, key)) if has_tls => {
-            let identity = SingleCertAndKey::from(raftlog_tls::key_pair(certificate, key)?);
-            builder.with_client_cert_resolver(Arc::new(identity))
-        }
-        _ => builder.with_no_client_auth(),
+    let authorities = match &to.ca_file {
+        _ if !has_tls => Vec::new(),
+        Some(file) => raftlog_tls::authorities(file)?,
+        None => web::system_authorities(),
     };
+    if has_tls && authorities.is_empty() {
+        return Err(
+            "there is no usable CA; give the collector's CA in OTEL_EXPORTER_OTLP_CERTIFICATE".into(),
+        );
+    }
+    let identity = to.identity.as_ref().filter(|_| has_tls);
+    let identity = identity.map(|(certificate, key)| raftlog_tls::key_pair(certificate, key));
+    let mut config = web::config(authorities, identity.transpose()?)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     if to.protocol != Protocol::Grpc {
         config.alpn_protocols.push(b"http/1.1".to_vec());

@@ -116,6 +116,9 @@ impl Config {
             serving_key: flags.serving_key,
             client_ca: flags.client_ca,
             for_dialing: true,
+            peer_host: (own.is_some() || flags.advertise.is_some()).then(|| host(&peer_address).to_owned()),
+            client_hosts: vec![host(&client_address).to_owned()],
+            min_version: flags.tls_min_version,
         };
         tls_files.check()?;
         Ok(Self {

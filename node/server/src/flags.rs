@@ -7,7 +7,7 @@ use std::time::Duration;
 use clap::{Args, Parser, Subcommand};
 use raftlog_process::quantity;
 use raftlog_telemetry::logging::LogFormat;
-use raftlog_tls::Mode;
+use raftlog_tls::{Mode, Version};
 use raftlog_trace::OtlpEndpoint;
 
 /// The default of `--replicator`.
@@ -158,6 +158,15 @@ pub(crate) struct Flags {
     /// TLS for clients
     #[arg(long, env = "RAFT_TLS_CLIENTS", value_name = "MODE", default_value_t)]
     pub(crate) tls_clients: Mode,
+
+    /// Oldest version of TLS that clients may use; 1.2 is for proxies such as Envoy. Members always use 1.3
+    #[arg(
+        long,
+        env = "RAFT_TLS_MIN_VERSION",
+        value_name = "VERSION",
+        default_value = "1.3"
+    )]
+    pub(crate) tls_min_version: Version,
 
     /// Access rules (YAML); without them every client may do everything
     #[arg(long, env = "RAFT_ACCESS", value_name = "FILE")]

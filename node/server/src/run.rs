@@ -121,9 +121,8 @@ async fn bind(config: &Config, security: &Security) -> Result<Listeners, String>
         None => None,
         Some(address) => {
             let listener = http::bind("--peer-listen", address).await?;
-            // Clients administer the cluster on this port.
             let peers = connections.bound_with_reserve("peers", listener);
-            Some(peers.secured(security.clone(), Audience::Both))
+            Some(peers.secured(security.clone(), Audience::Administration))
         }
     };
     let http = connections.bound("http", http::bind("--http-listen", config.http_listen).await?);

@@ -19,8 +19,9 @@ use object_store::{
     client::{HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService},
 };
 use raftlog_text::one_line;
-use raftlog_tls::secrets;
-use reqwest::{Body, Certificate, Client, ClientBuilder, Request, redirect};
+use raftlog_tls::{secrets, web};
+use reqwest::{Body, Client, ClientBuilder, Request, redirect};
+use rustls::pki_types::CertificateDer;
 
 use super::failure::{self, Failure};
 
@@ -47,16 +48,15 @@ impl Http {
     }
 
     fn build(builder: ClientBuilder, ca_file: Option<&Path>) -> Result<Self, Error> {
-        // Fails only if there is a provider already.
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let mut builder = builder
+        let authorities = ca_file.map_or_else(|| Ok(web::system_authorities()), certificates)?;
+        let tls =
+            web::config(authorities, None).map_err(|why| Error::lasting(format!("{why} (AWS_CA_BUNDLE)")))?;
+        let builder = builder
+            .tls_backend_preconfigured(tls)
             .redirect(redirect::Policy::none())
             .http1_only()
             .connect_timeout(CONNECT_TIMEOUT)
             .timeout(TIMEOUT);
-        if let Some(file) = ca_file {
-            builder = builder.tls_certs_only(certificates(file)?);
-        }
         let client = builder.build().map_err(|error| {
             let why = Failure::explanation(&error);
             Error::lasting(format!(
@@ -181,7 +181,7 @@ fn kind(status: StatusCode, code: Option<&str>) -> Option<HttpErrorKind> {
     }
 }
 
-fn certificates(file: &Path) -> Result<Vec<Certificate>, Error> {
+fn certificates(file: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let failed = |why: &dyn std::fmt::Display| {
         Error::lasting(format!(
             "cannot use the certificates in {} (AWS_CA_BUNDLE): {why}",
@@ -189,11 +189,7 @@ fn certificates(file: &Path) -> Result<Vec<Certificate>, Error> {
         ))
     };
     let text = fs::read(file).map_err(|error| failed(&error))?;
-    let found = Certificate::from_pem_bundle(&text).map_err(|error| failed(&error))?;
-    if found.is_empty() {
-        return Err(failed(&"it has no BEGIN CERTIFICATE"));
-    }
-    Ok(found)
+    web::authorities_in(&text).map_err(|why| failed(&why))
 }
 
 #[cfg(test)]

@@ -129,7 +129,7 @@ pub(crate) fn read(path: &Path) -> io::Result<String> {
     let mut bytes = Vec::new();
     File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
     // A comment in another encoding does no harm.
-    Ok(String::from_utf8_lossy(&bytes).into_owned())
+    Ok(String::from_utf8_lossy(&raftlog_tls::saved::decode(&bytes)).into_owned())
 }
 
 /// Where credentials that expire or change come from.

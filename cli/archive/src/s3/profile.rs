@@ -123,14 +123,10 @@ impl Profile {
         let credentials = credentials.transpose()?.unwrap_or_default();
         // The AWS tools work without this file.
         let config = self.config.as_ref().and_then(|path| read(path).ok());
-        let without_mark = |text: &str| text.trim_start_matches('\u{feff}').to_owned();
         Ok(Contents {
-            config: without_mark(&config.unwrap_or_default()),
+            config: config.unwrap_or_default(),
             // The AWS CLI accepts indented keys, and the SDK does not.
-            credentials: without_mark(&credentials)
-                .lines()
-                .flat_map(|line| [line.trim(), "\n"])
-                .collect(),
+            credentials: credentials.lines().flat_map(|line| [line.trim(), "\n"]).collect(),
         })
     }
 

@@ -21,7 +21,7 @@ use tonic::{Extensions, Request, Status};
 use super::Port;
 use super::secured::{Channel, PortSecurity, Replaced, Secured};
 use super::slots::Id;
-use super::transport::Transport;
+use super::transport::{HANDSHAKE, Transport};
 
 /// A connection is closed if its client has not sent the first [`GREETING`] bytes within this time: in every protocol here, the client
 /// speaks first.
@@ -41,6 +41,8 @@ pub struct Connection {
     silence: Option<Pin<Box<Sleep>>>,
     /// Bytes of the greeting that have not arrived yet.
     ungreeted: usize,
+    /// Whether a failure of the TLS handshake was reported.
+    is_reported: bool,
     admission: Admission,
     caller: Caller,
 }
@@ -105,6 +107,7 @@ impl Connection {
             replaced,
             silence: Some(Box::pin(sleep(SILENCE_MAX))),
             ungreeted: GREETING,
+            is_reported: false,
             admission: decision.map_or(Admission::Stays, |decision| Admission::OnTrial {
                 decision,
                 until: Box::pin(sleep(TRIAL_MAX)),
@@ -176,15 +179,34 @@ impl Connection {
             return Poll::Ready(Ok(()));
         };
         let is_known = secured.shown.get().is_some();
-        if self.transport.poll_ready(context, &secured.shown)?.is_pending() {
+        let ready = match self.transport.poll_ready(context, &secured.shown) {
+            Poll::Ready(Ok(())) => {
+                if !is_known && secured.is_member() {
+                    // A member keeps its slot, although its first call may take a while to arrive.
+                    self.caller.identify();
+                }
+                return Poll::Ready(Ok(()));
+            }
+            Poll::Ready(Err(error)) => Poll::Ready(Err(error)),
             // An HTTP/2 server writes first, and so may wait here without reading.
-            return self.poll_silence(context);
+            Poll::Pending => self.poll_silence(context),
+        };
+        if let Poll::Ready(Err(error)) = &ready
+            && self.transport.is_in_handshake()
+        {
+            self.report_handshake(error);
         }
-        if !is_known && secured.is_member() {
-            // A member keeps its slot, although its first call may take a while to arrive.
-            self.caller.identify();
+        ready
+    }
+
+    fn report_handshake(&mut self, error: &io::Error) {
+        if !std::mem::replace(&mut self.is_reported, true) {
+            self.caller
+                .slot
+                .port
+                .handshakes
+                .failed(self.caller.address, error);
         }
-        Poll::Ready(Ok(()))
     }
 }
 
@@ -288,6 +310,11 @@ impl AsyncRead for Connection {
             Poll::Ready(()) => Pin::new(&mut self.transport).poll_read(context, buffer),
             Poll::Pending => Poll::Pending,
         };
+        let is_first = self.ungreeted == GREETING && matches!(self.transport, Transport::Plain(_));
+        if is_first && buffer.filled().get(before) == Some(&HANDSHAKE) {
+            let why = "TLS is off on this port: connect without TLS, or see --tls-clients and --tls-peers";
+            self.report_handshake(&io::Error::other(why));
+        }
         let received = buffer.filled().len().saturating_sub(before);
         self.ungreeted = self.ungreeted.saturating_sub(received);
         if self.ungreeted == 0 {

@@ -3,6 +3,7 @@
 //! connections is reserved for the nodes.
 
 mod connection;
+mod handshakes;
 mod secured;
 mod slots;
 mod transport;
@@ -33,6 +34,7 @@ use raftlog_process::clock;
 use raftlog_time::bucket::Bucket;
 
 pub use connection::{Caller, Connection, identify, manage};
+use handshakes::Handshakes;
 pub use secured::Channel;
 use secured::PortSecurity;
 use slots::{Accepted, Id, Slots};
@@ -98,6 +100,8 @@ raftlog_metrics::declare! {
         reserved: Numbers = "raftlog_connections_reserved",
         /// Connections closed because the port had too many, by port
         refused: Family<Name, Counter> = "connections_refused",
+        /// TLS handshakes of clients and members that failed, by port; the log has the reasons
+        handshakes: Family<Name, Counter> = "raftlog_tls_handshake_failures",
     }
 }
 
@@ -135,6 +139,7 @@ impl Connections {
             open: self.metrics.open.get_or_create_owned(&label),
             internal: self.metrics.internal.get_or_create_owned(&label),
             refused: self.metrics.refused.get_or_create_owned(&label),
+            handshakes: Handshakes::new(name, self.metrics.handshakes.get_or_create_owned(&label)),
         };
         BoundedListener {
             listener,
@@ -158,6 +163,7 @@ struct Port {
     open: Gauge<u64, AtomicU64>,
     internal: Gauge<u64, AtomicU64>,
     refused: Counter,
+    handshakes: Handshakes,
 }
 
 impl Port {

@@ -14,7 +14,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{Accept, TlsAcceptor};
 
 /// The first byte of a TLS connection: the type of a handshake record (RFC 8446, 5.1).
-const HANDSHAKE: u8 = 22;
+pub(super) const HANDSHAKE: u8 = 22;
 
 /// The bytes of a connection. The handshake takes place when the connection is first read or written, in the task of the connection.
 pub(super) enum Transport {
@@ -72,6 +72,11 @@ impl Transport {
                 }
             }
         }
+    }
+
+    /// Whether a TLS handshake has begun, and has not succeeded.
+    pub(super) fn is_in_handshake(&self) -> bool {
+        matches!(self, Self::Handshake(_) | Self::Failed)
     }
 
     pub(super) fn is_write_vectored(&self) -> bool {

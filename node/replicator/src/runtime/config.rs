@@ -51,7 +51,7 @@ impl Config {
                     .into(),
             );
         }
-        flags.security.files().check()?;
+        flags.security.files(flags.listen.ip()).check()?;
         Ok(Self {
             node,
             name: flags.name.unwrap_or_else(|| format!("q4node{node}")),

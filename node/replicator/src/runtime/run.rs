@@ -172,7 +172,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
 
 /// Reads certificates and access rules.
 fn open_guard(config: &Config) -> Result<Guard, String> {
-    let security = Security::new(config.security.files(), config.security.modes());
+    let security = Security::new(config.security.files(config.listen.ip()), config.security.modes());
     let files = AccessFiles {
         rules: config.security.access.clone(),
         token_keys: config.data_dir.join(TOKEN_KEYS),

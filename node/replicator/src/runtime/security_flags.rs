@@ -1,9 +1,10 @@
 //! The flags for TLS and access.
 
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use raftlog_tls::{Files, Mode, Modes};
+use raftlog_tls::{Files, Mode, Modes, Version};
 
 /// Certificates, keys and access rules. All files are read again when they change.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
@@ -52,6 +53,15 @@ pub(super) struct SecurityFlags {
     #[arg(long, env = "REPLICATOR_TLS_CLIENTS", value_name = "MODE", default_value_t)]
     tls_clients: Mode,
 
+    /// Oldest version of TLS that clients may use; 1.2 is for proxies such as Envoy. Members always use 1.3
+    #[arg(
+        long,
+        env = "REPLICATOR_TLS_MIN_VERSION",
+        value_name = "VERSION",
+        default_value = "1.3"
+    )]
+    tls_min_version: Version,
+
     /// Access rules (YAML); without them every client may do everything
     #[arg(long, env = "REPLICATOR_ACCESS", value_name = "FILE")]
     pub(super) access: Option<PathBuf>,
@@ -71,8 +81,8 @@ impl SecurityFlags {
         }
     }
 
-    /// The files with certificates and keys.
-    pub(super) fn files(&self) -> Files {
+    /// The files with certificates and keys, for a replicator that listens on this address.
+    pub(super) fn files(&self, address: IpAddr) -> Files {
         Files {
             peer_cert: self.tls_cert.clone(),
             peer_key: self.tls_key.clone(),
@@ -80,7 +90,9 @@ impl SecurityFlags {
             serving_cert: self.serving_cert.clone(),
             serving_key: self.serving_key.clone(),
             client_ca: self.client_ca.clone(),
-            for_dialing: false,
+            client_hosts: Vec::from_iter((!address.is_unspecified()).then(|| address.to_string())),
+            min_version: self.tls_min_version,
+            ..Files::default()
         }
     }
 }

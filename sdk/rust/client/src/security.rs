@@ -11,8 +11,8 @@ use std::{
 
 use http::HeaderValue;
 use raftlog_tls::secrets::shown_path;
-use raftlog_tls::{Changes, authorities, key_pair};
-use rustls::{RootCertStore, pki_types::CertificateDer};
+use raftlog_tls::{Changes, authorities, key_pair, saved, web};
+use rustls::pki_types::CertificateDer;
 
 use crate::{credentials::Credentials, endpoint::Endpoint};
 
@@ -77,9 +77,9 @@ impl Security {
         let mut files = files.lock().unwrap_or_else(PoisonError::into_inner);
         if files.checked_at.elapsed() >= interval {
             files.checked_at = Instant::now();
-            files.certificates.follow();
+            files.certificates.follow(raftlog_tls::Client::may_replace);
             if let Some(token) = &mut files.token {
-                token.follow();
+                token.follow(|_, _| true);
             }
         }
         Identity {
@@ -142,11 +142,12 @@ impl<T> Followed<T> {
         })
     }
 
-    /// Reads changed files. If that fails, the previous value stays, and the next call tries again.
-    fn follow(&mut self) {
+    /// Reads changed files. If that fails, or the new value may not replace the previous one, that stays, and the next call tries again.
+    fn follow(&mut self, may_replace: fn(&T, &T) -> bool) {
         self.is_due |= self.changes.check();
         if self.is_due
             && let Ok(value) = (self.read)()
+            && may_replace(&value, &self.value)
         {
             self.value = Arc::new(value);
             self.is_due = false;
@@ -188,12 +189,7 @@ fn read_certificates(credentials: &Credentials) -> Result<raftlog_tls::Client, S
 
 /// The CAs that this system trusts. They are read once, because there are many.
 fn system_authorities() -> Result<&'static [CertificateDer<'static>], String> {
-    static AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(|| {
-        let mut usable = RootCertStore::empty();
-        let mut found = rustls_native_certs::load_native_certs().certs;
-        found.retain(|certificate| usable.add(certificate.clone()).is_ok());
-        found
-    });
+    static AUTHORITIES: LazyLock<Vec<CertificateDer<'static>>> = LazyLock::new(web::system_authorities);
     if AUTHORITIES.is_empty() {
         return Err("this system trusts no CA: give the CA of the servers (--cacert)".to_owned());
     }
@@ -202,10 +198,11 @@ fn system_authorities() -> Result<&'static [CertificateDer<'static>], String> {
 
 /// The header `authorization` with the token in a file.
 fn read_token(file: &Path) -> Result<HeaderValue, String> {
-    let mut text = String::new();
-    let read = File::open(file).and_then(|file| file.take(TOKEN_BYTES_MAX + 1).read_to_string(&mut text));
+    let mut contents = Vec::new();
+    let read = File::open(file).and_then(|file| file.take(TOKEN_BYTES_MAX + 1).read_to_end(&mut contents));
     let size = read.map_err(|error| format!("cannot read the token in {}: {error}", shown_path(file)))?;
-    let token = text.trim();
+    let text = saved::decode(&contents);
+    let token = str::from_utf8(&text).unwrap_or_default().trim();
     let is_allowed = |byte: u8| byte.is_ascii_graphic();
     if token.is_empty()
         || u64::try_from(size).is_ok_and(|size| size > TOKEN_BYTES_MAX)

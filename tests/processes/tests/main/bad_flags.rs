@@ -17,6 +17,7 @@ async fn wrong_usage_exits_with_2() {
     let table: &[(&str, &[&str], &str)] = &[
         ("raft-node", &["--id", "1", "--unheard-of"], "--unheard-of"),
         ("raft-node", &["--id", "0"], "--id"),
+        ("raft-node", &["--tls-min-version", "1.1"], "1.2, 1.3"),
         ("raft-node", &["--id", "one"], "--id"),
         ("raft-node", &[], "--id"),
         ("raft-node", &["--id", "1", "--listen", "nowhere"], "--listen"),

@@ -1,6 +1,7 @@
 //! TLS, identities and access rules.
 
 mod connections;
+mod files;
 mod tokens;
 mod tools;
 

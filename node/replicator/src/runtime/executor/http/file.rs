@@ -5,6 +5,7 @@ use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
+use raftlog_tls::saved;
 use raftlog_tls::secrets::shown_path;
 use tokio::task::spawn_blocking;
 use tracing::warn;
@@ -68,7 +69,7 @@ impl<T> FromFile<T> {
         let contents = reading.await.map_err(|error| error.to_string())?;
         let contents = contents.map_err(|error| error.to_string())?;
         if self.last.as_ref().is_none_or(|(last, _)| *last != contents) {
-            let value = (self.parse)(&contents)?;
+            let value = (self.parse)(&saved::decode(&contents))?;
             self.last = Some((contents, value));
         }
         Ok(())

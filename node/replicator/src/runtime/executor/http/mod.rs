@@ -10,9 +10,9 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
-use raftlog_tls::secrets;
+use raftlog_tls::{secrets, web};
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Certificate, Client, ClientBuilder, RequestBuilder, Response, Url, redirect, retry};
+use reqwest::{Client, ClientBuilder, RequestBuilder, Response, Url, redirect, retry};
 use tokio::time::{Instant, timeout_at};
 
 use super::calling::{Call, Endpoint, Executed, Failed, Outcome, printable_line};
@@ -66,14 +66,9 @@ impl Http {
     /// The error is one line.
     pub(in crate::runtime) fn new(config: &HttpConfig) -> Result<Self, String> {
         let url = url::parse(&config.url)?;
-        // Without a crypto provider in the process, building a client panics. This fails only where there already
-        // is a provider.
-        let _ = rustls::crypto::ring::default_provider().install_default();
         let client = match &config.ca {
             Some(path) => HttpClient::Private(FromFile::new("--http-ca", path.clone(), trusting)),
-            None => HttpClient::System(
-                client(|builder| builder).map_err(|error| format!("cannot call --http-url: {error}"))?,
-            ),
+            None => HttpClient::System(trusting_the_system(&url)?),
         };
         let lines = config.headers.clone();
         let lines = lines.map(|path| FromFile::new("--http-headers", path, headers::of_lines));
@@ -213,11 +208,22 @@ fn client(settings: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Result<Clien
 
 /// A client that trusts these CAs only.
 fn trusting(authorities: &[u8]) -> Result<Client, String> {
-    let authorities = Certificate::from_pem_bundle(authorities).map_err(|error| chain(&error))?;
-    if authorities.is_empty() {
-        return Err("it contains no certificate in PEM format".to_owned());
+    let tls = web::config(web::authorities_in(authorities)?, None)?;
+    client(|builder| builder.tls_backend_preconfigured(tls))
+}
+
+/// A client that trusts the CAs of the system, which `http://` does not need.
+fn trusting_the_system(url: &Url) -> Result<Client, String> {
+    let authorities = web::system_authorities();
+    if authorities.is_empty() && url.scheme() == "https" {
+        return Err(
+            "cannot call --http-url: this system trusts no CA; give the endpoint's CA with --http-ca"
+                .to_owned(),
+        );
     }
-    client(|builder| builder.tls_certs_only(authorities))
+    let tls = web::config(authorities, None)?;
+    client(|builder| builder.tls_backend_preconfigured(tls))
+        .map_err(|error| format!("cannot call --http-url: {error}"))
 }
 
 fn head(response: &Response) -> Head<'_> {

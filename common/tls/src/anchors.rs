@@ -1,0 +1,150 @@
+//! The CAs that are trusted for one purpose, and the verification of chains against them.
+
+use std::sync::Arc;
+
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::WebPkiSupportedAlgorithms;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{ParsedCertificate, WebPkiClientVerifier};
+use rustls::{CertificateError, DistinguishedName, Error, OtherError, RootCertStore};
+
+use crate::certificate::{self, Names, Usage, VERSION_1, public_key};
+use crate::files::provider;
+
+/// Trusted certificates: those of CAs, and those that stand for themselves, such as a self-signed certificate of a server.
+#[derive(Debug, Clone)]
+pub(crate) struct Anchors {
+    certificates: Vec<CertificateDer<'static>>,
+    roots: Arc<RootCertStore>,
+    /// `None` without certificates.
+    of_clients: Option<Arc<dyn ClientCertVerifier>>,
+    /// The public keys of CAs through which no chain may lead.
+    barred: Vec<Vec<u8>>,
+    pub(crate) algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl Anchors {
+    /// Trusts these certificates, which may be none. `name` is for errors.
+    pub(crate) fn new(name: &str, certificates: &[CertificateDer<'static>]) -> Result<Self, String> {
+        let mut roots = RootCertStore::empty();
+        for certificate in certificates {
+            let added = roots.add(certificate.clone());
+            added.map_err(|error| format!("a certificate of the {name} cannot be used: {error}"))?;
+        }
+        let (roots, provider) = (Arc::new(roots), provider());
+        let algorithms = provider.signature_verification_algorithms;
+        let of_clients = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), provider);
+        Ok(Self {
+            certificates: certificates.to_vec(),
+            roots,
+            of_clients: of_clients.build().ok(),
+            barred: Vec::new(),
+            algorithms,
+        })
+    }
+
+    /// Refuses chains that lead through one of these CAs. They are known by their keys, because a CA can have several certificates.
+    pub(crate) fn barring(mut self, authorities: &[CertificateDer<'static>]) -> Result<Self, String> {
+        self.barred = authorities.iter().map(public_key).collect::<Result<_, _>>()?;
+        Ok(self)
+    }
+
+    pub(crate) fn certificates(&self) -> &[CertificateDer<'static>] {
+        &self.certificates
+    }
+
+    pub(crate) fn subjects(&self) -> Vec<DistinguishedName> {
+        self.roots.subjects()
+    }
+
+    /// Verifies a certificate for this use, apart from its names.
+    pub(crate) fn verify(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        usage: Usage,
+        now: UnixTime,
+    ) -> Result<(), Error> {
+        if self.has(certificate) {
+            return verify_alone(certificate, usage, now);
+        }
+        let is_allowed = |link: &&CertificateDer<'_>| {
+            self.barred.is_empty() || public_key(link).is_ok_and(|key| !self.barred.contains(&key))
+        };
+        let links: Vec<_> = intermediates.iter().filter(is_allowed).cloned().collect();
+        let verified = match (usage, &self.of_clients) {
+            (Usage::Server, _) => ParsedCertificate::try_from(certificate).and_then(|parsed| {
+                verify_server_cert_signed_by_trust_anchor(
+                    &parsed,
+                    &self.roots,
+                    &links,
+                    now,
+                    self.algorithms.all,
+                )
+            }),
+            (Usage::Client, Some(verifier)) => {
+                verifier.verify_client_cert(certificate, &links, now).map(drop)
+            }
+            (Usage::Client, None) => Err(CertificateError::UnknownIssuer.into()),
+        };
+        verified.map_err(|error| with_cause(certificate, error))
+    }
+
+    /// Verifies that a certificate is for the server with this name.
+    pub(crate) fn verify_name(
+        &self,
+        certificate: &CertificateDer<'_>,
+        name: &ServerName<'_>,
+    ) -> Result<(), Error> {
+        // `openssl req -x509` writes only a common name. It counts if the user has chosen this very certificate.
+        if self.has(certificate) && certificate::hosts(certificate).is_empty() {
+            let common_name = Names::of(certificate).ok().and_then(|names| names.common_name);
+            if common_name.is_some_and(|own| own.eq_ignore_ascii_case(&name.to_str())) {
+                return Ok(());
+            }
+        }
+        verify_server_name(&ParsedCertificate::try_from(certificate)?, name)
+    }
+
+    fn has(&self, certificate: &CertificateDer<'_>) -> bool {
+        let mut trusted = self.certificates.iter();
+        trusted.any(|trusted| trusted.as_ref() == certificate.as_ref())
+    }
+}
+
+/// Verifies a certificate that is trusted itself. It needs no issuer, and may be marked as a CA, as `openssl req -x509` does.
+fn verify_alone(certificate: &CertificateDer<'_>, usage: Usage, now: UnixTime) -> Result<(), Error> {
+    let parsed = ParsedCertificate::try_from(certificate);
+    parsed.map_err(|error| with_cause(certificate, error))?;
+    let validity = certificate::validity(certificate).map_err(|_| CertificateError::BadEncoding)?;
+    let now = certificate::seconds(now);
+    let error = if now < *validity.start() {
+        CertificateError::NotValidYet
+    } else if now > *validity.end() {
+        CertificateError::Expired
+    } else if !certificate::allows(certificate, usage) {
+        CertificateError::InvalidPurpose
+    } else {
+        return Ok(());
+    };
+    Err(error.into())
+}
+
+/// Replaces errors that rustls has no words for. The text of an [`Error::Other`] is a sentence about the certificate.
+fn with_cause(certificate: &CertificateDer<'_>, error: Error) -> Error {
+    if !matches!(error, Error::InvalidCertificate(CertificateError::Other(_))) {
+        return error;
+    }
+    let why = if certificate::is_version_1(certificate) {
+        VERSION_1
+    } else if !certificate::is_authority(certificate) {
+        return error;
+    } else if certificate::is_self_issued(certificate) {
+        return CertificateError::UnknownIssuer.into();
+    } else {
+        "is marked as a CA: issue it with basicConstraints=CA:FALSE"
+    };
+    let why: Box<dyn std::error::Error + Send + Sync> = format!("the certificate {why}").into();
+    Error::Other(OtherError(why.into()))
+}

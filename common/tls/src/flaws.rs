@@ -1,0 +1,160 @@
+//! Why others would refuse a certificate of this process, and whether it may replace its previous version. Pure.
+//!
+//! A new version is refused only for a flaw that the previous version does not have. So a flaw that does no harm in some setup, such as a
+//! missing `clientAuth` in a cluster of one node, never stops renewals.
+
+use std::path::Path;
+
+use rustls::pki_types::{CertificateDer, UnixTime};
+use rustls::{CertificateError, Error};
+use time::OffsetDateTime;
+
+use crate::anchors::Anchors;
+use crate::certificate::{self, Usage};
+
+/// A reason to refuse a certificate.
+#[derive(Debug)]
+pub(crate) struct Flaw {
+    kind: Kind,
+    /// Continues "the certificate", and says what to do.
+    why: String,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+enum Kind {
+    Expired { is_own: bool },
+    NotValidYet { is_own: bool },
+    NotFor(Usage),
+    LacksHost(String),
+    OtherHosts,
+    Untrusted,
+}
+
+impl Flaw {
+    /// The message for the certificate in this file.
+    pub(crate) fn in_file(&self, file: &Path) -> String {
+        format!("the certificate in {} {}", file.display(), self.why)
+    }
+
+    fn not_for(usage: Usage) -> Self {
+        let (side, name) = match usage {
+            Usage::Server => ("servers", "serverAuth"),
+            Usage::Client => ("clients", "clientAuth"),
+        };
+        Self {
+            kind: Kind::NotFor(usage),
+            why: format!("is not for {side}: issue it with {name} in its extended key usage"),
+        }
+    }
+}
+
+/// What a certificate is needed for.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Needs<'a> {
+    pub(crate) usages: &'a [Usage],
+    /// The host names and addresses at which others reach this process.
+    pub(crate) hosts: &'a [String],
+    /// The peer CA, for the certificate of a member. The CAs that clients trust are unknown.
+    pub(crate) peers: Option<&'a Anchors>,
+}
+
+impl Needs<'_> {
+    /// The flaws of a certificate with its chain.
+    pub(crate) fn flaws(&self, chain: &[CertificateDer<'_>], now: UnixTime) -> Vec<Flaw> {
+        let Some((own, links)) = chain.split_first() else {
+            return Vec::new();
+        };
+        // Others have their own copy of a root.
+        let intermediates = links.iter().filter(|link| !certificate::is_self_issued(link));
+        let mut flaws = Vec::from_iter(of_time(own, true, now));
+        flaws.extend(intermediates.filter_map(|link| of_time(link, false, now)));
+        for &usage in self.usages {
+            if !certificate::allows(own, usage) {
+                flaws.push(Flaw::not_for(usage));
+            } else if let Some(Err(error)) = self.peers.map(|peers| peers.verify(own, links, usage, now)) {
+                flaws.extend(of_chain(&error, usage));
+            }
+        }
+        let lacking = self.hosts.iter().filter(|host| !certificate::is_for(own, host));
+        flaws.extend(lacking.map(|host| Flaw {
+            kind: Kind::LacksHost(host.clone()),
+            why: format!("is not for {host}, at which this server is reached: issue it with that name"),
+        }));
+        flaws
+    }
+
+    /// The flaw of a certificate that has no name of its previous version, where the name that others use is unknown.
+    pub(crate) fn renaming(
+        &self,
+        new: &[CertificateDer<'_>],
+        previous: &[CertificateDer<'_>],
+    ) -> Option<Flaw> {
+        let (new, before) = (new.first()?, certificate::hosts(previous.first()?));
+        let now = certificate::hosts(new);
+        let mut known = before.iter().chain(self.hosts);
+        let is_known = known.any(|host| now.contains(host) || certificate::is_for(new, host));
+        (!is_known && !before.is_empty()).then(|| Flaw {
+            kind: Kind::OtherHosts,
+            why: "has no name of its previous version: issue it with the name at which this server is reached, or restart the server"
+                .to_owned(),
+        })
+    }
+}
+
+/// The first flaw of a new version that the previous version does not have.
+pub(crate) fn added(new: Vec<Flaw>, previous: &[Flaw]) -> Option<Flaw> {
+    let mut new = new.into_iter();
+    new.find(|flaw| previous.iter().all(|known| known.kind != flaw.kind))
+}
+
+fn of_time(certificate: &CertificateDer<'_>, is_own: bool, now: UnixTime) -> Option<Flaw> {
+    let (from, until) = certificate::validity(certificate).ok()?.into_inner();
+    let now = certificate::seconds(now);
+    let whose = if is_own {
+        ""
+    } else {
+        "has an intermediate CA that "
+    };
+    let (kind, why) = if now > until {
+        let why = format!("{whose}has expired, on {}: renew it", date(until));
+        (Kind::Expired { is_own }, why)
+    } else if now < from {
+        let why = format!(
+            "{whose}is not valid yet, only from {}: wait, or check the clock",
+            date(from)
+        );
+        (Kind::NotValidYet { is_own }, why)
+    } else {
+        return None;
+    };
+    Some(Flaw { kind, why })
+}
+
+fn of_chain(error: &Error, usage: Usage) -> Option<Flaw> {
+    use CertificateError as Why;
+    let why = match error {
+        // `of_time` finds these.
+        Error::InvalidCertificate(
+            Why::Expired | Why::ExpiredContext { .. } | Why::NotValidYet | Why::NotValidYetContext { .. },
+        ) => return None,
+        Error::InvalidCertificate(Why::InvalidPurpose | Why::InvalidPurposeContext { .. }) => {
+            return Some(Flaw::not_for(usage));
+        }
+        Error::InvalidCertificate(Why::UnknownIssuer | Why::BadSignature) => {
+            "has an issuer that members do not trust: it has to be signed by a CA in --tls-ca, not by the client CA, and be followed by \
+             its intermediate CAs"
+                .to_owned()
+        }
+        Error::Other(why) => format!("is refused by members, as {why}"),
+        other => format!("is refused by members: {other}"),
+    };
+    Some(Flaw {
+        kind: Kind::Untrusted,
+        why,
+    })
+}
+
+fn date(seconds: i64) -> String {
+    let at = OffsetDateTime::from_unix_timestamp(seconds).unwrap_or(OffsetDateTime::UNIX_EPOCH);
+    format!("{} {:02}:{:02} UTC", at.date(), at.hour(), at.minute())
+}

@@ -1,0 +1,54 @@
+//! Text files as editors and shells save them, and as people join them.
+
+use std::borrow::Cow;
+
+const MARK: char = '\u{feff}';
+
+/// The contents of a text file as UTF-8 without byte-order marks, of which joined files have several. Windows PowerShell saves UTF-16.
+/// Contents in any other encoding stay as they are.
+pub fn decode(contents: &[u8]) -> Cow<'_, [u8]> {
+    let utf16 = |bytes: &[u8], unit: fn([u8; 2]) -> u16| {
+        let (pairs, rest) = bytes.as_chunks();
+        let units: Vec<u16> = pairs.iter().copied().map(unit).collect();
+        let text = String::from_utf16(&units).ok();
+        text.filter(|_| rest.is_empty()).map(Cow::Owned)
+    };
+    let text = match contents {
+        [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),
+        [0xfe, 0xff, rest @ ..] => utf16(rest, u16::from_be_bytes),
+        _ => str::from_utf8(contents).ok().map(Cow::Borrowed),
+    };
+    text.map_or(contents.into(), |text| text.replace(MARK, "").into_bytes().into())
+}
+
+/// The contents of a PEM file with each marker at the start of a line, where parsers look for it. They skip a section whose marker is
+/// elsewhere.
+pub(crate) fn pem(contents: &[u8]) -> String {
+    // PEM is ASCII. This removes byte-order marks and the padding of UTF-16, also where files with different encodings were joined.
+    let letters = contents.iter().filter(|byte| matches!(byte, 1..0x80));
+    let text: String = letters.copied().map(char::from).collect();
+    // The first of two joined files had no final line break.
+    let text = text.replace("----------BEGIN ", "-----\n-----BEGIN ");
+    let lines = text.split(['\n', '\r']).map(str::trim);
+    let lines = lines.filter(|line| !line.is_empty());
+    lines.flat_map(|line| [line, "\n"]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn text_is_decoded_without_marks() {
+        for (contents, expected) in [
+            (&b"token\n"[..], &b"token\n"[..]),
+            (b"\xef\xbb\xbfa\n\xef\xbb\xbfb", b"a\nb"),
+            (b"\xff\xfea\0\xe9\0", "aé".as_bytes()),
+            (b"\xfe\xff\0a\0\xe9", "aé".as_bytes()),
+            (b"\xff\xfea\0b", b"\xff\xfea\0b"),
+            (b"caf\xe9", b"caf\xe9"),
+        ] {
+            assert_eq!(decode(contents), expected);
+        }
+    }
+}

@@ -1,0 +1,46 @@
+//! TLS towards servers outside the cluster: HTTP endpoints, object stores and collectors.
+
+use std::sync::Arc;
+
+use rustls::pki_types::CertificateDer;
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, RootCertStore};
+
+use crate::anchors::Anchors;
+use crate::files::certificates_in;
+use crate::verifier::Verifier;
+use crate::version::Version;
+
+/// The CAs that this system trusts. A minimal container has none.
+pub fn system_authorities() -> Vec<CertificateDer<'static>> {
+    usable(rustls_native_certs::load_native_certs().certs)
+}
+
+/// The CAs in the contents of a PEM file; at least one. The error is a phrase about the file.
+pub fn authorities_in(contents: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
+    certificates_in(contents).map_err(|why| format!("it {why}"))
+}
+
+/// The settings of a client with TLS 1.2 and 1.3 that trusts these CAs, and shows this certificate. Without CAs it trusts no server, and
+/// still serves for `http://`. They name no application protocol, which means HTTP/1.1.
+pub fn config(
+    authorities: Vec<CertificateDer<'static>>,
+    own: Option<CertifiedKey>,
+) -> Result<ClientConfig, String> {
+    let is_given = !authorities.is_empty();
+    let authorities = usable(authorities);
+    if is_given && authorities.is_empty() {
+        return Err("no certificate of the server's CA is valid X.509: save it again".to_owned());
+    }
+    let verifier = Verifier {
+        anchors: Anchors::new("server's CA", &authorities)?,
+        hints: Vec::new(),
+    };
+    verifier.into_config(Version::Tls12, own.map(Arc::new))
+}
+
+/// Large bundles contain old certificates that cannot be parsed.
+fn usable(mut certificates: Vec<CertificateDer<'static>>) -> Vec<CertificateDer<'static>> {
+    certificates.retain(|certificate| RootCertStore::empty().add(certificate.clone()).is_ok());
+    certificates
+}
