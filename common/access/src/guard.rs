@@ -10,7 +10,7 @@ use http::HeaderMap;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use raftlog_proto::{error, reason};
-use raftlog_tls::{Changes, Mode, Security, Settings};
+use raftlog_tls::{Changes, Mode, Security, Settings, saved};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
@@ -22,7 +22,7 @@ use crate::identity::Identity;
 use crate::method::{Needs, needs};
 use crate::rules::{AccessFile, Denied, Permission, Rules, TokenSettings};
 use crate::session_owners::SessionOwners;
-use crate::token::KeySource;
+use crate::token::{KeySource, Refusal};
 
 /// How often files are looked at. A change is in force within 10 s.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -237,6 +237,8 @@ impl Guard {
                     tracing::info!("Changed certificates and access rules are in force");
                 }
                 self.shared.security.report(loaded);
+            } else {
+                self.shared.security.review();
             }
         }
     }
@@ -273,7 +275,8 @@ impl Guard {
                 call.by_token = identity;
                 self.check(call)
             }
-            Err(why) => Err(unauthenticated(&why)),
+            Err(Refusal::Final(why)) => Err(unauthenticated(&why)),
+            Err(Refusal::ForNow(why)) => Err(error::status(Code::Unavailable, reason::NOT_APPENDED, why)),
         };
         match &checked {
             Ok(identity) if is_administration(needs(&call.path), identity) => {
@@ -290,7 +293,7 @@ impl Guard {
         &self,
         call: &Call,
         headers: &HeaderMap,
-    ) -> Result<Option<(Identity, String)>, String> {
+    ) -> Result<Option<(Identity, String)>, Refusal> {
         if matches!(needs(&call.path), Needs::Nothing | Needs::Membership) {
             return Ok(None);
         }
@@ -299,10 +302,10 @@ impl Guard {
             return Ok(None);
         };
         if call.is_plaintext() {
-            return Err(
+            return Err(Refusal::Final(
                 "a token is only accepted over TLS: connect with TLS (raftctl: --cacert), and replace the token, as others may have read it"
                     .to_owned(),
-            );
+            ));
         }
         let audience = &tokens.audience;
         let identity = self.shared.keys.verify(token, audience).await?;
@@ -385,8 +388,12 @@ fn is_administration(needs: Needs, identity: &Identity) -> bool {
 /// Reads the access file.
 fn read(path: &Path) -> Result<String, String> {
     let read = fs::metadata(path).and_then(|data| match data.len() {
-        0..=FILE_BYTES_MAX => fs::read_to_string(path),
+        0..=FILE_BYTES_MAX => fs::read(path),
         _ => Err(io::Error::other("it is larger than 1 MiB")),
+    });
+    let read = read.and_then(|contents| {
+        let text = String::from_utf8(saved::decode(&contents).into_owned());
+        text.map_err(|_| io::Error::other("it is not UTF-8: save it in that encoding"))
     });
     read.map_err(|error| {
         format!(

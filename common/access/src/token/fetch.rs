@@ -1,6 +1,6 @@
 //! Reads the issuer's keys from the API server of Kubernetes.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::time::Duration;
 use std::{env, fs};
 
@@ -9,15 +9,17 @@ use http::{Request, header};
 use http_body_util::{BodyExt as _, Empty, Limited};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use raftlog_tls::{Client, authorities};
+use raftlog_tls::{Client, Stream, authorities, saved};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use tokio::net::TcpStream;
 
 use super::issuer::Published;
 
-/// The name in the certificate of every API server.
-const SERVER_NAME: &str = "kubernetes.default.svc";
+/// The directory in which a pod finds its `token` and `ca.crt` for the API server.
+const CREDENTIALS: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+/// A name in the certificate of most API servers. Kubernetes only guarantees the host in `KUBERNETES_SERVICE_HOST`.
+const USUAL_NAME: &str = "kubernetes.default.svc";
 /// Limit on an answer, in bytes.
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 /// Time limit for both requests.
@@ -28,59 +30,91 @@ struct Discovery {
     issuer: String,
 }
 
-/// Fetches the issuer and its keys, with the token and the CA in `directory`, which Kubernetes provides to a pod.
-pub(super) async fn fetch(directory: &Path) -> Result<Published, String> {
-    let variable = |name: &str| {
-        env::var(name).map_err(|_| format!("{name} is not set: tokens are only accepted in a pod"))
-    };
-    let server = (
-        variable("KUBERNETES_SERVICE_HOST")?,
-        variable("KUBERNETES_SERVICE_PORT")?,
-    );
-    let port = server
-        .1
-        .parse()
-        .map_err(|_| format!("KUBERNETES_SERVICE_PORT {:?} is not a port", server.1))?;
-    let fetching = fetch_from(&server.0, port, directory);
-    let fetched = tokio::time::timeout(TIMEOUT, fetching).await;
-    fetched.unwrap_or_else(|_| Err("the API server does not answer".to_owned()))
+/// The API server, as Kubernetes describes it to a pod.
+#[derive(Debug, Clone)]
+pub(super) struct ApiServer {
+    /// A name or an address, without brackets.
+    pub(super) host: String,
+    pub(super) port: u16,
+    /// The directory with the files `token` and `ca.crt`.
+    pub(super) credentials: PathBuf,
 }
 
-async fn fetch_from(host: &str, port: u16, directory: &Path) -> Result<Published, String> {
-    let token = directory.join("token");
-    let token =
-        fs::read_to_string(&token).map_err(|error| format!("cannot read {}: {error}", token.display()))?;
-    let client =
-        Client::new(&authorities(&directory.join("ca.crt"))?, None)?.with_server_name(SERVER_NAME)?;
-    let failed = |error: &dyn std::fmt::Display| format!("cannot connect to the API server: {error}");
-    let bare = host.trim_start_matches('[').trim_end_matches(']');
-    let stream = TcpStream::connect((bare, port))
-        .await
-        .map_err(|error| failed(&error))?;
-    let stream = client
-        .connect(host, stream)
-        .await
-        .map_err(|error| failed(&error))?;
-    let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
-    let (mut requests, connection) = handshake.map_err(|error| failed(&error))?;
-    let connection = tokio::spawn(connection);
-    let result = async {
-        let Discovery { issuer } =
-            get(&mut requests, "/.well-known/openid-configuration", token.trim()).await?;
-        let keys = get(&mut requests, "/openid/v1/jwks", token.trim()).await?;
-        Ok(Published { issuer, keys })
-    };
-    let result = result.await;
-    connection.abort();
-    result
+impl ApiServer {
+    /// Fails outside a pod.
+    pub(super) fn of_pod() -> Result<Self, String> {
+        let variable = |name: &str| {
+            env::var(name).map_err(|_| format!("{name} is not set: tokens are only accepted in a pod"))
+        };
+        let (host, port) = (
+            variable("KUBERNETES_SERVICE_HOST")?,
+            variable("KUBERNETES_SERVICE_PORT")?,
+        );
+        let number = port.parse();
+        Ok(Self {
+            host: host.trim_matches(['[', ']']).to_owned(),
+            port: number.map_err(|_| format!("KUBERNETES_SERVICE_PORT {port:?} is not a port"))?,
+            credentials: CREDENTIALS.into(),
+        })
+    }
+
+    /// Fetches the issuer and its keys.
+    pub(super) async fn fetch(&self) -> Result<Published, String> {
+        let fetched = tokio::time::timeout(TIMEOUT, self.ask()).await;
+        fetched.unwrap_or_else(|_| Err("the API server does not answer".to_owned()))
+    }
+
+    async fn ask(&self) -> Result<Published, String> {
+        let file = self.credentials.join("token");
+        let token = fs::read(&file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
+        let token = String::from_utf8_lossy(&saved::decode(&token)).trim().to_owned();
+        let origin = if self.host.contains(':') {
+            format!("https://[{}]:{}", self.host, self.port)
+        } else {
+            format!("https://{}:{}", self.host, self.port)
+        };
+        let failed =
+            |error: &dyn std::fmt::Display| format!("cannot connect to the API server at {origin}: {error}");
+        let client = Client::new(&authorities(&self.credentials.join("ca.crt"))?, None)?;
+        let stream = match self.connect(&client, &self.host).await {
+            Ok(stream) => stream,
+            Err(first) => self
+                .connect(&client, USUAL_NAME)
+                .await
+                .map_err(|_| failed(&first))?,
+        };
+        let handshake = http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await;
+        let (mut requests, connection) = handshake.map_err(|error| failed(&error))?;
+        let answers = async {
+            let Discovery { issuer } = get(
+                &mut requests,
+                &origin,
+                "/.well-known/openid-configuration",
+                &token,
+            )
+            .await?;
+            let keys = get(&mut requests, &origin, "/openid/v1/jwks", &token).await?;
+            Ok(Published { issuer, keys })
+        };
+        // The connection ends with `requests`, also if this is cancelled.
+        tokio::spawn(connection);
+        answers.await
+    }
+
+    /// Connects to a server whose certificate has this name.
+    async fn connect(&self, client: &Client, name: &str) -> std::io::Result<Stream> {
+        let stream = TcpStream::connect((self.host.as_str(), self.port)).await?;
+        Ok(Stream::Tls(Box::new(client.connect(name, stream).await?)))
+    }
 }
 
 async fn get<T: DeserializeOwned>(
     requests: &mut http2::SendRequest<Empty<Bytes>>,
+    origin: &str,
     path: &str,
     token: &str,
 ) -> Result<T, String> {
-    let request = Request::get(format!("https://{SERVER_NAME}{path}"))
+    let request = Request::get(format!("{origin}{path}"))
         .header(header::AUTHORIZATION, format!("Bearer {token}"))
         .header(header::ACCEPT, "application/json, application/jwk-set+json")
         .body(Empty::new())

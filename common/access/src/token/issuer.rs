@@ -2,9 +2,13 @@
 
 use std::collections::HashMap;
 
-use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk, JwkSet};
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::{AlgorithmParameters, EllipticCurve, Jwk};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::Value;
 
 use crate::identity::Identity;
 
@@ -12,6 +16,8 @@ use crate::identity::Identity;
 const TOKEN_BYTES_MAX: usize = 16 << 10;
 /// A token is accepted this many seconds before and after its validity, because clocks differ.
 const LEEWAY_SECONDS: u64 = 30;
+/// After a change of the issuer's name, tokens with the former name are accepted for this many seconds: pods keep theirs until renewal.
+const FORMER_NAME_SECONDS: u64 = 86_400;
 /// Prefix of the subject of a token of a ServiceAccount; `NAMESPACE:NAME` follows.
 const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 
@@ -19,12 +25,27 @@ const SERVICE_ACCOUNT: &str = "system:serviceaccount:";
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) struct Published {
     pub(super) issuer: String,
-    pub(super) keys: JwkSet,
+    pub(super) keys: KeySet,
+}
+
+/// A JSON Web Key Set.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct KeySet {
+    #[serde(deserialize_with = "readable")]
+    pub(super) keys: Vec<Jwk>,
+}
+
+/// Leaves out keys of unknown kinds, as RFC 7517, section 5, asks.
+fn readable<'de, D: Deserializer<'de>>(keys: D) -> Result<Vec<Jwk>, D::Error> {
+    let keys = Vec::<Value>::deserialize(keys)?.into_iter();
+    Ok(keys.filter_map(|key| serde_json::from_value(key).ok()).collect())
 }
 
 /// The issuer of tokens, with its keys by their ID.
 pub(crate) struct Issuer {
     name: String,
+    /// Its previous name, and the time until which that is accepted.
+    former: Option<(String, u64)>,
     keys: HashMap<String, (Algorithm, DecodingKey)>,
 }
 
@@ -33,6 +54,8 @@ pub(crate) struct Issuer {
 pub(crate) enum Failure {
     /// The issuer may have a new key.
     UnknownKey,
+    /// A key of the issuer has signed it under another name, which may be new.
+    OtherIssuer,
     /// For the client.
     Invalid(String),
 }
@@ -55,8 +78,19 @@ impl Issuer {
         });
         Self {
             name: published.issuer.clone(),
+            former: None,
             keys: keys.collect(),
         }
+    }
+
+    /// The issuer that replaces `previous` at the time `now`. Only its own keys count.
+    pub(crate) fn after(mut self, previous: &Self, now: u64) -> Self {
+        self.former = if self.name == previous.name {
+            previous.former.clone()
+        } else {
+            Some((previous.name.clone(), now.saturating_add(FORMER_NAME_SECONDS)))
+        };
+        self
     }
 
     /// The ServiceAccount of a token for `audience`. `now` is in seconds since 1970.
@@ -65,17 +99,28 @@ impl Issuer {
         if token.len() > TOKEN_BYTES_MAX {
             return Err(invalid("it is longer than 16 KiB"));
         }
-        let header = decode_header(token).map_err(|_| invalid("it is not a JSON Web Token"))?;
+        let header = decode_header(token).map_err(|_| {
+            invalid(if has_es512(token) {
+                "it is signed with ES512, which is not supported: give the API server a signing key for RS256, ES256 or ES384"
+            } else {
+                "it is not a JSON Web Token"
+            })
+        })?;
         let id = header.kid.ok_or_else(|| invalid("it specifies no signing key"))?;
         let (algorithm, key) = self.keys.get(&id).ok_or(Failure::UnknownKey)?;
         let mut validation = Validation::new(*algorithm);
-        validation.set_issuer(&[&self.name]);
+        let former = self.former.iter().filter(|(_, until)| now < *until);
+        let names: Vec<_> = former.map(|(name, _)| name).chain([&self.name]).collect();
+        validation.set_issuer(&names);
         validation.set_audience(&[audience]);
         validation.set_required_spec_claims(&["iss", "aud", "sub", "exp"]);
         // The validity is checked below, by the given time.
         validation.validate_exp = false;
         let claims = decode::<Claims>(token, key, &validation)
-            .map_err(|error| invalid(&explain(&error, audience)))?
+            .map_err(|error| match error.kind() {
+                ErrorKind::InvalidIssuer => Failure::OtherIssuer,
+                _ => invalid(&explain(&error, audience)),
+            })?
             .claims;
         if claims.exp.saturating_add(LEEWAY_SECONDS) <= now {
             return Err(invalid("it has expired: read it again from its file"));
@@ -95,6 +140,16 @@ impl Issuer {
     }
 }
 
+/// Kubernetes can sign with ES512, which the library does not know.
+fn has_es512(token: &str) -> bool {
+    let header = token
+        .split('.')
+        .next()
+        .and_then(|header| URL_SAFE_NO_PAD.decode(header).ok());
+    let header = header.and_then(|header| serde_json::from_slice::<Value>(&header).ok());
+    header.is_some_and(|header| header.get("alg").is_some_and(|name| name == "ES512"))
+}
+
 fn algorithm(key: &Jwk) -> Option<Algorithm> {
     match &key.algorithm {
         AlgorithmParameters::RSA(_) => Some(Algorithm::RS256),
@@ -108,12 +163,10 @@ fn algorithm(key: &Jwk) -> Option<Algorithm> {
 }
 
 fn explain(error: &jsonwebtoken::errors::Error, audience: &str) -> String {
-    use jsonwebtoken::errors::ErrorKind;
     match error.kind() {
         ErrorKind::InvalidAudience => {
             format!("it is not for this cluster: request it with the audience {audience}")
         }
-        ErrorKind::InvalidIssuer => "another Kubernetes cluster has issued it".to_owned(),
         ErrorKind::InvalidSignature => "its signature is wrong".to_owned(),
         ErrorKind::MissingRequiredClaim(claim) if claim == "aud" => {
             format!("it has no audience: request it with the audience {audience}")
@@ -127,7 +180,7 @@ fn explain(error: &jsonwebtoken::errors::Error, audience: &str) -> String {
 pub(super) mod tests {
     use jsonwebtoken::{EncodingKey, Header, encode};
     use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair as _};
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -141,10 +194,7 @@ pub(super) mod tests {
         let pair =
             EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, pkcs8.as_ref(), &random).unwrap();
         let point = pair.public_key().as_ref();
-        let encode = |bytes: &[u8]| {
-            use base64::Engine as _;
-            base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(bytes)
-        };
+        let encode = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         let published = json!({
             "issuer": "https://kubernetes.default.svc",
             "keys": {"keys": [{
@@ -167,8 +217,9 @@ pub(super) mod tests {
     }
 
     /// A token of the ServiceAccount `shop/checkout` that is valid for an hour from `now`.
-    pub(crate) fn token(key: &EncodingKey, id: &str, now: u64) -> String {
+    pub(crate) fn token(key: &EncodingKey, id: &str, issuer: &str, now: u64) -> String {
         let mut claims = claims();
+        claims["iss"] = json!(issuer);
         claims["exp"] = json!(now + 3_600);
         sign(key, id, &claims)
     }
@@ -188,6 +239,24 @@ pub(super) mod tests {
         let token = sign(&key, "a", &claims());
         let identity = Issuer::new(&published).verify(&token, AUDIENCE, NOW);
         assert_eq!(identity, Ok(Identity::ServiceAccount("shop/checkout".to_owned())));
+    }
+
+    #[test]
+    fn former_name_of_the_issuer_is_accepted_for_a_day() {
+        let (key, mut published) = key("a");
+        let (former, before) = (published.issuer.clone(), Issuer::new(&published));
+        published.issuer = "https://new".to_owned();
+        let renamed = Issuer::new(&published).after(&before, NOW);
+        let issuer = Issuer::new(&published).after(&renamed, NOW + 60);
+        for (name, at, failure) in [
+            ("https://new", NOW, None),
+            (&former, NOW + FORMER_NAME_SECONDS - 1, None),
+            (&former, NOW + FORMER_NAME_SECONDS, Some(Failure::OtherIssuer)),
+            ("https://other", NOW, Some(Failure::OtherIssuer)),
+        ] {
+            let verified = issuer.verify(&token(&key, "a", name, at), AUDIENCE, at);
+            assert_eq!(verified.err(), failure, "{name} at {at}");
+        }
     }
 
     #[test]
@@ -229,7 +298,13 @@ pub(super) mod tests {
             (with("exp", json!("never")), "not a valid JSON Web Token"),
             (with("nbf", json!(NOW + 60)), "not valid yet"),
             (with("nbf", json!("now")), "not a valid JSON Web Token"),
-            (with("iss", json!("https://other")), "another Kubernetes cluster"),
+            (
+                format!(
+                    "{}.{payload}.c2ln",
+                    URL_SAFE_NO_PAD.encode(r#"{"alg":"ES512","kid":"b"}"#)
+                ),
+                "ES512",
+            ),
             (without("iss"), "no iss"),
             (without("sub"), "no sub"),
             (with("sub", json!("system:node:a")), "ServiceAccount"),

@@ -4,35 +4,75 @@ use std::fs::{self, File};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime};
 
-use tokio::sync::{Notify, watch};
+use raftlog_time::Backoff;
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
-use super::fetch;
+use super::fetch::ApiServer;
 use super::issuer::{Failure, Issuer, Published};
 use crate::identity::Identity;
 
-/// The directory in which a pod finds its `token` and `ca.crt` for the API server.
-const CREDENTIALS: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
-/// Keys are fetched at most this often.
-const PAUSE: Duration = Duration::from_mins(1);
+/// Calls make this process fetch keys at most this often.
+const PAUSE: Duration = Duration::from_secs(3);
 /// Keys are fetched at least this often, because the issuer may have withdrawn a key.
 const REFRESH: Duration = Duration::from_hours(1);
-/// Maximum time that a call waits for keys that are being fetched.
+/// The waits after failures, unless a call needs keys earlier.
+const RETRIES: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_mins(1));
+/// Maximum time that a call waits for keys.
 const WAIT_MAX: Duration = Duration::from_secs(5);
+/// Maximum number of calls that wait for keys. Anyone can invent a token that makes a call wait.
+const WAITING_MAX: usize = 256;
+
+/// Why a token shows no identity. The text is for the client.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Refusal {
+    /// The token is invalid.
+    Final(String),
+    /// The token may be valid, but this process lacks the issuer's latest keys.
+    ForNow(String),
+}
 
 /// The issuer's keys. Clones share them.
 #[derive(Clone)]
 pub(crate) struct KeySource {
-    issuer: watch::Sender<Option<Arc<Issuer>>>,
+    known: watch::Sender<Known>,
     wanted: Arc<Notify>,
-    /// Whether keys were fetched a moment ago, and will not be fetched within [`WAIT_MAX`].
-    is_resting: Arc<AtomicBool>,
+    waiting: Arc<Semaphore>,
     /// The file with the latest keys.
     stored: PathBuf,
+}
+
+#[derive(Clone)]
+struct Known {
+    issuer: Option<Arc<Issuer>>,
+    fetch: Fetch,
+}
+
+/// The latest attempt to fetch keys.
+#[derive(Clone, Copy)]
+enum Fetch {
+    Pending,
+    Succeeded {
+        begun: Instant,
+    },
+    Failed,
+    /// The process does not run in a pod.
+    Impossible,
+}
+
+impl Known {
+    fn verify(&self, token: &str, audience: &str) -> Result<Identity, Failure> {
+        let issuer = self.issuer.as_ref().ok_or(Failure::UnknownKey)?;
+        issuer.verify(token, audience, now())
+    }
+
+    /// Whether the keys are at least as new as any token that existed at this time.
+    fn is_as_of(&self, time: Instant) -> bool {
+        matches!(self.fetch, Fetch::Succeeded { begun } if begun >= time)
+    }
 }
 
 impl KeySource {
@@ -41,89 +81,125 @@ impl KeySource {
         let published = fs::read(&stored)
             .ok()
             .and_then(|text| serde_json::from_slice::<Published>(&text).ok());
-        let issuer = published.map(|published| Arc::new(Issuer::new(&published)));
         Self {
-            issuer: watch::Sender::new(issuer),
+            known: watch::Sender::new(Known {
+                issuer: published.map(|published| Arc::new(Issuer::new(&published))),
+                fetch: Fetch::Pending,
+            }),
             wanted: Arc::default(),
-            is_resting: Arc::default(),
+            waiting: Arc::new(Semaphore::new(WAITING_MAX)),
             stored,
         }
     }
 
-    /// The ServiceAccount of a token for `audience`. If the signing key is unknown, waits for new keys.
-    pub(crate) async fn verify(&self, token: &str, audience: &str) -> Result<Identity, String> {
-        let mut issuer = self.issuer.subscribe();
-        let now = SystemTime::now()
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default()
-            .as_secs();
-        let verify = |issuer: Option<&Arc<Issuer>>| match issuer {
-            Some(issuer) => issuer.verify(token, audience, now),
-            None => Err(Failure::UnknownKey),
-        };
-        let first = verify(issuer.borrow_and_update().as_ref());
-        let verified = match first {
-            Err(Failure::UnknownKey) => {
-                self.wanted.notify_one();
-                // Calls with invented keys must not wait needlessly, because they hold resources.
-                if !self.is_resting.load(Ordering::Relaxed) {
-                    // Without an answer, the former keys decide again.
-                    let _ = timeout(WAIT_MAX, issuer.changed()).await;
-                }
-                verify(issuer.borrow().as_ref())
+    /// The ServiceAccount of a token for `audience`. If its signing key or issuer is unknown, waits for new keys.
+    pub(crate) async fn verify(&self, token: &str, audience: &str) -> Result<Identity, Refusal> {
+        let arrived = Instant::now();
+        let mut known = self.known.borrow().clone();
+        let mut verified = known.verify(token, audience);
+        if matches!(verified, Err(Failure::UnknownKey | Failure::OtherIssuer)) {
+            self.wait_for_keys(arrived).await;
+            known = self.known.borrow().clone();
+            verified = known.verify(token, audience);
+        }
+        let refused = |why| Refusal::Final(format!("the token is refused: {why}"));
+        verified.map_err(|failure| match (failure, known.fetch) {
+            (Failure::Invalid(why), _) => Refusal::Final(why),
+            (Failure::UnknownKey, _) if known.is_as_of(arrived) => {
+                refused("its signing key is not among those of this Kubernetes cluster")
             }
-            verified => verified,
-        };
-        verified.map_err(|failure| match failure {
-            Failure::Invalid(why) => why,
-            Failure::UnknownKey => {
-                "the token is refused: its signing key is not known; try again in a minute".to_owned()
+            (Failure::OtherIssuer, fetch) if known.is_as_of(arrived) || matches!(fetch, Fetch::Impossible) => {
+                refused("another Kubernetes cluster has issued it")
             }
+            _ => Refusal::ForNow(
+                "the token cannot be checked yet, as this server lacks the latest signing keys of the Kubernetes API server: try again, \
+                 or see the server's log"
+                    .to_owned(),
+            ),
         })
     }
 
-    /// Fetches keys when they are wanted, until it is dropped.
-    pub(crate) async fn run(self) {
-        self.run_with(Path::new(CREDENTIALS)).await;
+    /// Asks for keys as of this time, and waits for them if they are likely to come.
+    async fn wait_for_keys(&self, time: Instant) {
+        self.wanted.notify_one();
+        if let Ok(_place) = self.waiting.try_acquire() {
+            let mut known = self.known.subscribe();
+            let is_settled = |known: &Known| {
+                known.is_as_of(time) || matches!(known.fetch, Fetch::Failed | Fetch::Impossible)
+            };
+            // Without an answer, the former keys decide again.
+            let _ = timeout(WAIT_MAX, known.wait_for(is_settled)).await;
+        }
     }
 
-    /// `credentials`: the directory with the token and the CA for the API server.
-    async fn run_with(self, credentials: &Path) {
-        let mut problem = String::new();
-        loop {
-            match fetch::fetch(credentials).await {
-                Ok(published) => {
-                    problem.clear();
-                    let issuer = Issuer::new(&published);
-                    // A slow disk must not hold up the thread, which may be that of the node.
-                    let path = self.stored.clone();
-                    let stored = spawn_blocking(move || store(&path, &published)).await;
-                    if let Err(error) = stored.unwrap_or_else(|error| Err(error.into())) {
-                        tracing::warn!(
-                            "Cannot store the keys for tokens in {}: {error}",
-                            self.stored.display()
-                        );
-                    }
-                    self.issuer.send_replace(Some(Arc::new(issuer)));
-                }
-                Err(why) if why != problem => {
-                    tracing::warn!("Cannot fetch the keys for tokens: {why}; the latest keys stay in force");
-                    problem = why;
-                }
-                Err(_) => {}
-            }
-            let fetched = Instant::now();
-            self.is_resting.store(true, Ordering::Relaxed);
-            sleep_until(fetched + PAUSE.saturating_sub(WAIT_MAX)).await;
-            self.is_resting.store(false, Ordering::Relaxed);
-            sleep_until(fetched + PAUSE).await;
-            tokio::select! {
-                () = self.wanted.notified() => {}
-                () = sleep_until(fetched + REFRESH), if problem.is_empty() => {}
-                () = std::future::ready(()), if !problem.is_empty() => {}
+    /// Fetches keys when they are wanted, until it is dropped. Returns at once outside a pod.
+    pub(crate) async fn run(self) {
+        match ApiServer::of_pod() {
+            Ok(server) => self.follow(server).await,
+            Err(why) => {
+                warn_of(&why);
+                self.known.send_modify(|known| known.fetch = Fetch::Impossible);
             }
         }
     }
+
+    async fn follow(self, server: ApiServer) {
+        let (mut problem, mut failures) = (None, 0);
+        loop {
+            let begun = Instant::now();
+            let wait = match server.fetch().await {
+                Ok(published) => {
+                    (problem, failures) = (None, 0);
+                    self.install(published, begun).await;
+                    REFRESH
+                }
+                Err(why) => {
+                    if problem.as_ref() != Some(&why) {
+                        warn_of(&why);
+                    }
+                    (problem, failures) = (Some(why), failures + 1);
+                    self.known.send_modify(|known| known.fetch = Fetch::Failed);
+                    RETRIES.after(failures)
+                }
+            };
+            let wanted = async {
+                sleep(PAUSE).await;
+                self.wanted.notified().await;
+            };
+            // The next attempt follows either way.
+            let _ = timeout(wait, wanted).await;
+        }
+    }
+
+    async fn install(&self, published: Published, begun: Instant) {
+        let issuer = Issuer::new(&published);
+        self.known.send_modify(|known| {
+            known.issuer = Some(Arc::new(match &known.issuer {
+                Some(previous) => issuer.after(previous, now()),
+                None => issuer,
+            }));
+            known.fetch = Fetch::Succeeded { begun };
+        });
+        // A slow disk must not hold up the thread, which may be that of the node.
+        let path = self.stored.clone();
+        let stored = spawn_blocking(move || store(&path, &published)).await;
+        if let Err(error) = stored.unwrap_or_else(|error| Err(error.into())) {
+            tracing::warn!(
+                "Cannot store the keys for tokens in {}: {error}",
+                self.stored.display()
+            );
+        }
+    }
+}
+
+fn warn_of(problem: &str) {
+    tracing::warn!("Cannot fetch the keys for tokens: {problem}; the latest keys stay in force");
+}
+
+/// Seconds since 1970.
+fn now() -> u64 {
+    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    now.unwrap_or_default().as_secs()
 }
 
 /// Replaces the file whole, also if the host crashes.
@@ -137,14 +213,101 @@ fn store(path: &Path, published: &Published) -> std::io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use std::convert::Infallible;
+    use std::sync::Mutex;
+
+    use http::{Request, Response};
+    use hyper::server::conn::http2;
+    use hyper::service::service_fn;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use raftlog_net::listener::Connections;
+    use raftlog_tls::ca::{Authority, Purpose};
+    use raftlog_tls::{Audience, Files, Mode, Modes, Security};
+    use serde_json::json;
+    use tempfile::TempDir;
+    use tokio::net::TcpListener;
+
     use super::super::issuer::tests::{key, token};
     use super::*;
 
     const AUDIENCE: &str = "raftlog.io/shop/orders";
+    /// An issuer with keys; `None` while the API server fails.
+    type Answers = Arc<Mutex<Option<Published>>>;
 
-    fn now() -> u64 {
-        let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-        now.unwrap().as_secs()
+    /// Keys that follow an API server whose certificate has this name. It also publishes a key for ES512.
+    async fn following(name: &str, published: Option<Published>) -> (KeySource, Answers, TempDir) {
+        let directory = tempfile::tempdir().unwrap();
+        let write = |name: &str, text: &str| {
+            fs::write(directory.path().join(name), text).unwrap();
+            vec![directory.path().join(name)]
+        };
+        let authority = Authority::create("kubernetes", SystemTime::now()).unwrap();
+        let pair = authority.issue("api", &[name.to_owned()], Purpose::Server, SystemTime::now());
+        let pair = pair.unwrap();
+        write("ca.crt", &authority.pair().certificate);
+        write("token", "\u{feff}own\n");
+        let files = Files {
+            serving_cert: write("api.crt", &pair.certificate),
+            serving_key: write("api.key", &pair.key),
+            ..Files::default()
+        };
+        let security = Security::new(files, Modes::default());
+        security.load(None, Some(Mode::Require)).unwrap();
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let server = ApiServer {
+            host: "127.0.0.1".to_owned(),
+            port: listener.local_addr().unwrap().port(),
+            credentials: directory.path().to_owned(),
+        };
+        let listener = Connections::new(16).bound("api", listener);
+        let mut listener = listener.secured(security, Audience::Clients);
+        let answers = Arc::new(Mutex::new(published));
+        let shared = Arc::clone(&answers);
+        let service = service_fn(move |request| {
+            std::future::ready(Ok::<_, Infallible>(answer(
+                &request,
+                shared.lock().unwrap().as_ref(),
+            )))
+        });
+        tokio::spawn(async move {
+            loop {
+                let connection = TokioIo::new(listener.accept().await);
+                tokio::spawn(
+                    http2::Builder::new(TokioExecutor::new()).serve_connection(connection, service.clone()),
+                );
+            }
+        });
+        let source = KeySource::new(directory.path().join("token-keys.json"));
+        tokio::spawn(source.clone().follow(server));
+        (source, answers, directory)
+    }
+
+    fn answer<B>(request: &Request<B>, published: Option<&Published>) -> Response<String> {
+        let Some(published) = published.filter(|_| request.headers()["authorization"] == "Bearer own") else {
+            return Response::builder().status(503).body(String::new()).unwrap();
+        };
+        let es512 =
+            json!({"kty": "EC", "crv": "P-521", "alg": "ES512", "kid": "large", "x": "AA", "y": "AA"});
+        let body = match request.uri().path() {
+            "/openid/v1/jwks" => json!({"keys": [es512, published.keys.keys[0]]}),
+            _ => json!({"issuer": published.issuer}),
+        };
+        Response::new(body.to_string())
+    }
+
+    /// The first answer that is not temporary, as a client that retries gets it.
+    async fn verdict(source: &KeySource, token: &str) -> Result<Identity, Refusal> {
+        let retrying = async {
+            loop {
+                match source.verify(token, AUDIENCE).await {
+                    Err(Refusal::ForNow(_)) => sleep(Duration::from_millis(20)).await,
+                    verdict => return verdict,
+                }
+            }
+        };
+        timeout(Duration::from_secs(20), retrying)
+            .await
+            .expect("a verdict")
     }
 
     #[tokio::test]
@@ -153,34 +316,84 @@ mod tests {
         let file = directory.path().join("token-keys.json");
         let (signing, published) = key("a");
         store(&file, &published).unwrap();
-        let token = token(&signing, "a", now());
+        let token = token(&signing, "a", &published.issuer, now());
         let verified = KeySource::new(file).verify(&token, AUDIENCE).await;
         assert_eq!(verified, Ok(Identity::ServiceAccount("shop/checkout".to_owned())));
     }
 
+    #[tokio::test]
+    async fn api_server_needs_its_address_or_the_usual_name_in_its_certificate() {
+        for (name, is_trusted) in [
+            ("127.0.0.1", true),
+            ("kubernetes.default.svc", true),
+            ("other.example", false),
+        ] {
+            let (signing, published) = key("a");
+            let token = token(&signing, "a", &published.issuer, now());
+            let (source, _, _directory) = following(name, Some(published)).await;
+            let verified = source.verify(&token, AUDIENCE).await;
+            assert_eq!(verified.is_ok(), is_trusted, "{name}: {verified:?}");
+        }
+    }
+
+    #[tokio::test]
+    async fn valid_token_is_never_refused_for_good_while_keys_are_missing() {
+        let (signing, published) = key("a");
+        let token = token(&signing, "a", &published.issuer, now());
+        let (source, answers, _directory) = following("127.0.0.1", None).await;
+        let refusal = source.verify(&token, AUDIENCE).await;
+        assert!(matches!(refusal, Err(Refusal::ForNow(_))), "{refusal:?}");
+        *answers.lock().unwrap() = Some(published);
+        verdict(&source, &token).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn new_issuer_and_new_key_are_fetched_before_a_token_is_refused() {
+        let (first, mut published) = key("a");
+        let before = token(&first, "a", &published.issuer, now());
+        let (source, answers, _directory) = following("127.0.0.1", Some(published.clone())).await;
+        verdict(&source, &before).await.unwrap();
+
+        published.issuer = "https://new".to_owned();
+        *answers.lock().unwrap() = Some(published);
+        let renamed = token(&first, "a", "https://new", now());
+        verdict(&source, &renamed).await.unwrap();
+        verdict(&source, &before).await.unwrap();
+
+        let (second, published) = key("b");
+        let [valid, foreign] =
+            [&published.issuer, "https://other"].map(|name| token(&second, "b", name, now()));
+        *answers.lock().unwrap() = Some(published);
+        verdict(&source, &valid).await.unwrap();
+        let refused = tokio::join!(verdict(&source, &renamed), verdict(&source, &foreign));
+        for (refused, words) in [
+            (refused.0, "signing key"),
+            (refused.1, "another Kubernetes cluster"),
+        ] {
+            assert!(
+                matches!(&refused, Err(Refusal::Final(why)) if why.contains(words)),
+                "{refused:?}"
+            );
+        }
+    }
+
     #[tokio::test(start_paused = true)]
-    async fn unknown_keys_are_awaited_only_while_keys_may_arrive() {
+    async fn waiting_calls_are_limited_in_time_and_number() {
         let directory = tempfile::tempdir().unwrap();
         let source = KeySource::new(directory.path().join("token-keys.json"));
-        let token = token(&key("a").0, "a", now());
-        let verify = async || {
-            let started = Instant::now();
-            let error = source.verify(&token, AUDIENCE).await.unwrap_err();
-            assert!(error.contains("try again in a minute"), "{error}");
-            started.elapsed()
-        };
-        assert_eq!(
-            verify().await,
-            WAIT_MAX,
-            "the first keys may arrive at any moment"
-        );
-        // Without a token for the API server, no keys arrive.
-        let (fetched, credentials) = (source.clone(), directory.path().to_owned());
-        let fetching = tokio::spawn(async move { fetched.run_with(&credentials).await });
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        assert_eq!(verify().await, Duration::ZERO);
-        tokio::time::sleep(PAUSE.saturating_sub(WAIT_MAX)).await;
-        assert!(verify().await > Duration::ZERO);
-        fetching.abort();
+        let mut calls = tokio::task::JoinSet::new();
+        for _ in 0..=WAITING_MAX {
+            let (source, started) = (source.clone(), Instant::now());
+            calls.spawn(async move {
+                assert!(matches!(
+                    source.verify("x", AUDIENCE).await,
+                    Err(Refusal::ForNow(_))
+                ));
+                started.elapsed()
+            });
+        }
+        let waits = calls.join_all().await;
+        assert_eq!(waits[..2], [Duration::ZERO, WAIT_MAX]);
+        assert_eq!(waits.last(), Some(&WAIT_MAX));
     }
 }

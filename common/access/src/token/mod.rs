@@ -7,4 +7,4 @@ mod fetch;
 mod issuer;
 mod keys;
 
-pub(crate) use keys::KeySource;
+pub(crate) use keys::{KeySource, Refusal};
