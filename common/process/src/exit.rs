@@ -65,8 +65,14 @@ pub fn without_secrets(command: &clap::Command, error: &clap::Error) -> String {
         ContextKind::InvalidArg,
         ContextKind::InvalidSubcommand,
     ];
-    for text in kinds.into_iter().filter_map(quoted) {
-        let shown = shown_value(text);
+    for (kind, text) in kinds.into_iter().filter_map(|kind| Some((kind, quoted(kind)?))) {
+        let shown = match text.split_once("://") {
+            // A URL without its flag may be that of a webhook, with a token in its path.
+            Some((scheme @ ("http" | "https"), _)) if kind == ContextKind::InvalidArg => {
+                format!("{scheme}://{HIDDEN}").into()
+            }
+            _ => shown_value(text),
+        };
         message = message.replace(text, &shown).replace(
             &text.escape_debug().to_string(),
             &shown.escape_debug().to_string(),

@@ -174,8 +174,8 @@ pub struct RetrySpec {
     #[serde(default)]
     pub backoff: BackoffSpec,
     /// The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-    /// 404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation next to the
-    /// replicator's data and continues with the next operation.
+    /// 404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until the replicator restarts. Skip
+    /// records the operation next to the replicator's data and continues with the next operation.
     #[serde(default)]
     pub on_failure: OnFailure,
 }

@@ -113,8 +113,8 @@ pub struct RaftClusterSpec {
     #[serde(default)]
     pub resources: ResourcesSpec,
 
-    /// Additional environment variables of nodes and replicators, such as `HTTPS_PROXY`. Those of a state machine are in
-    /// replicator.executor.stateMachine.env.
+    /// Additional environment variables of nodes and replicators, such as `REPLICATOR_HTTP_PROXY`. Those of a state machine
+    /// are in replicator.executor.stateMachine.env.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 64),

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use raftlog_net::address;
 
+use super::executor::http::url::SecretUrl;
 use super::executor::{CommandLine, OnFailure, Policy};
 use super::executor_flags::{ExecMode, Executor, ExecutorFlags, KeyFormat};
 use crate::core::ExecutorKind;
@@ -24,7 +25,7 @@ const DEAD_LETTERS_BYTES_MAX: u64 = 16 << 20;
 pub(super) enum ExecutorConfig {
     Log,
     Http {
-        http: HttpConfig,
+        http: Box<HttpConfig>,
         calling: CallingConfig,
     },
     Exec {
@@ -41,7 +42,8 @@ pub(super) enum ExecutorConfig {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct HttpConfig {
     /// The value of `--http-url`.
-    pub(super) url: String,
+    pub(super) url: SecretUrl,
+    pub(super) proxy: Option<SecretUrl>,
     /// The format of the header `Idempotency-Key`.
     pub(super) key_format: KeyFormat,
     /// The header `Content-Type`.
@@ -83,16 +85,17 @@ impl ExecutorConfig {
             },
             Executor::Http => Self::Http {
                 calling: calling(&flags)?,
-                http: HttpConfig {
+                http: Box::new(HttpConfig {
                     url: flags
                         .http_url
                         .ok_or("--executor http needs a URL to post operations to: give --http-url URL")?,
+                    proxy: flags.http_proxy,
                     key_format: flags.http_idempotency_key.unwrap_or_default(),
                     content_type: flags.http_content_type.unwrap_or_else(|| CONTENT_TYPE.to_owned()),
                     headers: flags.http_headers,
                     token_file: flags.http_token_file,
                     ca: flags.http_ca,
-                },
+                }),
             },
             Executor::Exec => Self::Exec {
                 calling: calling(&flags)?,
@@ -139,6 +142,7 @@ fn refuse_flags_without_effect(flags: &ExecutorFlags) -> Result<(), String> {
             &[Executor::StateMachine][..],
         ),
         (flags.http_url.is_some(), "--http-url", HTTP),
+        (flags.http_proxy.is_some(), "--http-proxy", HTTP),
         (
             flags.http_idempotency_key.is_some(),
             "--http-idempotency-key",
@@ -222,14 +226,15 @@ mod tests {
         assert_eq!(
             config("--executor http --http-url https://h/p"),
             Ok(ExecutorConfig::Http {
-                http: HttpConfig {
-                    url: "https://h/p".to_owned(),
+                http: Box::new(HttpConfig {
+                    url: "https://h/p".parse().unwrap(),
+                    proxy: None,
                     key_format: KeyFormat::Plain,
                     content_type: "application/octet-stream".to_owned(),
                     headers: None,
                     token_file: None,
                     ca: None,
-                },
+                }),
                 calling
             })
         );
@@ -287,6 +292,11 @@ mod tests {
             ("--http-url http://h", "--executor http"),
             ("--http-idempotency-key quoted", "--executor http"),
             ("--http-content-type text/plain", "--executor http"),
+            ("--http-proxy http://p", "--executor http"),
+            (
+                "--executor http --http-url http://h --http-proxy socks5://p",
+                "--http-proxy",
+            ),
             ("--http-headers f", "--executor http"),
             ("--http-token-file f", "--executor http"),
             ("--executor exec --http-ca f -- do", "--executor http"),

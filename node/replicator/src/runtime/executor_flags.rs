@@ -9,7 +9,8 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use raftlog_process::quantity;
 
-use super::executor::http::{headers, url};
+use super::executor::http::headers;
+use super::executor::http::url::{self, SecretUrl};
 use super::executor::{CommandLine, DEAD_LETTERS_MIN, OnFailure};
 use crate::core::ExecutorKind;
 
@@ -36,8 +37,14 @@ pub(super) struct ExecutorFlags {
     pub(super) state_machine: Option<StateMachineUrl>,
 
     /// URL that operations are posted to, with --executor http: http:// or https://
-    #[arg(long, env = "REPLICATOR_HTTP_URL", value_name = "URL", hide_env_values = true, value_parser = url::checked)]
-    pub(super) http_url: Option<String>,
+    #[arg(long, env = "REPLICATOR_HTTP_URL", value_name = "URL", hide_env_values = true)]
+    pub(super) http_url: Option<SecretUrl>,
+
+    /// Proxy for all requests, with --executor http: http:// or https://, optionally with USER:PASSWORD@. The variables HTTP_PROXY and
+    /// HTTPS_PROXY are ignored [default: none]
+    #[arg(long, env = "REPLICATOR_HTTP_PROXY", value_name = "URL", hide_env_values = true, value_parser = url::proxy)]
+    #[allow(clippy::doc_markdown)]
+    pub(super) http_proxy: Option<SecretUrl>,
 
     /// Format of the header Idempotency-Key, with --executor http [default: plain]
     #[arg(long, env = "REPLICATOR_HTTP_IDEMPOTENCY_KEY", value_name = "FORMAT")]
@@ -99,8 +106,8 @@ pub(super) struct ExecutorFlags {
     pub(super) attempts_max: Option<u64>,
 
     /// Handling of an operation that is given up, with --executor http or exec: after --attempts-max
-    /// attempts, or at once if no retry can succeed (HTTP 3xx, and 4xx except 401, 403, 404, 408, 409, 425 and 429; exit code 65)
-    /// [default: stop]
+    /// attempts, or at once if no retry can succeed (HTTP 3xx, and 4xx except 401, 403, 404, 407, 408, 409, 421, 425, 429, and 413
+    /// with Retry-After; exit code 65) [default: stop]
     #[arg(long, env = "REPLICATOR_ON_FAILURE", value_name = "ACTION")]
     pub(super) on_failure: Option<OnFailureFlag>,
 

@@ -27,7 +27,7 @@ use crate::program::{Program, command};
 use crate::runs::{self, Run};
 
 /// Starts a replicator with short waits between attempts.
-fn start(directory: &Path, url: &str, more: &[&str]) -> Program {
+pub(crate) fn start(directory: &Path, url: &str, more: &[&str]) -> Program {
     let mut command = command(directory);
     command.args(["--executor", "http", "--http-url", url]);
     if !more.contains(&"--retry-backoff") {
@@ -518,7 +518,7 @@ async fn an_https_endpoint_needs_a_certificate_of_a_trusted_authority() {
 }
 
 /// Returns an acceptor with a certificate for a name, and the certificate of its CA.
-fn certified(name: &str) -> (TlsAcceptor, String) {
+pub(crate) fn certified(name: &str) -> (TlsAcceptor, String) {
     let (authority_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

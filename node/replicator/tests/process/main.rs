@@ -7,6 +7,7 @@ mod clients;
 mod exec_executor;
 mod feeding;
 mod history;
+mod http_connections;
 mod http_executor;
 mod mock_endpoint;
 mod mock_machine;

@@ -232,9 +232,10 @@ async fn call(stream: &mut BufReader<impl AsyncRead + Unpin>) -> io::Result<Opti
     if stream.read_line(&mut line).await? == 0 {
         return Ok(None);
     }
+    // As a proxy, the endpoint gets scheme and host before the path.
     let target = line
-        .strip_prefix("POST /operations")
-        .and_then(|rest| rest.strip_suffix(" HTTP/1.1\r\n"));
+        .strip_prefix("POST ")
+        .and_then(|rest| rest.split_once("/operations")?.1.strip_suffix(" HTTP/1.1\r\n"));
     let run = target.unwrap_or_else(|| panic!("{line}")).to_owned();
     loop {
         line.clear();

@@ -5,6 +5,9 @@
 //! | 2xx | executed |
 //! | 401, 403, 404 | retried: a gateway or a token is being renewed |
 //! | 409 | retried: an earlier attempt is still running, as in the IETF draft for `Idempotency-Key` |
+//! | 407 | retried: the proxy has refused, not the endpoint |
+//! | 413 with `Retry-After` | retried: RFC 9110 defines that as temporary |
+//! | 421 | retried on a new connection, as after every failure |
 //! | 408, 425, 429, 503 | retried |
 //! | other 5xx | retried |
 //! | 3xx | not retried: the URL is wrong |
@@ -37,14 +40,12 @@ pub(super) enum Meaning {
 
 /// `is_fenced`: the request carried the leader's term.
 pub(super) fn meaning(head: Head<'_>, is_fenced: bool, now: SystemTime) -> Meaning {
-    let retry_after = || {
-        head.retry_after
-            .and_then(|text| wait(text, now))
-            .unwrap_or_default()
-    };
+    let retry_after = head.retry_after.and_then(|text| wait(text, now));
+    let later = Meaning::Failed(Kind::Later(retry_after.unwrap_or_default()), None);
     match head.status {
         200..=299 => Meaning::Executed,
-        401 | 403 | 404 | 408 | 409 | 425 | 429 | 503 => Meaning::Failed(Kind::Later(retry_after()), None),
+        401 | 403 | 404 | 407 | 408 | 409 | 421 | 425 | 429 | 503 => later,
+        413 if retry_after.is_some() => later,
         412 if is_fenced => Meaning::Failed(Kind::Fenced, None),
         300..=399 => {
             let to = head.location.map_or_else(String::new, |location| {
@@ -95,7 +96,9 @@ mod tests {
         for (statuses, expected) in [
             (&[200, 201, 202, 204, 206, 299][..], &Meaning::Executed),
             (
-                &[401, 403, 404, 408, 409, 425, 429, 500, 501, 502, 503, 504, 599],
+                &[
+                    401, 403, 404, 407, 408, 409, 421, 425, 429, 500, 501, 502, 503, 504, 599,
+                ],
                 &later,
             ),
             (&[400, 402, 405, 410, 412, 413, 415, 422, 451, 499], &never),
@@ -112,6 +115,20 @@ mod tests {
         for (is_fenced, kind) in [(true, Kind::Fenced), (false, Kind::Never)] {
             let expected = Meaning::Failed(kind, None);
             assert_eq!(meaning(head(412, None), is_fenced, now()), expected);
+        }
+    }
+
+    #[test]
+    fn status_413_is_retried_only_with_a_valid_retry_after() {
+        for (text, kind) in [
+            ("0", Kind::Later(Duration::ZERO)),
+            ("7", Kind::Later(Duration::from_secs(7))),
+            ("soon", Kind::Never),
+        ] {
+            assert_eq!(
+                meaning(head(413, Some(text)), false, now()),
+                Meaning::Failed(kind, None)
+            );
         }
     }
 

@@ -1,57 +1,58 @@
 //! The executor `http`: posts each operation to a URL, with a key by which the endpoint recognizes a repeat.
 
 mod answer;
+mod connection;
 mod file;
 pub(in crate::runtime) mod headers;
 pub(in crate::runtime) mod url;
 
 use std::fmt;
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_tls::{secrets, web};
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Client, ClientBuilder, RequestBuilder, Response, Url, redirect, retry};
+use reqwest::{Client, RequestBuilder, Response};
+use rustls::ClientConfig;
 use tokio::time::{Instant, timeout_at};
 
 use super::calling::{Call, Endpoint, Executed, Failed, Outcome, printable_line};
 use crate::runtime::executor_config::HttpConfig;
 use crate::runtime::executor_flags::KeyFormat;
 use answer::{Head, Meaning, meaning};
+use connection::{Connection, Lease};
 use file::FromFile;
+use url::SecretUrl;
 
-/// Timeout for connecting.
-const CONNECT_MAX: Duration = Duration::from_secs(5);
 /// Limits for reading the body of a failure, whose first line goes into messages.
 const REASON_BYTES_MAX: usize = 4 << 10;
 const REASON_TIME_MAX: Duration = Duration::from_secs(1);
-const USER_AGENT: &str = concat!("raft-replicator/", env!("CARGO_PKG_VERSION"));
 const CLOUD_EVENT_TYPE: &str = "io.raftlog.operation";
 
 /// One URL, and at most one connection to it.
 pub(in crate::runtime) struct Http {
-    client: HttpClient,
-    url: Url,
+    trust: Trust,
+    connection: Connection,
+    url: SecretUrl,
     content_type: String,
     key_format: KeyFormat,
     /// The user's headers. The last file has precedence.
     headers: Vec<FromFile<HeaderMap>>,
-    /// The URL for log lines and statuses.
-    shown: String,
 }
 
 impl fmt::Display for Http {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the endpoint {}", self.shown)
+        write!(f, "the endpoint {}", self.url)
     }
 }
 
-enum HttpClient {
-    /// Trusts the CAs that the system trusts.
-    System(Client),
-    /// Trusts the CAs in a file.
-    Private(FromFile<Client>),
+enum Trust {
+    /// The CAs that the system trusts.
+    System(Arc<ClientConfig>),
+    /// The CAs in a file.
+    Private(FromFile<Arc<ClientConfig>>),
 }
 
 /// The body of a response.
@@ -65,32 +66,50 @@ enum Body {
 impl Http {
     /// The error is one line.
     pub(in crate::runtime) fn new(config: &HttpConfig) -> Result<Self, String> {
-        let url = url::parse(&config.url)?;
-        let client = match &config.ca {
-            Some(path) => HttpClient::Private(FromFile::new("--http-ca", path.clone(), trusting)),
-            None => HttpClient::System(trusting_the_system(&url)?),
+        let trust = match &config.ca {
+            Some(path) => Trust::Private(FromFile::new("--http-ca", path.clone(), trusting)),
+            None => Trust::System(trusting_the_system(config)?),
         };
         let lines = config.headers.clone();
         let lines = lines.map(|path| FromFile::new("--http-headers", path, headers::of_lines));
         let token = config.token_file.clone();
         let token = token.map(|path| FromFile::new("--http-token-file", path, headers::of_token));
         Ok(Self {
-            client,
-            shown: url::shown(&url),
-            url,
+            trust,
+            connection: Connection::new(config.proxy.clone()),
+            url: config.url.clone(),
             content_type: config.content_type.clone(),
             key_format: config.key_format,
             headers: lines.into_iter().chain(token).collect(),
         })
     }
 
+    /// Sends an operation, and returns the head of the response with its connection.
+    async fn send(&mut self, call: &Call<'_>) -> Result<(Response, Lease), Failed> {
+        let tls = match &mut self.trust {
+            Trust::System(tls) => tls,
+            Trust::Private(file) => file.value().await.map_err(Failed::unsent)?,
+        };
+        let lease = self.connection.take(tls, Instant::now());
+        let lease =
+            lease.map_err(|error| Failed::unsent(format!("cannot call --http-url: {}", chain(&error))))?;
+        let request = self.request(&lease.client, call).await.map_err(Failed::unsent)?;
+        match request.send().await {
+            Ok(response) => Ok((response, lease)),
+            Err(error) => Err(self.no_answer(&format!(": {}", chain(&error)))),
+        }
+    }
+
+    fn no_answer(&self, detail: &str) -> Failed {
+        Failed::unreached(match self.connection.proxy() {
+            Some(proxy) => format!("no answer through the proxy {proxy}{detail}"),
+            None => format!("no answer{detail}"),
+        })
+    }
+
     /// The operation as a CloudEvent in binary mode: its attributes are headers, its data are the body.
     /// The error is one line.
-    async fn request(&mut self, call: &Call<'_>) -> Result<RequestBuilder, String> {
-        let client = match &mut self.client {
-            HttpClient::System(client) => client,
-            HttpClient::Private(client) => client.value().await?,
-        };
+    async fn request(&mut self, client: &Client, call: &Call<'_>) -> Result<RequestBuilder, String> {
         let (operation, key) = (call.operation, call.key());
         let idempotency_key = match self.key_format {
             KeyFormat::Plain => key.clone(),
@@ -102,7 +121,7 @@ impl Http {
             names.map(|name| (header(name), HeaderValue::from(term.0)))
         });
         let mut request = client
-            .post(self.url.clone())
+            .post(self.url.expose().clone())
             .header(header("idempotency-key"), idempotency_key)
             .header(header("raftlog-index"), operation.index.0)
             .header(header("raftlog-term"), operation.term.0)
@@ -126,8 +145,8 @@ impl Http {
         Ok(request)
     }
 
-    /// The first line in the body of a failure. Endpoints answer "invalid token ..." and the like, so the user's headers, query and
-    /// password are hidden in it.
+    /// The first line in the body of a failure. Endpoints answer "invalid token ..." and the like, so the user's headers and the secrets
+    /// of both URLs are hidden in it.
     async fn reason(&self, response: Response, until: Instant) -> String {
         let until = until.min(Instant::now() + REASON_TIME_MAX);
         let Body::Read(text) = body(response, REASON_BYTES_MAX, until).await else {
@@ -138,38 +157,28 @@ impl Http {
             .iter()
             .filter_map(FromFile::last_value)
             .flat_map(HeaderMap::values);
-        let query = self
-            .url
-            .query()
-            .into_iter()
-            .flat_map(|query| query.split(['&', '=']));
-        let sent = headers
-            .filter_map(|value| value.to_str().ok())
-            .chain(query)
-            .chain(self.url.password());
-        printable_line(secrets::hide(&text, sent).as_bytes())
+        let text = secrets::hide(&text, headers.filter_map(|value| value.to_str().ok()));
+        let urls = self.connection.proxy().into_iter().chain([&self.url]);
+        printable_line(urls.fold(text, |text, url| url.hide_in(&text)).as_bytes())
     }
 }
 
 impl Endpoint for Http {
     async fn attempt(&mut self, call: &Call<'_>) -> Outcome {
         let until = Instant::now() + call.timeout;
-        let sending = async {
-            let request = self.request(call).await.map_err(Failed::unsent)?;
-            let sent = request.send().await;
-            sent.map_err(|error| Failed::unreached(format!("no answer: {}", chain(&error))))
+        let Ok(sent) = timeout_at(until, self.send(call)).await else {
+            return Err(self.no_answer(&format!(" within {:?}", call.timeout)));
         };
-        let Ok(sent) = timeout_at(until, sending).await else {
-            return Err(Failed::unreached(format!("no answer within {:?}", call.timeout)));
-        };
-        let response = sent?;
-        let (kind, message) = match meaning(head(&response), call.leader_term.is_some(), SystemTime::now()) {
+        let (response, lease) = sent?;
+        let head = head(&response, &self.url);
+        let (kind, message) = match meaning(head, call.leader_term.is_some(), SystemTime::now()) {
             // The endpoint has executed the operation, even where its body breaks off.
             Meaning::Executed => {
                 let result = match body(response, RESULT_BYTES_MAX, until).await {
                     Body::Read(result) => Some(result),
                     Body::Broken => None,
                 };
+                self.connection.keep(lease);
                 return Ok(Executed { result });
             }
             Meaning::Failed(kind, message) => (kind, message),
@@ -190,49 +199,31 @@ impl Endpoint for Http {
     async fn end(&mut self) {}
 }
 
-/// A client with these additional settings. An attempt is a single request to exactly this URL: no proxy, no
-/// redirect, no retry.
-fn client(settings: impl FnOnce(ClientBuilder) -> ClientBuilder) -> Result<Client, String> {
-    let builder = Client::builder()
-        .no_proxy()
-        .redirect(redirect::Policy::none())
-        .retry(retry::never())
-        .referer(false)
-        .http1_only()
-        .tcp_nodelay(true)
-        .pool_max_idle_per_host(1)
-        .connect_timeout(CONNECT_MAX)
-        .user_agent(USER_AGENT);
-    settings(builder).build().map_err(|error| chain(&error))
+/// Trusts these CAs only.
+fn trusting(authorities: &[u8]) -> Result<Arc<ClientConfig>, String> {
+    web::config(web::authorities_in(authorities)?, None).map(Arc::new)
 }
 
-/// A client that trusts these CAs only.
-fn trusting(authorities: &[u8]) -> Result<Client, String> {
-    let tls = web::config(web::authorities_in(authorities)?, None)?;
-    client(|builder| builder.tls_backend_preconfigured(tls))
-}
-
-/// A client that trusts the CAs of the system, which `http://` does not need.
-fn trusting_the_system(url: &Url) -> Result<Client, String> {
+/// Trusts the CAs of the system, which `http://` does not need.
+fn trusting_the_system(config: &HttpConfig) -> Result<Arc<ClientConfig>, String> {
     let authorities = web::system_authorities();
-    if authorities.is_empty() && url.scheme() == "https" {
-        return Err(
-            "cannot call --http-url: this system trusts no CA; give the endpoint's CA with --http-ca"
-                .to_owned(),
-        );
+    let mut urls = config.proxy.iter().chain([&config.url]);
+    if let Some(url) = urls.find(|url| url.expose().scheme() == "https")
+        && authorities.is_empty()
+    {
+        return Err(format!(
+            "cannot call {url}: this system trusts no CA; give the server's CA with --http-ca"
+        ));
     }
-    let tls = web::config(authorities, None)?;
-    client(|builder| builder.tls_backend_preconfigured(tls))
-        .map_err(|error| format!("cannot call --http-url: {error}"))
+    web::config(authorities, None).map(Arc::new)
 }
 
-fn head(response: &Response) -> Head<'_> {
+fn head<'a>(response: &'a Response, url: &SecretUrl) -> Head<'a> {
     let header = |name| response.headers().get(name)?.to_str().ok();
-    let location = header(header::LOCATION).and_then(|location| response.url().join(location).ok());
     Head {
         status: response.status().as_u16(),
         retry_after: header(header::RETRY_AFTER),
-        location: location.as_ref().map(url::shown),
+        location: header(header::LOCATION).and_then(|location| url.shown_redirect(location)),
     }
 }
 

@@ -1,0 +1,96 @@
+//! The connection to the endpoint or its proxy.
+//!
+//! A name is resolved only for a new connection, and a retired server may keep an old connection open for ever. So a connection is
+//! used neither after a failure nor beyond [`AGE_MAX`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use reqwest::{Client, Proxy, redirect, retry};
+use rustls::ClientConfig;
+use tokio::time::Instant;
+
+use super::url::SecretUrl;
+
+/// Timeout for connecting.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+/// No attempt begins on an older connection. Kubernetes lets DNS answers be cached for as long.
+const AGE_MAX: Duration = Duration::from_secs(30);
+const USER_AGENT: &str = concat!("raft-replicator/", env!("CARGO_PKG_VERSION"));
+
+pub(super) struct Connection {
+    proxy: Option<SecretUrl>,
+    /// Absent during an attempt, so that one that fails or is dropped closes the connection.
+    idle: Option<Lease>,
+}
+
+/// A client with at most one connection, which it opens at its first request.
+pub(super) struct Lease {
+    pub(super) client: Client,
+    tls: Arc<ClientConfig>,
+    since: Instant,
+}
+
+impl Connection {
+    pub(super) fn new(proxy: Option<SecretUrl>) -> Self {
+        Self { proxy, idle: None }
+    }
+
+    pub(super) fn proxy(&self) -> Option<&SecretUrl> {
+        self.proxy.as_ref()
+    }
+
+    /// The client for an attempt that begins `now`.
+    pub(super) fn take(&mut self, tls: &Arc<ClientConfig>, now: Instant) -> reqwest::Result<Lease> {
+        let is_current = |idle: &Lease| now < idle.since + AGE_MAX && Arc::ptr_eq(&idle.tls, tls);
+        if let Some(idle) = self.idle.take().filter(is_current) {
+            return Ok(idle);
+        }
+        // An attempt is a single request to exactly one URL: no redirect, no retry, and no proxy of the environment.
+        let mut builder = Client::builder()
+            .no_proxy()
+            .redirect(redirect::Policy::none())
+            .retry(retry::never())
+            .referer(false)
+            .http1_only()
+            .tcp_nodelay(true)
+            .pool_max_idle_per_host(1)
+            .connect_timeout(CONNECT_MAX)
+            .user_agent(USER_AGENT)
+            .tls_backend_preconfigured(ClientConfig::clone(tls));
+        if let Some(proxy) = &self.proxy {
+            builder = builder.proxy(Proxy::all(proxy.expose().clone())?);
+        }
+        Ok(Lease {
+            client: builder.build()?,
+            tls: Arc::clone(tls),
+            since: now,
+        })
+    }
+
+    /// Keeps the connection of an attempt that has succeeded.
+    pub(super) fn keep(&mut self, lease: Lease) {
+        self.idle = Some(lease);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rustls::RootCertStore;
+
+    use super::*;
+
+    #[test]
+    fn a_connection_that_works_is_replaced_when_it_is_old() {
+        let tls = ClientConfig::builder().with_root_certificates(RootCertStore::empty());
+        let tls = Arc::new(tls.with_no_client_auth());
+        let (mut connection, start) = (Connection::new(None), Instant::now());
+        for (second, opened) in [(0, 0), (29, 0), (30, 30), (59, 30), (600, 600)] {
+            let lease = connection
+                .take(&tls, start + Duration::from_secs(second))
+                .unwrap();
+            assert_eq!(lease.since, start + Duration::from_secs(opened), "{second}");
+            connection.keep(lease);
+        }
+    }
+}
