@@ -4,6 +4,8 @@
 mod codec;
 #[cfg(feature = "grpc")]
 pub mod error;
+#[cfg(feature = "grpc")]
+pub mod only_grpc;
 pub mod reason;
 
 /// Package `raftlog.v1`: messages, clients and servers.
@@ -33,7 +35,10 @@ pub const RESULT_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of unanswered queries from a node to its replicator.
 pub const QUERIES_MAX: usize = 128;
 
-/// The largest message that clients and servers decode, in bytes.
+/// Maximum number of indexes in a `HashOperationsRequest`.
+pub const HASHED_OPERATIONS_MAX: usize = 64;
+
+/// The largest message that clients and servers decode, in bytes, after decompression.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// The longest HTTP/2 frame that servers accept. Each frame takes a system call, so a batch of operations should fit into a frame.
 pub const FRAME_BYTES_MAX: u32 = 256 << 10;

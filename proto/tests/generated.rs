@@ -21,7 +21,7 @@ const FILES: [&str; 12] = [
     "raftlog/v1/state_machine.proto",
 ];
 /// Methods that were added after the first release. Servers written before do not have them, so their traits answer for them.
-const LATER_METHODS: [&str; 2] = ["announce_addresses", "submit_many"];
+const LATER_METHODS: [&str; 3] = ["announce_addresses", "hash_operations", "submit_many"];
 const WITH_GRPC: &str = r#"#[cfg(feature = "grpc")]"#;
 /// If this variable is set, the test writes the files instead of comparing them.
 const WRITE: &str = "RAFT_GENERATE";

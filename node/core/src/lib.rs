@@ -164,6 +164,7 @@ impl Node {
             Input::SnapshotStreamBroken(id) => member.snapshot_stream_broken(id),
             Input::Submit(proposals) => member.submit(now, proposals),
             Input::StreamClosed(stream) => member.raft_mut().stream_closed(stream),
+            Input::OperationHashed { id, hash } => member.raft_mut().first_copy_hashed(now, id, hash),
             Input::ExecutionAwaited => member.execution_awaited(now),
             Input::TransferLeadership { id, target } => member.transfer_leadership(now, id, target),
             Input::ChangeMembership(change) => member.raft_mut().change_membership(now, &change),

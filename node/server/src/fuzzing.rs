@@ -211,6 +211,7 @@ impl Stream {
             operation_index: OperationIndex(operation_index),
             log_index: LogIndex(operation_index),
             term: Term(1),
+            not_compared: false,
         });
         self.reorder.take(StreamResult { position, result });
         let runs = self.reorder.take_ready().runs.into_iter();

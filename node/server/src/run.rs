@@ -46,6 +46,7 @@ use crate::peers::announce::Announcer;
 use crate::peers::connect::Dialer;
 use crate::peers::look_up;
 use crate::peers::outbox::Outbox;
+use crate::replicator::history::{Connected, History};
 use crate::replicator::link::ReplicatorLink;
 use crate::replicator::results::Results;
 use crate::telemetry::lines::Stories;
@@ -250,7 +251,8 @@ fn start(
     metrics.register(&mut registry);
 
     let addresses = Arc::new(Addresses::new(config.peers.clone(), Dialer::new(security)));
-    let (engine, core) = start_engine(config, node, disk, &addresses, &metrics)?;
+    let (connected, replicator) = watch::channel(None);
+    let (engine, core) = start_engine(config, node, disk, &addresses, replicator, &metrics)?;
     let shared = Shared {
         guard,
         config: Arc::clone(config),
@@ -267,7 +269,7 @@ fn start(
     let drain = shared.lifecycle.drain.clone();
     let serving = tokio::spawn(serve::serve(services, listeners.clients, listeners.peers, drain));
     let others = vec![
-        tokio::spawn(replicator_link(&shared, executed, results).run()),
+        tokio::spawn(replicator_link(&shared, executed, results, connected).run()),
         tokio::spawn(health.report(
             shared.core.clone(),
             shared.lifecycle.clone(),
@@ -295,6 +297,7 @@ fn start_engine(
     node: Node,
     disk: FileDisk,
     addresses: &Arc<Addresses>,
+    replicator: watch::Receiver<Connected>,
     metrics: &Metrics,
 ) -> Result<(Engine, Handle), String> {
     let disk = disk_thread::start(disk, metrics.clone())
@@ -318,6 +321,7 @@ fn start_engine(
             config.election_timeout_min,
         ),
         formation: Formation::new(core.clone(), addresses.dialer.clone()),
+        history: History::start(core.clone(), replicator, metrics.clone()),
         published,
         metrics: metrics.clone(),
     };
@@ -394,6 +398,7 @@ fn replicator_link(
     shared: &Shared,
     executed: watch::Sender<OperationIndex>,
     results: Results,
+    connected: watch::Sender<Connected>,
 ) -> ReplicatorLink {
     let Shared {
         config,
@@ -411,6 +416,7 @@ fn replicator_link(
         stories,
         executed,
         results,
+        connected,
     }
 }
 

@@ -717,7 +717,8 @@ pub struct SubmitClientRequestRequest {
     #[prost(string, tag = "2")]
     pub client_id: ::prost::alloc::string::String,
     /// With a client_id, a pair of client_id and sequence is appended only once. Sequences may have gaps and start with any number. A sequence
-    /// that was used for another operation is refused with SEQUENCE_REUSED, unless only a snapshot still covers that operation.
+    /// that was used for another operation is refused with SEQUENCE_REUSED, as far back as the history of the leader's replicator
+    /// reaches. Beyond that, the response has not_compared.
     #[prost(uint64, tag = "3")]
     pub sequence: u64,
     #[prost(enumeration = "WaitFor", tag = "4")]
@@ -743,6 +744,10 @@ pub struct SubmitClientRequestResponse {
     pub result: ::prost::bytes::Bytes,
     #[prost(bool, tag = "6")]
     pub result_available: bool,
+    /// The session had used the sequence before, for the operation at index, and the leader has not compared the bytes of the two: if they
+    /// differ, those of this request are not in the log. Leaders of earlier versions never set it.
+    #[prost(bool, tag = "7")]
+    pub not_compared: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubmitStreamRequest {
@@ -785,6 +790,9 @@ pub struct SubmitStreamResponse {
     /// Why the operations in committed are not executed yet. One line for people.
     #[prost(string, tag = "6")]
     pub not_executed_because: ::prost::alloc::string::String,
+    /// Those indexes in runs to which not_compared of SubmitClientRequestResponse applies.
+    #[prost(uint64, repeated, tag = "7")]
+    pub not_compared: ::prost::alloc::vec::Vec<u64>,
 }
 /// Operations with the consecutive indexes first_index, first_index + 1, ...
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -862,6 +870,9 @@ pub struct SubmitManyResponse {
     pub leader_node: u32,
     #[prost(string, tag = "6")]
     pub leader_address: ::prost::alloc::string::String,
+    /// Those of indexes to which not_compared of SubmitClientRequestResponse applies.
+    #[prost(uint64, repeated, tag = "7")]
+    pub not_compared: ::prost::alloc::vec::Vec<u64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct RefusedOperation {
@@ -3457,6 +3468,21 @@ pub mod cluster_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HashOperationsRequest {
+    /// A replicator of another cluster returns no hashes.
+    #[prost(fixed64, tag = "1")]
+    pub cluster_id: u64,
+    /// At most 64.
+    #[prost(uint64, repeated, tag = "2")]
+    pub indexes: ::prost::alloc::vec::Vec<u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct HashOperationsResponse {
+    /// XXH3-64 of the data of each operation, by index. Operations that the replicator does not have are left out.
+    #[prost(map = "uint64, fixed64", tag = "1")]
+    pub hashes: ::std::collections::HashMap<u64, u64>,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicateLogRequest {
     #[prost(
@@ -3940,6 +3966,31 @@ pub mod replicator_client {
                 .insert(GrpcMethod::new("raftlog.v1.Replicator", "ReplicateLog"));
             self.inner.streaming(req, path, codec).await
         }
+        /// Returns hashes of committed operations that the node's log no longer has, so that the node can tell a retry from a reused sequence.
+        pub async fn hash_operations(
+            &mut self,
+            request: impl tonic::IntoRequest<super::HashOperationsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HashOperationsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Replicator/HashOperations",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Replicator", "HashOperations"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3969,6 +4020,17 @@ pub mod replicator_server {
             tonic::Response<Self::ReplicateLogStream>,
             tonic::Status,
         >;
+        /// Returns hashes of committed operations that the node's log no longer has, so that the node can tell a retry from a reused sequence.
+        async fn hash_operations(
+            &self,
+            request: tonic::Request<super::HashOperationsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::HashOperationsResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
     }
     /// For the node that a replicator belongs to. The node opens the stream and identifies itself. The replicator reports its position, the node
     /// answers where to start, and then sends operations and the commit index. All indexes are operation indexes.
@@ -4096,6 +4158,51 @@ pub mod replicator_server {
                     };
                     Box::pin(fut)
                 }
+                "/raftlog.v1.Replicator/HashOperations" => {
+                    #[allow(non_camel_case_types)]
+                    struct HashOperationsSvc<T: Replicator>(pub Arc<T>);
+                    impl<
+                        T: Replicator,
+                    > tonic::server::UnaryService<super::HashOperationsRequest>
+                    for HashOperationsSvc<T> {
+                        type Response = super::HashOperationsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::HashOperationsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Replicator>::hash_operations(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = HashOperationsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -4167,6 +4274,13 @@ pub struct WatchRequest {
     /// versions ignore the token and start with index 1; their responses have no resume_token.
     #[prost(string, tag = "4")]
     pub resume_token: ::prost::alloc::string::String,
+    /// Without until_current: send a message without operations if there is none to begin with, and whenever nothing was sent for 5 seconds,
+    /// so that proxies keep the stream open. Replicators of earlier versions ignore it.
+    #[prost(bool, tag = "5")]
+    pub keep_alive: bool,
+    /// The caller archives the log, and may take one of the places that are reserved for archivers.
+    #[prost(bool, tag = "6")]
+    pub archiver: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchResponse {
@@ -4175,7 +4289,8 @@ pub struct WatchResponse {
     /// The replicator's commit index when it sent the message.
     #[prost(uint64, tag = "2")]
     pub commit_index: u64,
-    /// Token to continue after the last of these operations, at any replicator. Opaque; at most 64 bytes.
+    /// Token to continue after the last of these operations, at any replicator. Opaque; at most 64 bytes. In a message without operations,
+    /// it continues where the watch is now, and is empty if no committed operation precedes that place.
     #[prost(string, tag = "3")]
     pub resume_token: ::prost::alloc::string::String,
 }
@@ -4278,8 +4393,8 @@ pub mod operation_log_client {
     /// google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     /// so that its next operation is dropped, ends in the same way.
     ///
-    /// A replicator serves up to 128 watches and reads at a time. Further calls fail with RESOURCE_EXHAUSTED and reason BACKPRESSURE: try
-    /// another replicator.
+    /// A replicator serves up to --watchers-max watches at a time (4,096 by default), and reserves further places for calls that end by
+    /// themselves. A call without a place fails with RESOURCE_EXHAUSTED and reason BACKPRESSURE: try another replicator.
     #[derive(Debug, Clone)]
     pub struct OperationLogClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -4489,8 +4604,8 @@ pub mod operation_log_server {
     /// google.rpc.ErrorInfo is the first index that the replicator still has. Other replicators may have more. A call that reads too slowly,
     /// so that its next operation is dropped, ends in the same way.
     ///
-    /// A replicator serves up to 128 watches and reads at a time. Further calls fail with RESOURCE_EXHAUSTED and reason BACKPRESSURE: try
-    /// another replicator.
+    /// A replicator serves up to --watchers-max watches at a time (4,096 by default), and reserves further places for calls that end by
+    /// themselves. A call without a place fails with RESOURCE_EXHAUSTED and reason BACKPRESSURE: try another replicator.
     #[derive(Debug)]
     pub struct OperationLogServer<T> {
         inner: Arc<T>,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber};
+use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::Message;
 use raftlog_storage::{DiskError, Op, OpId, Outcome};
@@ -133,6 +133,13 @@ pub enum Input {
     },
     /// An event of the stream to this node's replicator.
     Replicator(ReplicatorEvent),
+    /// The answer to [`Output::HashOperation`].
+    OperationHashed {
+        /// The ID of that output.
+        id: RequestId,
+        /// `None` if the replicator does not have the operation, or does not answer.
+        hash: Option<u64>,
+    },
 }
 
 /// A query to the executor.
@@ -287,6 +294,14 @@ pub enum Output {
     },
     /// To this node's own replicator.
     Replicator(ToReplicator),
+    /// Ask the replicator for the [`raftlog_raft::entry::data_hash`] of a committed operation. A proposal waits until
+    /// [`Input::OperationHashed`] answers.
+    HashOperation {
+        /// The ID of the proposal.
+        id: RequestId,
+        /// The operation whose sequence it repeats.
+        index: OperationIndex,
+    },
     /// End the stream to this node's replicator after the messages that are already queued.
     EndReplicatorStream(StreamEnd),
     /// Print this line in the node's log.

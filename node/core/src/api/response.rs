@@ -27,6 +27,8 @@ pub struct Committed {
     pub log_index: LogIndex,
     /// The entry's term.
     pub term: Term,
+    /// The proposal repeats the sequence of that operation, and their data were not compared.
+    pub not_compared: bool,
 }
 
 impl Committed {

@@ -310,6 +310,7 @@ impl ClusterMember {
             Effect::ReadFirstCopy { id, at } => {
                 return self.read(now, ReadPurpose::CompareOperations(id), ReadRange::one(at), store);
             }
+            Effect::HashFirstCopy { id, first } => outputs.push(Output::HashOperation { id, index: first }),
             Effect::SendSnapshot { member } => self.send_snapshot(now, member, store, outputs),
             Effect::Notice(notice) => outputs.push(Output::Notice(Notice::Consensus(notice))),
         }

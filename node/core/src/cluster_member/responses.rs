@@ -17,6 +17,7 @@ impl ClusterMember {
             operation_index: committed.operation_index,
             log_index: committed.log_index,
             term: committed.term,
+            not_compared: committed.not_compared,
         };
         Output::Answer {
             id,

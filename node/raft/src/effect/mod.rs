@@ -44,6 +44,8 @@ pub struct Committed {
     pub log_index: LogIndex,
     /// Term of the entry at that log index.
     pub term: Term,
+    /// The proposal repeats the sequence of that operation, and their data were not compared.
+    pub not_compared: bool,
 }
 
 /// The reason why a proposal was not committed. Only with `LeadershipLost` may it have been appended; with
@@ -135,6 +137,14 @@ pub enum Effect {
         id: RequestId,
         /// Log index of the entry.
         at: LogIndex,
+    },
+    /// Ask the replicator for the [`crate::entry::data_hash`] of an operation that the log no longer has; then pass it to
+    /// [`crate::Raft::first_copy_hashed`].
+    HashFirstCopy {
+        /// The proposal that repeats the operation's sequence.
+        id: RequestId,
+        /// Index of the operation.
+        first: OperationIndex,
     },
     /// Send that follower the newest snapshot, unless it is already being sent: entries that the follower lacks have
     /// been compacted. Repeated after every heartbeat for as long as the follower lacks them.

@@ -141,3 +141,8 @@ impl Entry {
         matches!(&self.payload, Payload::Operation(operation) if operation.data == data)
     }
 }
+
+/// The hash by which a node compares the data of an operation with a copy that only its replicator has.
+pub fn data_hash(data: &[u8]) -> u64 {
+    xxhash_rust::xxh3::xxh3_64(data)
+}

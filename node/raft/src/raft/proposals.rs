@@ -20,6 +20,10 @@ enum Admission {
     Duplicate(OperationIndex),
     /// It has the sequence of that operation, whose entry has to be read from disk to compare the two.
     Repeats(OperationIndex, LogIndex),
+    /// It has the sequence of that operation, which only the replicator may still have.
+    RepeatsCompacted(OperationIndex),
+    /// It asks for the index of that committed operation, whatever its data are.
+    Asks(OperationIndex),
 }
 
 impl Raft {
@@ -60,6 +64,12 @@ impl Raft {
                 self.repeats.begin(term, id, stream, first, proposed);
                 self.effects.push(Effect::ReadFirstCopy { id, at });
             }
+            Ok(Admission::RepeatsCompacted(first)) => {
+                let term = self.term();
+                self.repeats.begin_compacted(term, id, stream, first, &proposed);
+                self.effects.push(Effect::HashFirstCopy { id, first });
+            }
+            Ok(Admission::Asks(first)) => self.answer_not_compared(first, id),
             Err(refusal) => self.refuse(id, stream, refusal),
         }
     }
@@ -189,15 +199,25 @@ impl Raft {
             .session
             .as_ref()
             .is_some_and(session::acknowledges_own_sequence);
-        match self.log.log_index_of(first) {
-            Some(at) if !only_asks => match self.log.entry(at) {
-                Some(entry) if entry.has_data(&operation.data) => Ok(Admission::Duplicate(first)),
-                Some(_) => Err(self.sequence_reused(first, at)),
-                None if self.repeats.is_full() => Err(Refusal::Backpressure),
-                None => Ok(Admission::Repeats(first, at)),
-            },
-            // A snapshot does not contain the operations that it covers.
-            _ => Ok(Admission::Duplicate(first)),
+        // A snapshot does not contain the operations that it covers.
+        let Some(at) = self.log.log_index_of(first) else {
+            return if only_asks {
+                Ok(Admission::Asks(first))
+            } else if self.repeats.is_full_of_compacted() {
+                Err(Refusal::Backpressure)
+            } else {
+                Ok(Admission::RepeatsCompacted(first))
+            };
+        };
+        match self.log.entry(at) {
+            Some(entry) if entry.has_data(&operation.data) => Ok(Admission::Duplicate(first)),
+            _ if only_asks && at <= self.commit => Ok(Admission::Asks(first)),
+            _ if only_asks => Err(Refusal::NotAppended(
+                "the operation with its sequence is not committed yet",
+            )),
+            Some(_) => Err(self.sequence_reused(first, at)),
+            None if self.repeats.is_full() => Err(Refusal::Backpressure),
+            None => Ok(Admission::Repeats(first, at)),
         }
     }
 
@@ -212,18 +232,34 @@ impl Raft {
 
     /// Answers a duplicate of the operation `first`, once that is committed.
     pub(super) fn answer_duplicate(&mut self, first: OperationIndex, id: RequestId) {
+        match self.log.log_index_of(first) {
+            Some(at) => self.wait_for_commit(at, id),
+            None => self.effects.push(Effect::Answer(id, Ok(self.first_copy(first)))),
+        }
+    }
+
+    /// Answers a proposal that has the sequence of the committed operation `first`, and possibly other data.
+    pub(super) fn answer_not_compared(&mut self, first: OperationIndex, id: RequestId) {
+        let committed = Committed {
+            not_compared: true,
+            ..self.first_copy(first)
+        };
+        self.effects.push(Effect::Answer(id, Ok(committed)));
+    }
+
+    /// The place of a committed operation.
+    fn first_copy(&self, first: OperationIndex) -> Committed {
         if let Some(at) = self.log.log_index_of(first) {
-            self.wait_for_commit(at, id);
-            return;
+            return self.committed_at(at);
         }
         // Only a snapshot still covers it: its log index and term are at most those of the base.
         let base = self.log.base().position;
-        let committed = Committed {
+        Committed {
             operation_index: first,
             log_index: base.index,
             term: base.term,
-        };
-        self.effects.push(Effect::Answer(id, Ok(committed)));
+            not_compared: false,
+        }
     }
 
     fn wait_for_commit(&mut self, at: LogIndex, id: RequestId) {
@@ -237,11 +273,15 @@ impl Raft {
     }
 
     pub(super) fn answer_committed(&mut self, at: LogIndex, id: RequestId) {
-        let committed = Committed {
+        self.effects.push(Effect::Answer(id, Ok(self.committed_at(at))));
+    }
+
+    fn committed_at(&self, at: LogIndex) -> Committed {
+        Committed {
             operation_index: self.log.operation_index_at(at),
             log_index: at,
             term: self.log.term_at(at).expect("a committed entry is in the log"),
-        };
-        self.effects.push(Effect::Answer(id, Ok(committed)));
+            not_compared: false,
+        }
     }
 }

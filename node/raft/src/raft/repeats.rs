@@ -1,22 +1,28 @@
-//! Operations that repeat a sequence whose first copy is only on disk. They wait until it has been read, because a client
-//! may have reused the sequence for another operation. Meanwhile, the later proposals of their streams wait as well.
+//! Operations that repeat a sequence whose first copy is only on disk, or only in the log of the replicator. They wait until
+//! it has been read, because a client may have reused the sequence for another operation. Meanwhile, the later proposals of
+//! their streams wait as well.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
 use super::Raft;
-use crate::effect::{Proposal, Proposed, Refusal, RequestId, StreamId};
-use crate::entry::Entry;
+use crate::effect::{Effect, Proposal, Proposed, Refusal, RequestId, StreamId};
+use crate::entry::{Entry, data_hash};
 use crate::ids::{OperationIndex, Term};
 use raftlog_time::Time;
 
 /// Maximum number of operations that wait for their first copy. Clients retry further operations.
 const REPEATS_MAX: usize = 64;
+/// Likewise for those that wait for the replicator. They keep only a hash.
+const COMPACTED_MAX: usize = 4_096;
 
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
-    by_request: BTreeMap<RequestId, Repeat>,
+    /// Those that wait for the disk, with their data.
+    by_request: BTreeMap<RequestId, (Repeat, Bytes)>,
+    /// Those that wait for the replicator, with the hash of their data.
+    compacted: BTreeMap<RequestId, (Repeat, u64)>,
     /// The later proposals of each stream with such an operation, in order.
     held_back: BTreeMap<StreamId, Vec<Proposal>>,
 }
@@ -28,12 +34,15 @@ struct Repeat {
     stream: Option<StreamId>,
     /// The operation that the session has appended under the sequence.
     first: OperationIndex,
-    data: Bytes,
 }
 
 impl Repeats {
     pub(super) fn is_full(&self) -> bool {
         self.by_request.len() >= REPEATS_MAX
+    }
+
+    pub(super) fn is_full_of_compacted(&self) -> bool {
+        self.compacted.len() >= COMPACTED_MAX
     }
 
     /// Returns the proposal, unless it has to wait for an earlier proposal of its stream.
@@ -58,14 +67,24 @@ impl Repeats {
         proposed: Proposed,
     ) {
         if let Proposed::Operation(operation) = proposed {
-            let data = operation.data;
-            let repeat = Repeat {
-                term,
-                stream,
-                first,
-                data,
-            };
-            self.by_request.insert(id, repeat);
+            self.by_request
+                .insert(id, (Repeat { term, stream, first }, operation.data));
+            self.held_back.extend(stream.map(|stream| (stream, Vec::new())));
+        }
+    }
+
+    /// An operation waits for the hash of its first copy.
+    pub(super) fn begin_compacted(
+        &mut self,
+        term: Term,
+        id: RequestId,
+        stream: Option<StreamId>,
+        first: OperationIndex,
+        proposed: &Proposed,
+    ) {
+        if let Proposed::Operation(operation) = proposed {
+            self.compacted
+                .insert(id, (Repeat { term, stream, first }, data_hash(&operation.data)));
             self.held_back.extend(stream.map(|stream| (stream, Vec::new())));
         }
     }
@@ -81,15 +100,29 @@ impl Raft {
     /// compacted meanwhile.
     pub fn first_copy_read(&mut self, now: Time, id: RequestId, entry: Option<&Entry>) {
         self.expire(now);
-        let Some(repeat) = self.repeats.by_request.remove(&id) else {
+        let Some((repeat, data)) = self.repeats.by_request.remove(&id) else {
             return;
         };
-        let Repeat {
-            term,
-            stream,
-            first,
-            data,
-        } = repeat;
+        if entry.is_none() && self.is_leader() && self.term() == repeat.term {
+            let first = repeat.first;
+            self.repeats.compacted.insert(id, (repeat, data_hash(&data)));
+            self.effects.push(Effect::HashFirstCopy { id, first });
+        } else {
+            self.answer_repeat(now, id, &repeat, entry.map(|entry| entry.has_data(&data)));
+        }
+    }
+
+    /// Takes the replicator's answer to [`Effect::HashFirstCopy`]; `None` if it does not have the operation, or does not answer.
+    pub fn first_copy_hashed(&mut self, now: Time, id: RequestId, hash: Option<u64>) {
+        self.expire(now);
+        if let Some((repeat, own)) = self.repeats.compacted.remove(&id) {
+            self.answer_repeat(now, id, &repeat, hash.map(|hash| hash == own));
+        }
+    }
+
+    /// `is_same` is `None` if the first copy, which is then committed, cannot be read any more.
+    fn answer_repeat(&mut self, now: Time, id: RequestId, repeat: &Repeat, is_same: Option<bool>) {
+        let Repeat { term, stream, first } = *repeat;
         let held_back = stream.and_then(|stream| self.repeats.release(stream));
         if !self.is_leader() || self.term() != term {
             self.refuse(
@@ -97,7 +130,9 @@ impl Raft {
                 stream.filter(|_| held_back.is_some()),
                 Refusal::LeadershipLost,
             );
-        } else if entry.is_none_or(|entry| entry.has_data(&data)) {
+        } else if is_same.is_none() {
+            self.answer_not_compared(first, id);
+        } else if is_same == Some(true) {
             self.answer_duplicate(first, id);
         } else {
             // A stream that has ended meanwhile is already forgotten.

@@ -28,6 +28,7 @@ pub(super) struct Config {
     pub(super) executor: ExecutorConfig,
     pub(super) execute_on: ExecuteOn,
     pub(super) retention: Retention,
+    pub(super) watchers_max: u32,
     pub(super) http_listen: SocketAddr,
     pub(super) log_format: LogFormat,
     pub(super) otlp_endpoint: Option<OtlpEndpoint>,
@@ -70,6 +71,7 @@ impl Config {
                 age: flags.retain_age,
                 bytes: flags.retain_bytes,
             },
+            watchers_max: flags.watchers_max,
             http_listen: flags.http_listen,
             log_format: flags.log_format,
             otlp_endpoint: flags.otlp_endpoint,
@@ -161,6 +163,7 @@ mod tests {
             &["--id", "1", "--retain-operations", "-1"],
             &["--id", "1", "--retain-age", "7"],
             &["--id", "1", "--retain-bytes", "1MB"],
+            &["--id", "1", "--watchers-max", "0"],
             &["--id", "1", "--frobnicate"],
         ] {
             assert!(config(args).is_err(), "{args:?}");

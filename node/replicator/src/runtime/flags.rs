@@ -87,6 +87,11 @@ pub(super) struct Flags {
     #[arg(long, env = "REPLICATOR_RETAIN_BYTES", value_name = "BYTES", value_parser = quantity::bytes)]
     pub(super) retain_bytes: Option<u64>,
 
+    /// Maximum number of watches at a time. Archivers and reads that end by themselves have further places
+    #[arg(long, env = "REPLICATOR_WATCHERS_MAX", value_name = "N", default_value = "4096",
+          value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
+    pub(super) watchers_max: u32,
+
     /// Address to serve /livez, /readyz, /metrics and /status on
     #[arg(
         long,

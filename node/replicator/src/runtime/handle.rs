@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::{Hello, Operation, OperationPosition, Progress, ToReplicator};
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::executor::Wanted;
@@ -17,6 +17,8 @@ use crate::core::{FetchError, ReadIndexError, Status, StreamId};
 const REQUESTS_MAX: usize = 256;
 /// Maximum number of a node's messages queued for the core. The size of each is limited when it is decoded.
 const FEED_MESSAGES_MAX: usize = 4;
+/// Maximum number of single operations that are read at a time.
+const LOOKUPS_MAX: usize = 8;
 
 /// Consecutive operations, and the commit index.
 pub(super) type Fetched = Result<(Vec<Operation>, OperationIndex), FetchError>;
@@ -88,6 +90,7 @@ pub(super) struct Handle {
     disconnected: watch::Receiver<Option<Instant>>,
     status: Arc<Mutex<Status>>,
     streams: Arc<AtomicU64>,
+    lookups: Arc<Semaphore>,
     /// Cancelled when the process shuts down. Streams to clients end then.
     pub(super) stopping: CancellationToken,
 }
@@ -132,6 +135,7 @@ pub(super) fn channels(
         disconnected,
         status: Arc::clone(&status),
         streams: Arc::default(),
+        lookups: Arc::new(Semaphore::new(LOOKUPS_MAX)),
         stopping,
     };
     let inbox = Inbox {
@@ -180,6 +184,12 @@ impl Handle {
         })
         .await?;
         answered.await.map_err(|_| Stopping)
+    }
+
+    /// Like [`Handle::fetch`] for a single operation. Callers take turns, so that any number of them may ask at once.
+    pub(super) async fn look_up(&self, index: OperationIndex) -> Result<Fetched, Stopping> {
+        let _turn = self.lookups.acquire().await.map_err(|_| Stopping)?;
+        self.fetch(index, index, 1).await
     }
 
     /// The read index for a linearizable read, once it is committed here.

@@ -75,13 +75,14 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     let (metrics, suppressed, mut registry) =
         (Metrics::default(), Suppressed::default(), Registry::default());
     metrics.register(&mut registry);
-    let watchers = Watchers::default();
+    let connections_max = listener::connections_max(listener::raise_descriptor_limit());
+    let watchers = Watchers::new(config.watchers_max, connections_max);
     watchers.register(&mut registry);
     suppressed.register(&mut registry);
     logging.lines().register(&mut registry);
     process::register(&mut registry);
     raftlog_trace::register(&mut registry);
-    let connections = Connections::new(listener::connections_max(listener::raise_descriptor_limit()));
+    let connections = Connections::new(connections_max);
     connections.register(&mut registry);
     guard.register(&mut registry);
     tokio::spawn(guard.clone().follow());
@@ -121,7 +122,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         let server = serve::serve(
             listener,
             services,
-            connections.clone(),
+            (connections.clone(), watchers.calls_max()),
             guard.clone(),
             routes,
             stopping.clone(),

@@ -14,6 +14,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
+use crate::history::start;
 use crate::mock_node::{Log, MockNode};
 use crate::program::{LONG, Program, command};
 
@@ -224,7 +225,7 @@ async fn a_watch_until_current_waits_for_the_commit_index_of_the_cluster() {
 #[test_support::test]
 async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
     let directory = tempfile::tempdir().unwrap();
-    let program = Program::start(directory.path());
+    let program = start(directory.path(), &["--watchers-max", "128"]);
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     let log = Log::of((0..64).map(|_| vec![1; 256 << 10]));
     let end = log.0.len() as u64;
@@ -259,12 +260,12 @@ async fn watches_are_limited_and_a_stalled_watch_affects_no_other() {
     drop((reads, watches));
     let ended = timeout(LONG, async {
         loop {
-            if let Ok(stream) = client.read(stale(end, 0)).await {
-                return read_all(stream.into_inner()).await;
+            if client.watch(WatchRequest::default()).await.is_ok() {
+                return;
             }
         }
     });
-    assert_eq!(ended.await.expect("there is a free place").unwrap().len(), 1);
+    ended.await.expect("there is a free place");
 }
 
 #[test_support::test]

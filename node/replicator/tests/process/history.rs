@@ -15,14 +15,14 @@ use crate::program::{LONG, Program, command};
 const MIB: usize = 1 << 20;
 
 /// Starts a replicator with additional flags.
-fn start(directory: &Path, flags: &[&str]) -> Program {
+pub(crate) fn start(directory: &Path, flags: &[&str]) -> Program {
     let mut command = command(directory);
     command.args(flags);
     Program::spawn(command)
 }
 
 /// Feeds further operations of 1 MiB, and reports that snapshots contain them.
-async fn feed(node: &mut MockNode, log: &mut Log, operations: usize) {
+pub(crate) async fn feed(node: &mut MockNode, log: &mut Log, operations: usize) {
     for _ in 0..operations {
         log.push(vec![u8::try_from(log.0.len() % 251).unwrap(); MIB]);
         let last = log.0.last().unwrap().clone();
@@ -34,27 +34,30 @@ async fn feed(node: &mut MockNode, log: &mut Log, operations: usize) {
     node.say(Message::SnapshotKept(SnapshotKept { index })).await;
 }
 
-async fn watch(program: &Program, request: WatchRequest) -> Result<Streaming<WatchResponse>, Status> {
+pub(crate) async fn watch(
+    program: &Program,
+    request: WatchRequest,
+) -> Result<Streaming<WatchResponse>, Status> {
     let client = program.operation_log().await;
     let mut client = client.max_decoding_message_size(4 * MIB);
     client.watch(request).await.map(tonic::Response::into_inner)
 }
 
-fn from(from_index: u64) -> WatchRequest {
+pub(crate) fn from(from_index: u64) -> WatchRequest {
     WatchRequest {
         from_index,
         ..WatchRequest::default()
     }
 }
 
-fn behind(resume_token: &str) -> WatchRequest {
+pub(crate) fn behind(resume_token: &str) -> WatchRequest {
     WatchRequest {
         resume_token: resume_token.to_owned(),
         ..WatchRequest::default()
     }
 }
 
-async fn message(stream: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Status> {
+pub(crate) async fn message(stream: &mut Streaming<WatchResponse>) -> Result<WatchResponse, Status> {
     let message = timeout(LONG, stream.message())
         .await
         .expect("the replicator answers");
@@ -62,7 +65,10 @@ async fn message(stream: &mut Streaming<WatchResponse>) -> Result<WatchResponse,
 }
 
 /// Returns all operations up to an index, and the last token.
-async fn read_to(stream: &mut Streaming<WatchResponse>, last: u64) -> (Vec<LoggedOperation>, String) {
+pub(crate) async fn read_to(
+    stream: &mut Streaming<WatchResponse>,
+    last: u64,
+) -> (Vec<LoggedOperation>, String) {
     let (mut all, mut token) = (Vec::new(), String::new());
     while all
         .last()
@@ -93,10 +99,10 @@ async fn first(program: &Program) -> u64 {
 }
 
 /// Returns a value in `/metrics`.
-fn metric(program: &Program, name: &str) -> u64 {
+pub(crate) fn metric(program: &Program, name: &str) -> u64 {
     let (_, metrics) = program.get("/metrics");
     let value = metrics.lines().find_map(|line| {
-        let value = line.strip_prefix("raft_replicator_")?.strip_prefix(name)?;
+        let value = line.strip_prefix("raftlog_replicator_")?.strip_prefix(name)?;
         value.strip_prefix(' ')?.parse().ok()
     });
     value.unwrap_or_else(|| panic!("{name}: {metrics}"))

@@ -18,5 +18,6 @@ mod queries;
 mod runs;
 mod snapshots;
 mod state_machines;
+mod watchers;
 
 test_support::main!();

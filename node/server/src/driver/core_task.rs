@@ -23,6 +23,7 @@ use crate::driver::formation::Formation;
 use crate::driver::responses::Responses;
 use crate::handle::{Command, StreamResult};
 use crate::peers::outbox::{Outbox, Outgoing, Sent};
+use crate::replicator::history::History;
 use crate::telemetry::commits::{self, Commits};
 use crate::telemetry::lines;
 use crate::telemetry::metrics::Metrics;
@@ -61,6 +62,7 @@ pub(crate) struct Edges {
     pub(crate) disk: SyncSender<(OpId, Op)>,
     pub(crate) peers: Outbox,
     pub(crate) formation: Formation,
+    pub(crate) history: History,
     pub(crate) published: watch::Sender<Arc<Status>>,
     pub(crate) metrics: Metrics,
 }
@@ -424,6 +426,11 @@ impl Core {
                     .bootstrap(node, address, (cluster_id, to_member), &members);
             }
             Output::Replicator(message) => self.send_to_replicator(Ok(message)),
+            Output::HashOperation { id, index } => {
+                if !self.edges.history.ask(id, index) {
+                    self.follow_up.push(Input::OperationHashed { id, hash: None });
+                }
+            }
             Output::EndReplicatorStream(end) => self.send_to_replicator(Err(end)),
             Output::Notice(notice) => {
                 if let Notice::SnapshotTaken { took, .. } = &notice {

@@ -199,6 +199,7 @@ impl OperationsService {
             leader_address: self.config.client_address.clone(),
             result: result.unwrap_or_default(),
             result_available,
+            not_compared: committed.not_compared,
         })
     }
 

@@ -20,6 +20,8 @@ pub(crate) struct Reorder {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ready {
     pub(crate) runs: Vec<IndexRun>,
+    /// The indexes in `runs` whose operations were not compared with those of the stream.
+    pub(crate) not_compared: Vec<u64>,
     /// Highest index in `runs`, and the term of the last result.
     pub(crate) highest: OperationIndex,
     pub(crate) term: Term,
@@ -69,6 +71,8 @@ impl Ready {
         let index = committed.operation_index;
         self.highest = self.highest.max(index);
         self.term = committed.term;
+        self.not_compared
+            .extend(committed.not_compared.then_some(index.0));
         match self.runs.last_mut() {
             Some(run) if run.first_index + run.count == index.0 => run.count += 1,
             _ => self.runs.push(IndexRun {
@@ -89,6 +93,7 @@ mod tests {
             operation_index: OperationIndex(index),
             log_index: LogIndex(index),
             term: Term(2),
+            not_compared: false,
         });
         StreamResult { position, result }
     }

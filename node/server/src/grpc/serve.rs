@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use raftlog_access::{Guard, GuardLayer};
 use raftlog_net::listener::{self, BoundedListener};
+use raftlog_proto::only_grpc::OnlyGrpcLayer;
 use raftlog_proto::v1::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER};
 use raftlog_proto::v1::operations_server::{OperationsServer, SERVICE_NAME as OPERATIONS};
 use raftlog_proto::v1::raft_server::{RaftServer, SERVICE_NAME as RAFT};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX};
 use tokio_util::sync::CancellationToken;
+use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Error, Server};
 use tonic_health::pb::health_server::HealthServer;
@@ -43,7 +45,8 @@ pub(crate) struct Services {
 }
 
 /// The services of a port, behind the guard.
-type Router = tonic::transport::server::Router<Stack<ShortcutLayer, Stack<GuardLayer, Identity>>>;
+type Router =
+    tonic::transport::server::Router<Stack<ShortcutLayer, Stack<GuardLayer, Stack<OnlyGrpcLayer, Identity>>>>;
 
 /// Serves until `drain` is cancelled, and then until every call has ended. Without `peers`, the port for clients serves everything;
 /// with it, that port serves Operations, and the port for peers serves Raft, Cluster, and Operations that other nodes forward.
@@ -65,9 +68,10 @@ pub(crate) async fn serve(
     let router = base(layers, &services.health.clients, names)?.add_service(operations.clone());
     let for_peers = |router: Router| {
         let raft = RaftServer::new(services.raft.clone())
+            .accept_compressed(Gzip)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        let cluster = ClusterServer::new(services.cluster.clone());
+        let cluster = ClusterServer::new(services.cluster.clone()).accept_compressed(Gzip);
         router
             .add_service(InterceptedService::new(raft, listener::identify))
             .add_service(InterceptedService::new(cluster, listener::manage))
@@ -85,6 +89,7 @@ pub(crate) async fn serve(
 
 fn limited(operations: Arc<OperationsService>) -> OperationsServer<OperationsService> {
     OperationsServer::from_arc(operations)
+        .accept_compressed(Gzip)
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
@@ -116,13 +121,19 @@ fn base(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
+        .layer(OnlyGrpcLayer)
         .layer(GuardLayer(guard.clone()))
         .layer(shortcut.clone())
-        .add_service(HealthServer::new(HealthService::from_health_reporter(
-            health.clone(),
-        )))
-        .add_service(reflection().build_v1().map_err(broken)?)
-        .add_service(reflection().build_v1alpha().map_err(broken)?))
+        .add_service(
+            HealthServer::new(HealthService::from_health_reporter(health.clone())).accept_compressed(Gzip),
+        )
+        .add_service(reflection().build_v1().map_err(broken)?.accept_compressed(Gzip))
+        .add_service(
+            reflection()
+                .build_v1alpha()
+                .map_err(broken)?
+                .accept_compressed(Gzip),
+        ))
 }
 
 async fn run(router: Router, listener: BoundedListener, drain: &CancellationToken) -> Result<(), Error> {

@@ -102,6 +102,9 @@ impl OperationsService {
                 Ok(committed) => {
                     response.sequences.push(position);
                     response.indexes.push(committed.operation_index.0);
+                    if committed.not_compared {
+                        response.not_compared.push(committed.operation_index.0);
+                    }
                     response.term = committed.term.0;
                 }
                 Err(refused) => {

@@ -349,6 +349,7 @@ impl<'a> LocalStream<'a> {
             }
             let response = v1::SubmitStreamResponse {
                 runs: ready.runs,
+                not_compared: ready.not_compared,
                 ..self.response(ready.term)
             };
             send(response, responses).await?;

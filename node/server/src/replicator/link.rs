@@ -21,6 +21,7 @@ use crate::config::Config;
 use crate::handle::{Command, Handle};
 use crate::peers::connect::Dialer;
 use crate::peers::connect::RECONNECTS;
+use crate::replicator::history::Connected;
 use crate::replicator::results::Results;
 use crate::telemetry::lines::{Replicate, Stories};
 use crate::telemetry::metrics::Metrics;
@@ -44,6 +45,8 @@ pub(crate) struct ReplicatorLink {
     pub(crate) executed: watch::Sender<OperationIndex>,
     /// The results of operations, for calls that wait for them.
     pub(crate) results: Results,
+    /// The connection, for other calls than the stream.
+    pub(crate) connected: watch::Sender<Connected>,
 }
 
 /// How a stream ended.
@@ -74,6 +77,7 @@ impl ReplicatorLink {
                 end = self.stream(cluster, requires_tls, &mut backoff) => end,
                 () = self.dialer.distrusts(settings), if uses_tls => End::Broken("its authority may not be trusted any more".to_owned()),
             };
+            self.connected.send_replace(None);
             self.core.input(Input::Replicator(ReplicatorEvent::Closed)).await;
             let was_connected = backoff.failures() == 0;
             let (why, wait) = match end {
@@ -145,6 +149,7 @@ impl ReplicatorLink {
             Err(_) => return End::Broken(format!("no stream within {TIMEOUT:?}")),
         };
         self.metrics.replicator_connects.inc();
+        self.connected.send_replace(Some(client));
         self.results.begin();
         let (sender, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
         self.core.command(Command::ReplicatorOpened(sender)).await;

@@ -1,5 +1,6 @@
-//! The connection to this node's own replicator: `link` keeps the stream to it open, and `results` passes the results of operations
-//! from it to waiting clients.
+//! The connection to this node's own replicator: `link` keeps the stream to it open, `results` passes the results of operations
+//! from it to waiting clients, and `history` asks it about operations that the node has compacted.
 
+pub(crate) mod history;
 pub(crate) mod link;
 pub(crate) mod results;

@@ -144,6 +144,10 @@ raftlog_metrics::declare! {
         pub(crate) queries_in_flight: Level = "raftlog_node_queries_in_flight",
         /// Client requests forwarded to the leader
         pub(crate) forwards: Counter = "raftlog_node_forwards",
+        /// Repeated sequences whose first operation this leader had compacted, and asked its replicator for
+        pub(crate) history_lookups: Counter = "raftlog_node_history_lookups",
+        /// Of these, the sequences that were acknowledged without a comparison, because the replicator lacked the operation or did not answer
+        pub(crate) history_misses: Counter = "raftlog_node_history_misses",
         /// Bytes of client requests in progress
         pub(crate) requests_in_flight_bytes: Level = "raftlog_node_requests_in_flight_bytes",
         /// Raft messages refused, by reason

@@ -98,6 +98,17 @@ pub struct Committed {
     pub result: Option<Bytes>,
 }
 
+/// A committed operation, with what else the cluster says about it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Receipt {
+    /// Its position.
+    pub committed: Committed,
+    /// The session had used the sequence before, and the cluster could not compare the two operations. If they differ, the log has the
+    /// earlier one. Clusters of earlier versions never say so.
+    pub not_compared: bool,
+}
+
 /// The answer of an executor to a query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueryAnswer {
@@ -227,6 +238,13 @@ impl Client {
         self.submit_until(submission, deadline).await
     }
 
+    /// Submits an operation like [`Client::submit`], in a message of its own, and returns all that the cluster says about it.
+    pub async fn submit_with_receipt(&self, submission: Submission) -> Result<Receipt, Error> {
+        submission.check()?;
+        let deadline = Instant::now() + self.options().timeout;
+        self.receipt(submission, deadline, false).await
+    }
+
     async fn submit_until(&self, submission: Submission, deadline: Instant) -> Result<Committed, Error> {
         if !batches::can_share(&submission) {
             return self.submit_alone(submission, deadline, false).await;
@@ -276,6 +294,18 @@ impl Client {
         deadline: Instant,
         maybe_appended: bool,
     ) -> Result<Committed, Error> {
+        Ok(self
+            .receipt(submission, deadline, maybe_appended)
+            .await?
+            .committed)
+    }
+
+    async fn receipt(
+        &self,
+        submission: Submission,
+        deadline: Instant,
+        maybe_appended: bool,
+    ) -> Result<Receipt, Error> {
         let repeatable = !submission.client_id.is_empty();
         let message = SubmitClientRequestRequest {
             operation: submission.operation,
@@ -296,12 +326,16 @@ impl Client {
             )
             .await?;
         self.consider_leader(&target, &response.leader_address);
-        Ok(Committed {
+        let committed = Committed {
             index: response.index,
             term: response.term,
             leader_node: response.leader_node,
             leader_address: response.leader_address,
             result: response.result_available.then_some(response.result),
+        };
+        Ok(Receipt {
+            committed,
+            not_compared: response.not_compared,
         })
     }
 

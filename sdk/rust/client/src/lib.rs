@@ -71,7 +71,7 @@ mod targets;
 mod traced;
 mod window;
 
-pub use client::{Client, Committed, QueryAnswer, Submission, WaitFor};
+pub use client::{Client, Committed, QueryAnswer, Receipt, Submission, WaitFor};
 pub use credentials::Credentials;
 pub use endpoint::{ENDPOINTS_MAX, Endpoint};
 pub use error::{Class, Error, classify};

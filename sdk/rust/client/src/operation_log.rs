@@ -37,10 +37,14 @@ const QUIET_MAX: Duration = Duration::from_secs(3);
 /// A watch moves to a replicator that is still ahead after this time: replicators receive an operation at slightly different times.
 const AHEAD_MIN: Duration = Duration::from_secs(1);
 
+/// A watch that breaks after this time, without an error of its replicator, may only have been idle for too long for a proxy.
+const IDLE_MIN: Duration = Duration::from_secs(1);
+
 /// Reads committed operations. It uses any reachable replicator, and continues at the next after a failure.
 #[derive(Clone, Debug)]
 pub struct OperationLog {
     shared: Arc<Shared>,
+    is_archiver: bool,
 }
 
 #[derive(Debug)]
@@ -90,7 +94,18 @@ impl OperationLog {
                 targets,
                 channels,
             }),
+            is_archiver: false,
         })
+    }
+
+    /// Lets the watches of this reader take the few places that replicators reserve for archivers.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_archiver(self) -> Self {
+        Self {
+            is_archiver: true,
+            ..self
+        }
     }
 
     /// Watches the committed operations, starting at `from_index` (0 means 1), and continues with operations as they are committed.
@@ -204,6 +219,7 @@ impl OperationLog {
         Watch {
             shared,
             mode,
+            is_archiver: self.is_archiver,
             next_index: Some(from_index.max(1)),
             resume_token: None,
             source,
@@ -304,9 +320,10 @@ enum Mode {
 pub struct Watch {
     shared: Arc<Shared>,
     mode: Mode,
+    is_archiver: bool,
     /// `None` after a resume, until the first operation arrives.
     next_index: Option<u64>,
-    /// From the last batch, if it contained a token.
+    /// From the last message, if it contained a token.
     resume_token: Option<String>,
     source: Option<Opened>,
     /// That of the last attempt.
@@ -369,7 +386,7 @@ impl Watch {
         self.next_index
     }
 
-    /// The token of the last batch, for [`OperationLog::resume`]. `None` before the first batch, and if it contained no token.
+    /// The token for [`OperationLog::resume`] that continues where this watch is; `None` until a replicator has sent one.
     pub fn resume_token(&self) -> Option<&str> {
         self.resume_token.as_deref()
     }
@@ -382,19 +399,25 @@ impl Watch {
     /// Waits for the next batch, which is never empty. Returns `None` at the end of a read, or of a watch with `until_current`.
     ///
     /// After a connection failure it continues at the next operation, if necessary at another replicator. It fails if there is no
-    /// progress until the timeout in [`Options`].
+    /// progress until the timeout in [`Options`]. Time in which nothing is committed does not count.
     pub async fn next(&mut self) -> Result<Option<Batch>, Error> {
         while !self.ended {
             let Some(mut connection) = self.source.take() else {
+                let began = Instant::now();
                 if let Err((endpoint, status, failure)) = self.connect().await {
+                    // Some proxies hold back the start of a response until its first message.
+                    if self.may_be_idle(began, &status) && self.has_nothing_new(&endpoint).await {
+                        self.progressed();
+                    }
                     self.failed(&endpoint, &status, failure).await?;
                 }
                 continue;
             };
+            let (shared, is_finite) = (Arc::clone(&self.shared), self.is_finite());
             let message = tokio::select! {
                 biased;
                 message = self.message(&mut connection.source) => message,
-                ahead = self.shared.replicator_ahead(&connection.endpoint), if !self.is_finite() => {
+                ahead = shared.replicator_ahead(&connection.endpoint), if !is_finite => {
                     self.shared.targets().followed(ahead);
                     continue;
                 }
@@ -436,10 +459,16 @@ impl Watch {
         self.broken(connection, &status).await
     }
 
-    /// Waits for the next message. The timeout applies only to finite streams, as others may have nothing to send.
-    async fn message(&self, source: &mut Source) -> Result<Option<Batch>, Status> {
-        if !self.is_finite() {
-            return source.message().await;
+    /// Waits for the next message that is no keep-alive. The timeout applies only to finite streams, as others may have nothing to send.
+    async fn message(&mut self, source: &mut Source) -> Result<Option<Batch>, Status> {
+        while !self.is_finite() {
+            match source.message().await? {
+                Some(batch) if batch.operations.is_empty() => {
+                    self.resume_token = batch.resume_token.or(self.resume_token.take());
+                    self.progressed();
+                }
+                message => return Ok(message),
+            }
         }
         match tokio::time::timeout(self.shared.options.timeout, source.message()).await {
             Ok(message) => message,
@@ -467,11 +496,27 @@ impl Watch {
     /// a watch at a replicator that has lost contact with the cluster, which may last long.
     async fn broken(&mut self, connection: &Opened, status: &Status) -> Result<(), Error> {
         let is_live = !self.is_finite() && reason_of(status) == reason::NO_LEADER;
-        if is_live || connection.since.elapsed() >= self.shared.options.timeout {
+        let has_lasted = connection.since.elapsed() >= self.shared.options.timeout;
+        if is_live || has_lasted || self.may_be_idle(connection.since, status) {
             self.progressed();
         }
         self.failed(&connection.endpoint, status, Failure::NotConnected)
             .await
+    }
+
+    /// Whether a call that began at this time may have ended only because it had nothing to send.
+    fn may_be_idle(&self, began: Instant, status: &Status) -> bool {
+        let idle_min = IDLE_MIN.min(self.shared.options.timeout / 2);
+        !self.is_finite() && reason_of(status).is_empty() && began.elapsed() >= idle_min
+    }
+
+    /// Whether a replicator answers, and has no operation that this watch is known to lack.
+    async fn has_nothing_new(&self, replicator: &Endpoint) -> bool {
+        let status = self
+            .shared
+            .status_of(replicator, self.shared.options.connect_timeout)
+            .await;
+        status.is_ok_and(|status| self.next_index.is_none_or(|next| status.commit_index < next))
     }
 
     fn remaining(&self) -> Duration {
@@ -528,6 +573,8 @@ impl Watch {
                         until_current,
                         allow_stale,
                         resume_token: self.resume_token.clone().unwrap_or_default(),
+                        keep_alive: !until_current,
+                        archiver: self.is_archiver,
                     })
                     .await?
                     .into_inner(),

@@ -1,6 +1,12 @@
 //! A pipelined stream of operations in a session. It reconnects as necessary.
 
-use std::time::{Duration, Instant};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use raftlog_proto::v1::{SubmitStreamHeader, SubmitStreamRequest, SubmitStreamResponse, WaitFor};
@@ -53,6 +59,7 @@ impl OperationSender {
 #[derive(Debug)]
 pub struct OperationReceiver {
     answers: mpsc::Receiver<Result<Answered, Error>>,
+    not_compared: Arc<AtomicU64>,
 }
 
 impl OperationReceiver {
@@ -61,6 +68,12 @@ impl OperationReceiver {
     /// An error applies to all unanswered operations and ends the stream.
     pub async fn next(&mut self) -> Option<Result<Answered, Error>> {
         self.answers.recv().await
+    }
+
+    /// The number of operations that the cluster has answered so far to which [`Receipt::not_compared`](crate::Receipt::not_compared)
+    /// applies.
+    pub fn not_compared(&self) -> u64 {
+        self.not_compared.load(Ordering::Relaxed)
     }
 }
 
@@ -78,18 +91,26 @@ pub(crate) fn open(
         WINDOW_BYTES,
     );
     let attempts = Attempts::new(client.options().backoff, client.endpoints().len(), true, true);
+    let not_compared = Arc::default();
     let driver = Driver {
         client,
         client_id,
         input,
         input_open: true,
         output,
+        not_compared: Arc::clone(&not_compared),
         window,
         attempts,
         last_progress: Instant::now(),
     };
     tokio::spawn(raftlog_trace::scope(TraceContext::current(), driver.run()));
-    (OperationSender { operations }, OperationReceiver { answers })
+    (
+        OperationSender { operations },
+        OperationReceiver {
+            answers,
+            not_compared,
+        },
+    )
 }
 
 /// Transfers operations from the caller through the window to a node, and answers back to the caller.
@@ -99,6 +120,7 @@ struct Driver {
     input: mpsc::Receiver<Bytes>,
     input_open: bool,
     output: mpsc::Sender<Result<Answered, Error>>,
+    not_compared: Arc<AtomicU64>,
     window: Window,
     attempts: Attempts,
     /// Time of the last answer, or when there was last nothing to wait for.
@@ -125,6 +147,10 @@ impl Driver {
             };
             self.window.connection_lost();
             self.client.targets().failed(&target);
+            if self.window.is_empty() {
+                // Nothing has failed: proxies end idle streams, and nodes restart. The next operation opens another stream.
+                continue;
+            }
             match self
                 .attempts
                 .failed(failed.failure, self.remaining(), rand::random())
@@ -160,11 +186,18 @@ impl Driver {
     /// Waits for the first operation of an empty window. Returns false if the stream has ended.
     async fn wait_for_input(&mut self) -> bool {
         let operation = tokio::select! {
-            operation = self.input.recv(), if self.input_open => operation,
+            operation = self.input.recv() => operation,
             () = self.output.closed() => None,
         };
-        self.progressed();
-        operation.map(|operation| self.window.push(operation)).is_some()
+        operation.map(|operation| self.push(operation)).is_some()
+    }
+
+    /// Adds an operation to the window. The time in which there was nothing to wait for does not count towards the timeout.
+    fn push(&mut self, operation: Bytes) {
+        if self.window.is_empty() {
+            self.progressed();
+        }
+        self.window.push(operation);
     }
 
     fn progressed(&mut self) {
@@ -199,7 +232,7 @@ impl Driver {
                 messages = None;
             }
             match self.next_event(messages.as_ref(), &mut answers).await {
-                Event::Input(Some(operation)) => self.window.push(operation),
+                Event::Input(Some(operation)) => self.push(operation),
                 Event::Input(None) => self.input_open = false,
                 Event::Sent => {}
                 Event::Closed => messages = None,
@@ -256,14 +289,10 @@ impl Driver {
     /// Moves all waiting operations to the window, so that messages are as large as possible.
     fn fill_window(&mut self) {
         while self.window.has_room() {
-            let was_empty = self.window.is_empty();
             let Ok(operation) = self.input.try_recv() else {
                 return;
             };
-            if was_empty {
-                self.progressed();
-            }
-            self.window.push(operation);
+            self.push(operation);
         }
     }
 
@@ -289,6 +318,8 @@ impl Driver {
 
     /// Passes answers to the caller. Returns false if the receiver was dropped, and an error if the answers do not match.
     async fn answered(&mut self, response: SubmitStreamResponse, target: &Endpoint) -> Result<bool, String> {
+        self.not_compared
+            .fetch_add(response.not_compared.len() as u64, Ordering::Relaxed);
         for run in response.runs {
             let answered = self.window.answered(run)?;
             self.progressed();

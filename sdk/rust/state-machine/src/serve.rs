@@ -4,11 +4,13 @@ use std::future::Future;
 use std::io;
 use std::time::Duration;
 
+use raftlog_proto::only_grpc::OnlyGrpcLayer;
 use raftlog_proto::v1::state_machine_server::{SERVICE_NAME, StateMachineServer};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX};
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_stream::wrappers::{TcpListenerStream, UnixListenerStream};
+use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::Server;
 
 use crate::listen::{Listen, Listener};
@@ -88,9 +90,10 @@ pub async fn serve_until(
         .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)
-        .add_service(service)
-        .add_service(health_service)
-        .add_service(reflection);
+        .layer(OnlyGrpcLayer)
+        .add_service(service.accept_compressed(Gzip))
+        .add_service(health_service.accept_compressed(Gzip))
+        .add_service(reflection.accept_compressed(Gzip));
     // A graceful shutdown would wait for ever, as the replicator keeps its Apply stream open.
     let serving = async {
         match listener {

@@ -8,6 +8,7 @@ use raftlog_core::{
 };
 use raftlog_raft::Raft;
 use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
+use raftlog_raft::entry::data_hash;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::{AppendEntries, Body, Message, VoteAnswer};
@@ -232,6 +233,15 @@ impl Cluster {
                 Happening::Bootstrap(cluster_id, to_member, members),
             ),
             Output::Replicator(message) => self.send_to_replicator(number, message),
+            Output::HashOperation { id, index } => {
+                // Every other time, the replicator has dropped the operation.
+                let held = self.invariants.operation(index).filter(|_| id % 2 == 0);
+                let hash = held.map(|operation| data_hash(&operation.data));
+                let now = self.shown(number);
+                if let Some(process) = &mut self.pod(number).node {
+                    process.node.handle(now, Input::OperationHashed { id, hash });
+                }
+            }
             Output::EndReplicatorStream(end) => self.end_replicator_stream(number, &end),
             Output::Notice(notice) => self.notice(number, &notice),
             Output::Stop(why) => self.node_stops(number, &why),

@@ -29,7 +29,9 @@ pub(super) async fn open(common: &Common, snapshot_timeout: Duration) -> Result<
 async fn find(common: &Common, limit: Duration) -> Result<Replicators, Failure> {
     let found = replicators::find(common, limit).await?;
     Ok(Replicators {
-        log: common.log_of(found.endpoints.clone(), Options::default())?,
+        log: common
+            .log_of(found.endpoints.clone(), Options::default())?
+            .for_archiver(),
         endpoints: found.endpoints,
         unknown: found.missing,
     })

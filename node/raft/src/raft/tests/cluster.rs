@@ -74,6 +74,8 @@ pub(super) struct Cluster {
     pub(super) reads: BTreeMap<RequestId, Option<u64>>,
     /// Senders and receivers of requested snapshots.
     pub(super) snapshots_requested: Vec<(u64, u64)>,
+    /// The proposals that wait for a replicator, with the operation that they repeat.
+    pub(super) hashes_requested: Vec<(u64, u64)>,
     pub(super) notices: Vec<Notice>,
     pub(super) sent: Vec<Message>,
     /// Members that stopped because they are corrupt, with the reason.
@@ -101,6 +103,7 @@ impl Cluster {
             changed: BTreeMap::new(),
             reads: BTreeMap::new(),
             snapshots_requested: Vec::new(),
+            hashes_requested: Vec::new(),
             notices: Vec::new(),
             sent: Vec::new(),
             stopped: BTreeMap::new(),
@@ -238,6 +241,7 @@ impl Cluster {
                     self.raft(n).first_copy_read(now, id, entry.as_ref());
                     self.flush(n);
                 }
+                Effect::HashFirstCopy { id, first } => self.hashes_requested.push((id, first.0)),
                 Effect::SendSnapshot { member } => self.snapshots_requested.push((n, member.get())),
                 Effect::Notice(notice) => self.notices.push(notice),
             }

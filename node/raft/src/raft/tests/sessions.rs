@@ -118,6 +118,7 @@ fn sequence_of_another_operation_is_refused() {
         };
         cluster.submit_as(leader, 6, "anything", Some(asking));
         assert_eq!(cluster.index_of(6), 2);
+        assert!(cluster.answers[&6].as_ref().unwrap().not_compared);
     }
 }
 
@@ -281,5 +282,48 @@ fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
             leader = cluster.elect();
             cluster.cut_off.clear();
         }
+    }
+}
+
+#[test]
+fn sequence_of_a_compacted_operation_is_compared_with_the_copy_of_the_replicator() {
+    let reused = Refusal::SequenceReused(OperationIndex(1));
+    for (copy, expected) in [
+        (Some("a"), Ok(false)),
+        (Some("other"), Err(reused)),
+        (None, Ok(true)),
+    ] {
+        let mut cluster = Cluster::new(1);
+        let leader = cluster.elect();
+        cluster.submit_as(leader, 1, "a", Some(stamp(1)));
+        cluster.compact(leader);
+        let now = cluster.now;
+        for (id, sequence) in [(11, 1), (12, 2)] {
+            let proposed = Proposed::Operation(Operation {
+                data: "a".into(),
+                session: Some(stamp(sequence)),
+            });
+            let stream = Some(1);
+            cluster
+                .raft(leader)
+                .propose(now, Proposal { id, stream, proposed });
+        }
+        cluster.run(Duration::from_secs(1));
+        assert_eq!(cluster.hashes_requested, [(11, 1)]);
+        assert_eq!(cluster.answers.len(), 1, "the stream waits");
+        let (now, hash) = (
+            cluster.now,
+            copy.map(|copy| crate::entry::data_hash(copy.as_bytes())),
+        );
+        cluster.raft(leader).first_copy_hashed(now, 11, hash);
+        cluster.flush(leader);
+        cluster.run(Duration::from_secs(1));
+        let answer = cluster.answers[&11].clone();
+        assert_eq!(
+            answer.map(|committed| committed.not_compared),
+            expected,
+            "{copy:?}"
+        );
+        assert_eq!(cluster.answers[&12].is_ok(), expected.is_ok(), "{copy:?}");
     }
 }

@@ -28,7 +28,7 @@ impl Cluster {
     }
 
     /// Compacts a member's log up to its commit index.
-    fn compact(&mut self, n: u64) -> Snapshot {
+    pub(super) fn compact(&mut self, n: u64) -> Snapshot {
         let commit = self.members[&n].commit();
         let (position, replicated_state) = self.snapshot_of(n, commit.0);
         self.raft(n).compact_to(Base::new(position, &replicated_state));

@@ -1,10 +1,13 @@
 //! The gRPC services and servers.
 
 mod contact;
+mod encoded;
 pub(super) mod operation_log;
+mod outlet;
 pub(super) mod replicate_log;
 mod result_log;
 mod resume_token;
+mod sending;
 pub(super) mod serve;
 mod unread;
 pub(super) mod watchers;

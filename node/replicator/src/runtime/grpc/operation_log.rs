@@ -1,8 +1,7 @@
 //! The service `OperationLog`: committed operations for clients.
 //!
-//! `Watch` and `Read` return messages of about 256 KiB, with at least one operation each. A client that reads
-//! slowly delays only itself: one message waits here and one in the connection, and the next is read from the
-//! log only when there is room for it.
+//! `Watch` and `Read` return messages of about 256 KiB, with at least one operation each unless they are keep-alive
+//! messages. The next is read from the log only when the connection has written the previous ([`super::sending`]).
 //!
 //! * `Watch` starts at any index, even if that is not committed yet, and continues with new operations. With
 //!   `until_current` it ends where a `Read` would, and is as linearizable. It can also resume after a message
@@ -26,24 +25,21 @@ use raftlog_proto::error::{self, status};
 use raftlog_proto::reason;
 use raftlog_proto::v1::operation_log_server::OperationLog;
 use raftlog_proto::v1::{
-    GetLogStatusRequest, GetLogStatusResponse, LoggedOperation, ReadRequest, ReadResponse, WatchRequest,
-    WatchResponse,
+    GetLogStatusRequest, GetLogStatusResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
 };
-use raftlog_raft::ids::{ClusterId, OperationIndex};
-use tokio::sync::{mpsc, watch};
+use raftlog_raft::ids::OperationIndex;
 use tokio::time::{Instant, timeout};
-use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
 
-use crate::core::{Busy, FetchError, Operation, OperationPosition, ReadIndexError};
+use crate::core::{Busy, ReadIndexError};
 use crate::runtime::grpc::contact::Contact;
+use crate::runtime::grpc::outlet::{Outlet, Placeholder};
 use crate::runtime::grpc::resume_token::Token;
-use crate::runtime::grpc::watchers::{Reader, Watch, Watchers};
+use crate::runtime::grpc::sending::{End, Sending, Start};
+use crate::runtime::grpc::watchers::{Kind, Reader, Watch, Watchers};
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};
 
-/// Maximum size of the operations in a message, in bytes. A single larger operation is sent alone.
-const MESSAGE_BYTES: usize = 256 << 10;
 /// Maximum time that a read waits for its read index.
 const READ_INDEX_MAX: Duration = Duration::from_secs(5);
 
@@ -52,57 +48,6 @@ pub(in crate::runtime) struct OperationLogService {
     handle: Handle,
     contact: Contact,
     watchers: Watchers,
-}
-
-/// The start of a watch or read.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Start {
-    At(OperationIndex),
-    /// After the operation of this token, once that is known to be in this log.
-    Behind(Token),
-}
-
-impl Start {
-    fn index(&self) -> OperationIndex {
-        match self {
-            Self::At(index) => *index,
-            Self::Behind(token) => token.next(),
-        }
-    }
-}
-
-/// The end of a call.
-enum End {
-    /// After this operation.
-    At(OperationIndex),
-    /// When the replicator has lost contact with the cluster, for a watch that began at this time.
-    WithoutContact(Contact, Instant),
-}
-
-impl End {
-    /// The last operation to send.
-    fn index(&self) -> OperationIndex {
-        match self {
-            Self::At(index) => *index,
-            Self::WithoutContact(..) => OperationIndex::MAX,
-        }
-    }
-
-    /// Waits for a result, or until the call has to end without it.
-    async fn before<T>(
-        &self,
-        result: impl Future<Output = Result<T, Status>>,
-        received: Option<Instant>,
-    ) -> Result<T, Status> {
-        match self {
-            Self::At(_) => result.await,
-            Self::WithoutContact(contact, began) => tokio::select! {
-                biased;
-                result = result => result,
-                status = contact.lost(*began, received) => Err(status),
-            },
-        }
-    }
 }
 
 impl OperationLogService {
@@ -134,9 +79,29 @@ impl OperationLogService {
         let token = Token::parse(&request.resume_token)?;
         if token.is_checkable(&self.handle) {
             token.check(&self.handle).await?;
-            return self.first(token.next()).map(Start::At);
+            return self.first(token.next()).map(|_| Start::After(token));
         }
         Ok(Start::Behind(token))
+    }
+
+    /// Starts to send. `watch` is absent for a read.
+    fn respond<M>(
+        &self,
+        reader: Reader,
+        watch: Option<Watch>,
+        start: Start,
+        end: End,
+    ) -> Response<Placeholder<M>> {
+        let (outlet, response) = Outlet::open(reader, self.watchers.buffers().clone(), self.handle.clone());
+        Sending::spawn(
+            self.handle.clone(),
+            self.watchers.clone(),
+            outlet,
+            watch,
+            start,
+            end,
+        );
+        response
     }
 
     /// The commit index that a read has to include. The published index may lag slightly behind the core's
@@ -158,51 +123,46 @@ impl OperationLogService {
 
 #[tonic::async_trait]
 impl OperationLog for OperationLogService {
-    type WatchStream = ReceiverStream<Result<WatchResponse, Status>>;
-    type ReadStream = ReceiverStream<Result<ReadResponse, Status>>;
+    type WatchStream = Placeholder<WatchResponse>;
+    type ReadStream = Placeholder<ReadResponse>;
 
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
         let began = Instant::now();
         let request = request.into_inner();
-        let reader = self.watchers.reader()?;
+        let kind = match (request.archiver, request.until_current) {
+            (true, _) => Kind::Archiver,
+            (false, true) => Kind::Finite,
+            (false, false) => Kind::Following,
+        };
+        let reader = self.watchers.reader(kind, peer)?;
         let start = self.start(&request).await?;
         let end = if request.until_current {
             End::At(self.readable(request.allow_stale).await?)
         } else {
-            End::WithoutContact(self.contact.clone(), began)
+            End::WithoutContact {
+                contact: self.contact.clone(),
+                began,
+                keep_alive: request.keep_alive,
+            }
         };
-        let (messages, queue) = mpsc::channel(1);
         let watch = self.watchers.watch(peer, start.index());
-        let client = Client {
-            messages,
-            watch: Some(watch),
-            watchers: self.watchers.clone(),
-        };
-        tokio::spawn(serve(self.handle.clone(), start, end, client, reader));
-        Ok(Response::new(ReceiverStream::new(queue)))
+        Ok(self.respond(reader, Some(watch), start, end))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let peer = Caller::of(request.extensions()).and_then(Caller::address);
         let request = request.into_inner();
         let from = self.first(OperationIndex(request.from_index))?;
-        let reader = self.watchers.reader()?;
+        let kind = if request.to_index == from.0 {
+            Kind::Single
+        } else {
+            Kind::Finite
+        };
+        let reader = self.watchers.reader(kind, peer)?;
         let commit = self.readable(request.allow_stale).await?;
         let (from, to) = range(from, OperationIndex(request.to_index), commit)?;
-        let (messages, queue) = mpsc::channel(1);
-        let client = Client {
-            messages,
-            watch: None,
-            watchers: self.watchers.clone(),
-        };
-        tokio::spawn(serve(
-            self.handle.clone(),
-            Start::At(from),
-            End::At(to),
-            client,
-            reader,
-        ));
-        Ok(Response::new(ReceiverStream::new(queue)))
+        Ok(self.respond(reader, None, Start::At(from), End::At(to)))
     }
 
     async fn get_log_status(
@@ -240,138 +200,6 @@ fn range(
             to.min(commit)
         },
     ))
-}
-
-/// A message with operations.
-trait Message: Send + 'static {
-    fn new(
-        operations: Vec<LoggedOperation>,
-        commit_index: OperationIndex,
-        cluster: Option<ClusterId>,
-    ) -> Self;
-}
-
-impl Message for WatchResponse {
-    fn new(
-        operations: Vec<LoggedOperation>,
-        commit_index: OperationIndex,
-        cluster: Option<ClusterId>,
-    ) -> Self {
-        let token = |(cluster, last): (ClusterId, &LoggedOperation)| Token {
-            cluster,
-            index: OperationIndex(last.index),
-            running_hash: last.running_hash,
-        };
-        let token = cluster.zip(operations.last()).map(token);
-        Self {
-            resume_token: token.map_or_else(String::new, |token| token.to_string()),
-            operations,
-            commit_index: commit_index.0,
-        }
-    }
-}
-
-impl Message for ReadResponse {
-    fn new(operations: Vec<LoggedOperation>, commit_index: OperationIndex, _: Option<ClusterId>) -> Self {
-        Self {
-            operations,
-            commit_index: commit_index.0,
-        }
-    }
-}
-
-/// The client of a call.
-struct Client<M> {
-    /// The queue has room for one message.
-    messages: mpsc::Sender<Result<M, Status>>,
-    /// Absent for a read.
-    watch: Option<Watch>,
-    watchers: Watchers,
-}
-
-/// Sends operations from `start` to `end`, until the client disconnects or the process shuts down.
-///
-/// A client that does not read the final status keeps its slot among the readers, because its connection
-/// still uses memory.
-async fn serve<M: Message>(handle: Handle, start: Start, end: End, mut client: Client<M>, _reader: Reader) {
-    let stopping = handle.stopping.clone();
-    let ended = tokio::select! {
-        ended = send_all(&handle, start, &end, &client) => ended,
-        () = client.messages.closed() => return,
-        () = stopping.cancelled() => Err(wire::stopping()),
-    };
-    client.watch = None;
-    if let Err(status) = ended {
-        client.watchers.ended(&status);
-        // This waits until the client has read everything before it: a stream must not end as if it were
-        // complete.
-        let _ = client.messages.send(Err(status)).await;
-    }
-}
-
-async fn send_all<M: Message>(
-    handle: &Handle,
-    start: Start,
-    end: &End,
-    client: &Client<M>,
-) -> Result<(), Status> {
-    let (mut commits, mut dropped) = (handle.commit(), handle.dropped());
-    let mut next = start.index();
-    let to = end.index();
-    if let Start::Behind(token) = start {
-        if next > to.saturating_add(1) {
-            // The token is beyond the end of the read. Only its cluster can be checked.
-            token.check_cluster_known(handle).await?;
-        } else {
-            end.before(token.check(handle), None).await?;
-        }
-    }
-    let mut received = None;
-    while next <= to {
-        let place = tokio::select! {
-            biased;
-            place = client.messages.reserve() => place,
-            // No operation is kept for a client that does not read.
-            Ok(last) = overtaken(&mut dropped, next) => return Err(dropped_status(next, last.index.saturating_add(1))),
-        };
-        let Ok(place) = place else { return Ok(()) };
-        let is_new = *commits.borrow() < next;
-        let committed = async {
-            let committed = commits.wait_for(|commit| *commit >= next).await;
-            committed.map(drop).map_err(|_| wire::stopping())
-        };
-        end.before(committed, received).await?;
-        if is_new {
-            received = Some(Instant::now());
-        }
-        let fetched = handle
-            .fetch(next, to, MESSAGE_BYTES)
-            .await
-            .map_err(|Stopping| wire::stopping())?;
-        let (operations, commit) = fetched.map_err(|error| match error {
-            FetchError::Busy(busy) => busy_status(busy),
-            FetchError::Compacted { first } => dropped_status(next, first),
-        })?;
-        next = operations.last().map_or(next, |last: &Operation| last.index + 1);
-        let operations = operations.into_iter().map(wire::logged).collect();
-        let cluster = *handle.cluster().borrow();
-        place.send(Ok(M::new(operations, commit, cluster)));
-        if let Some(watch) = &client.watch {
-            watch.set_next(next);
-        }
-    }
-    Ok(())
-}
-
-/// Waits until the operation `next` is compacted. Returns the last compacted operation.
-async fn overtaken(
-    dropped: &mut watch::Receiver<OperationPosition>,
-    next: OperationIndex,
-) -> Result<OperationPosition, watch::error::RecvError> {
-    dropped
-        .wait_for(|dropped| dropped.index >= next)
-        .await
-        .map(|dropped| *dropped)
 }
 
 pub(in crate::runtime) fn dropped_status(from: OperationIndex, first: OperationIndex) -> Status {

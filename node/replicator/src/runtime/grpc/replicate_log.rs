@@ -1,5 +1,6 @@
 //! The service Replicator, through which the node feeds its replicator.
 
+use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,8 +8,12 @@ use std::time::Duration;
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicator_server::Replicator;
-use raftlog_proto::v1::{ReplicateLogRequest, ReplicateLogResponse};
-use raftlog_proto::{QUERIES_MAX, reason};
+use raftlog_proto::v1::{
+    HashOperationsRequest, HashOperationsResponse, ReplicateLogRequest, ReplicateLogResponse,
+};
+use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
+use raftlog_raft::entry::data_hash;
+use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::{FromReplicator, Hello, Progress, ToReplicator};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
@@ -97,6 +102,28 @@ impl Replicator for ReplicatorService {
                 .merge(answers)
                 .merge(chunks),
         )))
+    }
+
+    async fn hash_operations(
+        &self,
+        request: Request<HashOperationsRequest>,
+    ) -> Result<Response<HashOperationsResponse>, Status> {
+        let HashOperationsRequest { cluster_id, indexes } = request.into_inner();
+        if indexes.len() > HASHED_OPERATIONS_MAX {
+            return Err(wire::invalid(&format!(
+                "give at most {HASHED_OPERATIONS_MAX} indexes"
+            )));
+        }
+        let mut hashes = HashMap::new();
+        let is_own = self.handle.cluster().borrow().map(ClusterId::get) == Some(cluster_id);
+        for index in indexes.into_iter().filter(|_| is_own) {
+            let fetched = self.handle.look_up(OperationIndex(index)).await;
+            let fetched = fetched.map_err(|_| wire::stopping())?;
+            for operation in fetched.into_iter().flat_map(|(operations, _)| operations) {
+                hashes.insert(operation.index.0, data_hash(&operation.data));
+            }
+        }
+        Ok(Response::new(HashOperationsResponse { hashes }))
     }
 }
 

@@ -70,6 +70,21 @@ impl Token {
         })
     }
 
+    /// The token that continues with `next`, if the operation before it is committed here.
+    pub(in crate::runtime) async fn before(next: OperationIndex, handle: &Handle) -> Option<Self> {
+        let index = OperationIndex(next.0.checked_sub(1).filter(|index| *index > 0)?);
+        let cluster = (*handle.cluster().borrow())?;
+        if index > *handle.commit().borrow() {
+            return None;
+        }
+        let running_hash = hash_at(handle, index).await.ok()?;
+        Some(Self {
+            cluster,
+            index,
+            running_hash,
+        })
+    }
+
     /// The operation to continue with.
     pub(in crate::runtime) fn next(&self) -> OperationIndex {
         self.index.saturating_add(1)
@@ -166,7 +181,7 @@ impl LogOrigin {
 
 /// The running hash at a committed index, which may be that of the last compacted operation.
 async fn hash_at(handle: &Handle, index: OperationIndex) -> Result<u64, Status> {
-    let fetched = handle.fetch(index, index, 1).await;
+    let fetched = handle.look_up(index).await;
     match fetched.map_err(|Stopping| wire::stopping())? {
         Ok((operations, _)) => operations
             .first()

@@ -5,6 +5,7 @@ use std::time::Duration;
 use raftlog_access::{Guard, GuardLayer};
 use raftlog_net::listener::{Caller, Connections, identify};
 use raftlog_proto::error::status;
+use raftlog_proto::only_grpc::OnlyGrpcLayer;
 use raftlog_proto::v1::operation_log_server::{OperationLogServer, SERVICE_NAME as OPERATION_LOG};
 use raftlog_proto::v1::replicator_server::{ReplicatorServer, SERVICE_NAME as REPLICATOR};
 use raftlog_proto::v1::result_log_server::{ResultLogServer, SERVICE_NAME as RESULT_LOG};
@@ -12,6 +13,7 @@ use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, reason};
 use raftlog_tls::Audience;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
+use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
@@ -20,8 +22,10 @@ use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::{HealthServer, SERVICE_NAME as HEALTH};
 use tonic_health::server::{HealthReporter, HealthService};
 use tonic_reflection::server::Builder as Reflection;
+use tower::util::MapResponseLayer;
 
 use crate::runtime::grpc::operation_log::OperationLogService;
+use crate::runtime::grpc::outlet;
 use crate::runtime::grpc::replicate_log::ReplicatorService;
 use crate::runtime::grpc::result_log::ResultLogService;
 use crate::runtime::grpc::unread::LargeResponses;
@@ -34,8 +38,9 @@ use crate::runtime::result_hashes::ResultHashes;
 const KEEPALIVE_INTERVAL: Duration = Duration::from_mins(1);
 /// The connection is closed if a ping is not answered within this time.
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
-/// Maximum number of simultaneous calls on a connection.
-const STREAMS_PER_CONNECTION_MAX: u32 = 256;
+/// A connection may have this many calls more than there are places for readers. A client waits for a stream beyond that, instead of
+/// getting an answer.
+const OTHER_STREAMS_MAX: u32 = 128;
 
 /// The services of a port, in addition to health and reflection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,7 +81,7 @@ impl Services {
 pub(in crate::runtime) async fn serve(
     listener: Listener,
     services: Services,
-    connections: Connections,
+    (connections, readers_max): (Connections, u32),
     guard: Guard,
     routes: Routes,
     stop: CancellationToken,
@@ -85,8 +90,10 @@ pub(in crate::runtime) async fn serve(
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
-        .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
+        .max_concurrent_streams(readers_max + OTHER_STREAMS_MAX)
+        .layer(OnlyGrpcLayer)
         .layer(GuardLayer(guard.clone()))
+        .layer(MapResponseLayer::new(outlet::connect))
         .add_routes(routes);
     match listener {
         Listener::Tcp(listener) => {
@@ -127,20 +134,23 @@ pub(in crate::runtime) fn routes(
         }
         reflection
     };
-    let mut routes = Routes::new(HealthServer::new(HealthService::from_health_reporter(
-        health.clone(),
-    )))
-    .add_service(reflection().build_v1()?)
-    .add_service(reflection().build_v1alpha()?);
+    let mut routes = Routes::new(
+        HealthServer::new(HealthService::from_health_reporter(health.clone())).accept_compressed(Gzip),
+    )
+    .add_service(reflection().build_v1()?.accept_compressed(Gzip))
+    .add_service(reflection().build_v1alpha()?.accept_compressed(Gzip));
     if services.operation_log {
-        let service = OperationLogServer::new(OperationLogService::new(handle.clone(), watchers.clone()));
+        let service = OperationLogServer::new(OperationLogService::new(handle.clone(), watchers.clone()))
+            .accept_compressed(Gzip);
         routes = routes.add_service(InterceptedService::new(service, of_client));
-        let service = ResultLogServer::new(ResultLogService::new(handle.clone(), hashes.clone()));
+        let service = ResultLogServer::new(ResultLogService::new(handle.clone(), hashes.clone()))
+            .accept_compressed(Gzip);
         let service = LargeResponses::new(service, watchers.clone());
         routes = routes.add_service(InterceptedService::new(service, of_client));
     }
     if services.replicator {
         let service = ReplicatorServer::new(ReplicatorService::new(handle.clone()))
+            .accept_compressed(Gzip)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
         routes = routes.add_service(InterceptedService::new(service, identify));
     }

@@ -15,7 +15,7 @@ use tonic::body::Body;
 use tonic::codegen::{BoxFuture, Service, http};
 use tonic::server::NamedService;
 
-use crate::runtime::grpc::watchers::{Reader, Watchers};
+use crate::runtime::grpc::watchers::{Kind, Reader, Watchers};
 
 /// Maximum size of a piece.
 const PIECE_BYTES: usize = 16 << 10;
@@ -51,7 +51,7 @@ where
     }
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let reader = match self.watchers.reader() {
+        let reader = match self.watchers.reader(Kind::Results, None) {
             Ok(reader) => reader,
             Err(refused) => return Box::pin(async move { Ok(refused.into_http()) }),
         };
@@ -107,24 +107,24 @@ mod tests {
     use http_body::Body as _;
 
     use super::*;
-    use crate::runtime::grpc::watchers::READERS_MAX;
 
     #[tokio::test]
     async fn a_response_keeps_its_slot_until_its_last_piece_is_taken() {
-        let watchers = Watchers::default();
-        let others: Vec<_> = (1..READERS_MAX).map(|_| watchers.reader().unwrap()).collect();
+        let watchers = Watchers::new(1, 2);
+        let reader = || watchers.reader(Kind::Results, None);
+        let mut others: Vec<_> = std::iter::from_fn(|| reader().ok()).collect();
         let text = "0123456789".repeat(5_000);
-        let mut pieces = Pieces::new(Body::new(text.clone()), watchers.reader().unwrap());
+        let mut pieces = Pieces::new(Body::new(text.clone()), others.pop().unwrap());
         let mut taken = Vec::new();
         while let Some(frame) = poll_fn(|context| Pin::new(&mut pieces).poll_frame(context)).await {
             let data = frame.unwrap().into_data().unwrap();
             assert!(data.len() <= PIECE_BYTES, "{} bytes", data.len());
             taken.extend_from_slice(&data);
-            assert!(watchers.reader().is_err());
+            assert!(reader().is_err());
         }
         assert_eq!(taken, text.as_bytes());
         drop(pieces);
-        assert!(watchers.reader().is_ok());
+        assert!(reader().is_ok());
         drop(others);
     }
 }

@@ -1,6 +1,7 @@
 //! Clients that watch or read: their number, their addresses, and how far each watch lags behind.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -17,26 +18,58 @@ use serde::Serialize;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::{Code, Status};
 
-/// Maximum number of simultaneous watches and reads. Together with the size of their queues, this limits
-/// memory.
-pub(in crate::runtime) const READERS_MAX: usize = 128;
+use crate::runtime::grpc::encoded::Buffers;
+
+/// Places that only one kind of call can take, so that no number of watches keeps it out.
+const RESERVED: [(Kind, u32); 4] = [
+    (Kind::Finite, 128),
+    (Kind::Single, 32),
+    (Kind::Archiver, 16),
+    (Kind::Results, 32),
+];
 /// Maximum number of watches in `/status`. Those that lag furthest behind come first.
 const LISTED_MAX: usize = 20;
 /// Quantiles of the lag in the metrics, as per cent and as the label.
 const QUANTILES: [(usize, &str); 3] = [(50, "0.5"), (90, "0.9"), (100, "1")];
 
+/// The kinds of calls that need a place.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) enum Kind {
+    /// A watch that does not end by itself.
+    Following,
+    /// A read, or a watch up to the current end of the log.
+    Finite,
+    /// A read of one operation, as by `raftctl get`, `explain` and `verify`.
+    Single,
+    /// A watch of an archiver.
+    Archiver,
+    /// The hashes of results. These responses are outside the budget of [`Buffers`], so they get only their reserved places.
+    Results,
+}
+
 /// Clones share their values.
 #[derive(Debug, Clone)]
 pub(in crate::runtime) struct Watchers {
+    max: u32,
+    /// The places of `--watchers-max`, which other calls also take when their own are gone.
     places: Arc<Semaphore>,
+    reserved: [(Kind, Arc<Semaphore>); RESERVED.len()],
+    /// Maximum number of connections with any of `places`.
+    connections_max: usize,
+    connections: Arc<Mutex<PlacesByConnection>>,
+    buffers: Buffers,
     watches: Arc<Mutex<Watches>>,
     metrics: Metrics,
 }
+
+type PlacesByConnection = BTreeMap<SocketAddr, usize>;
 
 raftlog_metrics::declare! {
     struct Metrics {
         /// Clients that watch or read operations
         connected: Gauge = "raft_replicator_watchers",
+        /// Maximum number of watches, without the places that are reserved for archivers and finite reads
+        limit: Gauge = "raftlog_replicator_watchers_limit",
         /// Watches and reads that were refused because there were too many
         refused: Counter = "raft_replicator_watchers_refused",
         /// Watches and reads that ended because their next operation was compacted
@@ -71,6 +104,9 @@ struct Quantile {
 pub(in crate::runtime) struct Reader {
     connected: Gauge,
     _place: OwnedSemaphorePermit,
+    is_reserved: bool,
+    /// The connection, if the place counts for it.
+    connection: Option<(SocketAddr, Arc<Mutex<PlacesByConnection>>)>,
 }
 
 /// An open watch, until this is dropped.
@@ -92,35 +128,85 @@ pub(in crate::runtime) struct WatchStatus {
     lag: u64,
 }
 
-impl Default for Watchers {
-    fn default() -> Self {
+impl Watchers {
+    /// Allows `max` watches, on at most half of the connections of a port.
+    pub(in crate::runtime) fn new(max: u32, port_connections_max: usize) -> Self {
+        let places = |count: u32| Arc::new(Semaphore::new(count as usize));
+        let metrics = Metrics::default();
+        metrics.limit.set(max.into());
         Self {
-            places: Arc::new(Semaphore::new(READERS_MAX)),
+            max,
+            places: places(max),
+            reserved: RESERVED.map(|(kind, count)| (kind, places(count))),
+            connections_max: (port_connections_max / 2).max(1),
+            connections: Arc::default(),
+            buffers: Buffers::default(),
             watches: Arc::default(),
-            metrics: Metrics::default(),
+            metrics,
         }
     }
-}
 
-impl Watchers {
     pub(in crate::runtime) fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);
+        self.buffers.register(registry);
     }
 
-    /// Reserves a slot for a client, if any is free.
-    pub(in crate::runtime) fn reader(&self) -> Result<Reader, Status> {
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
-            self.metrics.refused.inc();
-            let message = format!(
-                "too many clients: {READERS_MAX} watch or read; try again later, or ask another replicator"
-            );
-            return Err(status(Code::ResourceExhausted, reason::BACKPRESSURE, message));
+    /// The number of all places.
+    pub(in crate::runtime) fn calls_max(&self) -> u32 {
+        self.max + RESERVED.iter().map(|(_, count)| count).sum::<u32>()
+    }
+
+    /// The memory for the messages of all calls.
+    pub(super) fn buffers(&self) -> &Buffers {
+        &self.buffers
+    }
+
+    /// Takes a place for a call on the connection from `peer`, if any is free.
+    pub(in crate::runtime) fn reader(&self, kind: Kind, peer: Option<SocketAddr>) -> Result<Reader, Status> {
+        let own = self.reserved.iter().find(|(of, _)| *of == kind);
+        let own = own.and_then(|(_, places)| Arc::clone(places).try_acquire_owned().ok());
+        let is_reserved = own.is_some();
+        let place = match own {
+            Some(place) => Ok(place),
+            None if kind == Kind::Results => Err("too many clients read results".to_owned()),
+            None => self.common_place(peer),
         };
+        let place = place.map_err(|why| {
+            self.metrics.refused.inc();
+            let message = format!("{why}; try again later, or ask another replicator");
+            status(Code::ResourceExhausted, reason::BACKPRESSURE, message)
+        })?;
         self.metrics.connected.inc();
         Ok(Reader {
             connected: self.metrics.connected.clone(),
             _place: place,
+            is_reserved,
+            connection: peer
+                .filter(|_| !is_reserved)
+                .map(|peer| (peer, Arc::clone(&self.connections))),
         })
+    }
+
+    /// Takes one of the places of `--watchers-max`, and counts it for its connection. The error says which limit is reached.
+    fn common_place(&self, peer: Option<SocketAddr>) -> Result<OwnedSemaphorePermit, String> {
+        let place = Arc::clone(&self.places).try_acquire_owned();
+        let place = place.map_err(|_| {
+            format!(
+                "too many clients: {} watch or read, the limit of --watchers-max",
+                self.max
+            )
+        })?;
+        if let Some(peer) = peer {
+            let mut connections = locked(&self.connections);
+            if connections.len() >= self.connections_max && !connections.contains_key(&peer) {
+                return Err(format!(
+                    "too many clients: watches have {} connections, half of what the limit of open files allows this port",
+                    connections.len()
+                ));
+            }
+            *connections.entry(peer).or_default() += 1;
+        }
+        Ok(place)
     }
 
     pub(in crate::runtime) fn watch(&self, peer: Option<SocketAddr>, next: OperationIndex) -> Watch {
@@ -196,14 +282,29 @@ impl Drop for Watch {
     }
 }
 
-impl Drop for Reader {
-    fn drop(&mut self) {
-        self.connected.dec();
+impl Reader {
+    /// Whether the place is one of the reserved places.
+    pub(in crate::runtime) fn is_reserved(&self) -> bool {
+        self.is_reserved
     }
 }
 
-fn locked(watches: &Mutex<Watches>) -> MutexGuard<'_, Watches> {
-    watches.lock().unwrap_or_else(PoisonError::into_inner)
+impl Drop for Reader {
+    fn drop(&mut self) {
+        self.connected.dec();
+        if let Some((peer, connections)) = &self.connection
+            && let Entry::Occupied(mut places) = locked(connections).entry(*peer)
+        {
+            *places.get_mut() -= 1;
+            if *places.get() == 0 {
+                places.remove();
+            }
+        }
+    }
+}
+
+fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
+    shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The value that `per_cent` of `ascending` do not exceed; 0 if it is empty.
@@ -235,7 +336,7 @@ mod tests {
 
     #[test]
     fn slowest_watches_are_listed_up_to_a_limit() {
-        let watchers = Watchers::default();
+        let watchers = Watchers::new(100, 2);
         let peer = "127.0.0.1:7".parse().ok();
         let mut open: Vec<_> = (1..=100)
             .map(|next| watchers.watch(peer, OperationIndex(next)))
@@ -259,17 +360,34 @@ mod tests {
     }
 
     #[test]
-    fn number_of_readers_is_limited() {
-        let watchers = Watchers::default();
-        let mut readers: Vec<_> = (0..READERS_MAX).map(|_| watchers.reader().unwrap()).collect();
-        let refused = watchers.reader().unwrap_err();
+    fn each_kind_of_call_has_places_when_the_others_have_taken_all_they_can() {
+        let watchers = Watchers::new(3, 2);
+        let all = |kind| std::iter::from_fn(|| watchers.reader(kind, None).ok()).collect::<Vec<_>>();
+        let mut readers = all(Kind::Following);
+        let refused = watchers.reader(Kind::Following, None).unwrap_err();
         assert_eq!(refused.code(), Code::ResourceExhausted);
-        assert!(refused.message().contains("another replicator"), "{refused:?}");
+        assert!(refused.message().contains("--watchers-max"), "{refused:?}");
         assert_eq!(
             (watchers.metrics.connected.get(), watchers.metrics.refused.get()),
-            (128, 1)
+            (3, 2)
         );
+        let others = RESERVED.map(|(kind, _)| all(kind));
+        assert_eq!(others.each_ref().map(Vec::len), [128, 32, 16, 32]);
         readers.pop();
-        assert!(watchers.reader().is_ok());
+        assert!(watchers.reader(Kind::Results, None).is_err());
+        assert!(watchers.reader(Kind::Finite, None).is_ok());
+    }
+
+    #[test]
+    fn watches_take_at_most_half_of_the_connections() {
+        let watchers = Watchers::new(100, 4);
+        let reader = |kind, port| watchers.reader(kind, Some(SocketAddr::from(([127, 0, 0, 1], port))));
+        let mut readers = Vec::from([1, 2, 2].map(|port| reader(Kind::Following, port).unwrap()));
+        assert!(reader(Kind::Finite, 3).is_ok());
+        for _ in 0..2 {
+            assert!(reader(Kind::Following, 3).is_err());
+            readers.pop();
+        }
+        assert!(reader(Kind::Following, 3).is_ok());
     }
 }

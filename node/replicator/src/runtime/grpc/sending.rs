@@ -1,0 +1,226 @@
+//! The task of a watch or read: it sends operations as they are committed, and as fast as its client reads.
+
+use std::time::Duration;
+
+use prost::Message as _;
+use raftlog_proto::v1::WatchResponse;
+use raftlog_raft::ids::OperationIndex;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
+
+use crate::runtime::grpc::contact::Contact;
+use crate::runtime::grpc::encoded::Lane;
+use crate::runtime::grpc::operation_log::dropped_status;
+use crate::runtime::grpc::outlet::Outlet;
+use crate::runtime::grpc::resume_token::Token;
+use crate::runtime::grpc::watchers::{Watch, Watchers};
+use crate::runtime::grpc::wire;
+use crate::runtime::handle::Handle;
+
+/// On request, a watch sends a message without operations after this time without any message.
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// A watch counts as being at the end of the log for this long after it was last there.
+const LIVE_MAX: Duration = Duration::from_secs(1);
+
+/// The start of a watch or read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Start {
+    At(OperationIndex),
+    /// After the operation of this token, which is in this log.
+    After(Token),
+    /// After the operation of this token, once that is known to be in this log.
+    Behind(Token),
+}
+
+impl Start {
+    pub(super) fn index(&self) -> OperationIndex {
+        match self {
+            Self::At(index) => *index,
+            Self::After(token) | Self::Behind(token) => token.next(),
+        }
+    }
+}
+
+/// The end of a call.
+pub(super) enum End {
+    /// After this operation.
+    At(OperationIndex),
+    /// When the replicator has lost contact with the cluster.
+    WithoutContact {
+        contact: Contact,
+        began: Instant,
+        keep_alive: bool,
+    },
+}
+
+/// A watch or read in progress.
+pub(super) struct Sending {
+    handle: Handle,
+    watchers: Watchers,
+    outlet: Outlet,
+    /// Absent for a read.
+    watch: Option<Watch>,
+    next: OperationIndex,
+    /// The token that continues with `next`, once it is known. A read has none.
+    token: Option<Token>,
+    has_sent: bool,
+}
+
+impl Sending {
+    /// Starts a task that sends operations from `start` to `end`, until the client disconnects or the process shuts down.
+    pub(super) fn spawn(
+        handle: Handle,
+        watchers: Watchers,
+        outlet: Outlet,
+        watch: Option<Watch>,
+        start: Start,
+        end: End,
+    ) {
+        let token = match start {
+            Start::At(_) => None,
+            Start::After(token) | Start::Behind(token) => Some(token),
+        };
+        let sending = Self {
+            handle,
+            watchers,
+            outlet,
+            watch,
+            next: start.index(),
+            token,
+            has_sent: false,
+        };
+        tokio::spawn(sending.run(start, end));
+    }
+
+    /// A client that does not read up to the final status keeps its place among the readers, because its connection still uses memory.
+    async fn run(mut self, start: Start, end: End) {
+        let (stopping, closed) = (self.handle.stopping.clone(), self.outlet.closed());
+        tokio::pin!(closed);
+        let ended = tokio::select! {
+            ended = self.send_all(start, &end) => ended,
+            () = &mut closed => return,
+            () = stopping.cancelled() => Err(wire::stopping()),
+        };
+        self.watch = None;
+        let status = ended.err().unwrap_or_else(|| Status::ok(""));
+        self.watchers.ended(&status);
+        tokio::select! {
+            () = self.outlet.end(status) => {}
+            () = closed => {}
+        }
+    }
+
+    async fn send_all(&mut self, start: Start, end: &End) -> Result<(), Status> {
+        let handle = self.handle.clone();
+        let (mut commits, mut dropped) = (handle.commit(), handle.dropped());
+        let to = match end {
+            End::At(index) => *index,
+            End::WithoutContact { .. } => OperationIndex::MAX,
+        };
+        if let Start::Behind(token) = start {
+            if self.next > to.saturating_add(1) {
+                // The token is beyond the end of the read. Only its cluster can be checked.
+                token.check_cluster_known(&handle).await?;
+            } else {
+                self.wait(token.check(&handle), end, None).await?;
+            }
+        }
+        // When the watch last waited for an operation, and when it was last at the end of the log.
+        let (mut received, mut caught_up) = (None, None);
+        while self.next <= to {
+            let next = self.next;
+            tokio::select! {
+                biased;
+                flushed = self.outlet.flush() => flushed?,
+                // No operation is kept for a client that does not read.
+                Ok(first) = async { dropped.wait_for(|last| last.index >= next).await.map(|last| last.index.saturating_add(1)) } => {
+                    return Err(dropped_status(next, first));
+                }
+            }
+            if *commits.borrow() < next {
+                let committed = async {
+                    let committed = commits.wait_for(|commit| *commit >= next).await;
+                    committed.map(drop).map_err(|_| wire::stopping())
+                };
+                self.wait(committed, end, received).await?;
+                received = Some(Instant::now());
+                caught_up = received;
+                // A keep-alive message may be on its way.
+                continue;
+            }
+            let is_live = matches!(end, End::WithoutContact { .. })
+                && caught_up.is_some_and(|at: Instant| at.elapsed() < LIVE_MAX);
+            let lane = if is_live { Lane::Live } else { self.outlet.lane() };
+            let commit_before = *commits.borrow();
+            let encoded = self.watchers.buffers().read(&handle, lane, next, to).await?;
+            let last = encoded.span.last;
+            if last.index >= commit_before {
+                caught_up = Some(Instant::now());
+            }
+            self.next = last.index + 1;
+            if let Some(watch) = &self.watch {
+                watch.set_next(self.next);
+                self.token = handle.cluster().borrow().map(|cluster| Token {
+                    cluster,
+                    index: last.index,
+                    running_hash: last.running_hash,
+                });
+            }
+            // The published index may lag slightly behind the core.
+            let fields = self.fields(last.index.max(*commits.borrow()));
+            self.outlet.begin(Some((encoded, lane)), fields);
+            self.has_sent = true;
+        }
+        Ok(())
+    }
+
+    /// Waits for a result, or until the call has to end without it. `received` is the time of the last new operation.
+    async fn wait(
+        &mut self,
+        result: impl Future<Output = Result<(), Status>>,
+        end: &End,
+        received: Option<Instant>,
+    ) -> Result<(), Status> {
+        let End::WithoutContact {
+            contact,
+            began,
+            keep_alive,
+        } = end
+        else {
+            return result.await;
+        };
+        tokio::select! {
+            biased;
+            result = result => result,
+            status = contact.lost(*began, received) => Err(status),
+            failed = self.keep_alive(), if *keep_alive => failed,
+        }
+    }
+
+    /// Sends messages without operations, until that fails. The first is sent at once if it is the first of the call: some proxies hold
+    /// back the start of a response until then.
+    async fn keep_alive(&mut self) -> Result<(), Status> {
+        loop {
+            if self.has_sent {
+                sleep(KEEP_ALIVE_INTERVAL).await;
+            }
+            if self.token.is_none() {
+                self.token = Token::before(self.next, &self.handle).await;
+            }
+            let commit = *self.handle.commit().borrow();
+            self.outlet.begin(None, self.fields(commit));
+            self.has_sent = true;
+            self.outlet.flush().await?;
+        }
+    }
+
+    /// The encoded fields that follow the operations. Without a token, they are also those of `ReadResponse`.
+    fn fields(&self, commit: OperationIndex) -> Vec<u8> {
+        let fields = WatchResponse {
+            operations: Vec::new(),
+            commit_index: commit.0,
+            resume_token: self.token.map_or_else(String::new, |token| token.to_string()),
+        };
+        fields.encode_to_vec()
+    }
+}

@@ -1,0 +1,211 @@
+//! Many watches, watches that do not read, and watches that have nothing to read.
+
+use std::process::{Command, Stdio};
+
+use raftlog_proto::error::reason_of;
+use raftlog_proto::reason;
+use raftlog_proto::v1::operation_log_client::OperationLogClient;
+use raftlog_proto::v1::{ReadRequest, WatchRequest};
+use tonic::Code;
+use tonic::transport::{Channel, Endpoint};
+
+use crate::history::{behind, feed, from, message, metric, read_to, start, watch};
+use crate::mock_node::{Log, MockNode};
+use crate::program::{Program, command};
+
+const MIB: u64 = 1 << 20;
+
+/// A client that takes only 4 KiB of a stream before it is read.
+async fn narrow(program: &Program) -> OperationLogClient<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", program.clients)).unwrap();
+    let endpoint = endpoint
+        .initial_stream_window_size(4 << 10)
+        .initial_connection_window_size(64 << 20);
+    OperationLogClient::new(endpoint.connect().await.unwrap())
+}
+
+/// Checks that an archiver, a finite watch and the read of an operation are served, and another watch is not.
+async fn assert_only_watches_are_refused(program: &Program, last: u64) {
+    let refused = watch(program, from(1)).await.unwrap_err();
+    assert_eq!(reason_of(&refused).as_deref(), Some(reason::BACKPRESSURE));
+    for request in [
+        WatchRequest {
+            archiver: true,
+            ..from(last)
+        },
+        WatchRequest {
+            until_current: true,
+            allow_stale: true,
+            ..from(last)
+        },
+    ] {
+        assert_eq!(
+            read_to(&mut watch(program, request).await.unwrap(), last)
+                .await
+                .0
+                .len(),
+            1
+        );
+    }
+    let one = ReadRequest {
+        from_index: last,
+        to_index: last,
+        allow_stale: true,
+    };
+    let mut read = program
+        .operation_log()
+        .await
+        .read(one)
+        .await
+        .unwrap()
+        .into_inner();
+    assert_eq!(read.message().await.unwrap().unwrap().operations[0].index, last);
+}
+
+#[test_support::test]
+async fn stalled_watches_take_little_memory_keep_nobody_out_and_lose_nothing() {
+    const WATCHES: u64 = 300;
+    const OPERATIONS: u64 = 24;
+    let directory = tempfile::tempdir().unwrap();
+    let program = start(directory.path(), &["--watchers-max", &WATCHES.to_string()]);
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    let mut log = Log::default();
+    feed(&mut node, &mut log, OPERATIONS.try_into().unwrap()).await;
+    let before = program.most_memory();
+    let mut client = narrow(&program).await;
+    let mut stalled = Vec::new();
+    for number in 0..WATCHES {
+        stalled.push(
+            client
+                .watch(from(1 + number % OPERATIONS))
+                .await
+                .unwrap()
+                .into_inner(),
+        );
+    }
+    assert_only_watches_are_refused(&program, OPERATIONS).await;
+    // The last watch gets its message after all others have got theirs, and the first has given its message up by then.
+    for number in [WATCHES - 1, 0] {
+        let got = message(&mut stalled[usize::try_from(number).unwrap()])
+            .await
+            .unwrap();
+        let expected = &log.0[usize::try_from(number % OPERATIONS).unwrap()];
+        assert!(got.operations[0].data == expected.data, "watch {number}");
+        assert_eq!(
+            (got.operations[0].index, got.commit_index),
+            (expected.index, OPERATIONS)
+        );
+    }
+    assert!(metric(&program, "watch_messages_read_again_total") > 0);
+    assert!(metric(&program, "watch_buffer_bytes") <= 32 * MIB);
+    let grown = program.most_memory() - before;
+    assert!(grown < 64 * MIB, "{} MiB", grown / MIB);
+}
+
+#[test_support::test]
+async fn a_watch_that_gave_its_message_up_learns_that_it_was_dropped() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = start(directory.path(), &["--retain-operations", "1"]);
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    let mut log = Log::default();
+    feed(&mut node, &mut log, 2).await;
+    let mut client = narrow(&program).await;
+    let mut stalled = Vec::new();
+    for _ in 0..16 {
+        stalled.push(client.watch(from(1)).await.unwrap().into_inner());
+    }
+    while metric(&program, "watchers_overtaken_total") < 16 {
+        feed(&mut node, &mut log, 10).await;
+        assert!(log.0.len() < 1_000, "no watch is overtaken");
+    }
+    assert_eq!(
+        message(&mut stalled[0]).await.unwrap_err().code(),
+        Code::OutOfRange
+    );
+}
+
+#[test_support::test]
+async fn watches_leave_half_of_the_connections_to_others() {
+    let directory = tempfile::tempdir().unwrap();
+    let unlimited = command(directory.path());
+    let mut limited = Command::new("sh");
+    limited
+        .args(["-c", "ulimit -n 128 && exec \"$0\" \"$@\""])
+        .arg(unlimited.get_program())
+        .args(unlimited.get_args())
+        .stdout(Stdio::piped());
+    let program = Program::spawn(limited);
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    feed(&mut node, &mut Log::default(), 1).await;
+    // The port has a quarter of 128 connections.
+    let mut watches = Vec::new();
+    for _ in 0..16 {
+        watches.push(watch(&program, from(2)).await.unwrap());
+    }
+    assert_only_watches_are_refused(&program, 1).await;
+}
+
+#[test_support::test]
+async fn watches_at_the_end_of_the_log_share_their_messages() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
+    let (node, _) = MockNode::start(program.clients, 0).await;
+    let mut client = program.operation_log().await;
+    let mut watches = Vec::new();
+    for _ in 0..300 {
+        let request = WatchRequest {
+            keep_alive: true,
+            ..from(1)
+        };
+        let mut stream = client.watch(request).await.unwrap().into_inner();
+        // Now it waits.
+        message(&mut stream).await.unwrap();
+        watches.push(stream);
+    }
+    node.feed(&Log::numbered(3).0, 3).await;
+    for stream in &mut watches {
+        assert_eq!(read_to(stream, 3).await.0.len(), 3);
+    }
+    assert_eq!(metric(&program, "watch_messages_encoded_total"), 1);
+}
+
+#[test_support::test]
+async fn an_idle_watch_sends_its_position_on_request() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = Program::start(directory.path());
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    let log = Log::numbered(3);
+    node.feed(&log.0, 2).await;
+    node.progress(|progress| progress.executed_index == 2).await;
+    let token = read_to(&mut watch(&program, from(1)).await.unwrap(), 2).await.1;
+    let open = async |request| {
+        watch(
+            &program,
+            WatchRequest {
+                keep_alive: true,
+                ..request
+            },
+        )
+        .await
+        .unwrap()
+    };
+    let mut plain = watch(&program, from(3)).await.unwrap();
+    let mut watches = [
+        (open(from(3)).await, &*token),
+        (open(behind(&token)).await, &token),
+        (open(from(9)).await, ""),
+    ];
+    tokio::select! {
+        () = async {
+            for _ in ["at once", "after five seconds"] {
+                for (stream, token) in &mut watches {
+                    let got = message(stream).await.unwrap();
+                    assert_eq!((got.operations.len(), got.commit_index, &*got.resume_token), (0, 2, *token));
+                }
+            }
+        } => {}
+        () = async { loop { node.answer_read_index(Some(2)).await; } } => {}
+    }
+    node.feed(&[], 3).await;
+    assert_eq!(message(&mut plain).await.unwrap().operations.len(), 1);
+}
