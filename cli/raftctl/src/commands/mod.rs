@@ -94,7 +94,7 @@ pub(crate) enum Command {
     /// List and change the members of the cluster
     #[command(subcommand)]
     Member(member::MemberCommand),
-    /// Save, inspect and restore backups of the cluster
+    /// Save, inspect and restore snapshots, which hold the state of the cluster and no operations
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     /// Copy committed operations to an archive, and restore clusters from it

@@ -58,5 +58,6 @@ mod unary_paths;
 mod upgrades;
 mod verify;
 mod version;
+mod watch_ranges;
 
 test_support::main!();

@@ -367,7 +367,6 @@ async fn parts_of_the_log_are_printed() {
         (&["watch", "--last", "9"], "1\n2\n3\n4\n5\n"),
         (&["watch", "--limit", "2"], "1\n2\n"),
         (&["watch", "--from", "2", "--to", "3"], "2\n3\n"),
-        (&["watch", "--from", "3", "--to", "2"], ""),
         (&["watch", "--last", "3", "--limit", "1"], "3\n"),
         (&["watch", "-f", "--from", "2", "--limit", "3"], "2\n3\n4\n"),
         (&["watch", "-f", "--last", "1", "--to", "5"], "5\n"),

@@ -1,4 +1,4 @@
-//! `snapshot`: saves, inspects and restores backups of the cluster.
+//! `snapshot`: saves, inspects and restores snapshots of the cluster.
 
 mod inspect;
 mod restore;

@@ -7,13 +7,18 @@ use raftlog_proto::OPERATION_BYTES_MAX;
 
 use super::plain_text::{self, REMOVED_BYTES_MAX};
 
+/// Reading of a line stops at this length, which is too long even without the bytes that are removed.
+const LINE_BYTES_LIMIT: usize = OPERATION_BYTES_MAX + REMOVED_BYTES_MAX + 1;
+
 /// Reads an operation from each line, without the end of the line. Skips and counts empty lines.
 pub(crate) struct Lines<R> {
     reader: R,
     /// Only LF ends a line, and all other bytes belong to operations.
     is_raw: bool,
-    /// Whether lines end with CRLF, which the first line decides.
+    /// Whether lines end with CRLF, which the first line of a file decides.
     has_crlf: Option<bool>,
+    /// Whether a line has begun with a byte-order mark. A mark within a line is then the start of another file, and not text.
+    has_marks: bool,
     line: u64,
     empty: u64,
 }
@@ -32,6 +37,7 @@ impl<R: BufRead> Lines<R> {
             reader,
             is_raw,
             has_crlf: None,
+            has_marks: false,
             line: 0,
             empty: 0,
         }
@@ -53,7 +59,8 @@ impl<R: BufRead> Lines<R> {
             };
             self.line += 1;
             let is_terminated = operation.pop_if(|last| *last == b'\n').is_some();
-            if !self.is_raw {
+            let is_cut_off = operation.len() == LINE_BYTES_LIMIT;
+            if !self.is_raw && !is_cut_off {
                 self.clean(&mut operation, is_terminated)?;
             }
             match operation.len() {
@@ -76,10 +83,19 @@ impl<R: BufRead> Lines<R> {
 
     /// Removes the bytes that do not belong to the text of a line.
     fn clean(&mut self, line: &mut Vec<u8>, is_terminated: bool) -> Result<(), String> {
-        if self.line == 1 {
-            plain_text::remove_mark(line, "standard input")?;
+        if plain_text::remove_marks_of_files(line) {
+            (self.has_marks, self.has_crlf) = (true, None);
+        } else if self.line == 1 {
+            plain_text::reject_utf_16(line, "standard input")?;
         }
         plain_text::check(line, &format!("line {}", self.line))?;
+        if self.has_marks && plain_text::has_mark(line) {
+            return Err(format!(
+                "line {} has a byte-order mark within it, as if a file without a final newline was joined with the next: join the files \
+                 with `awk 1 FILE...`, or add --raw if the mark belongs to the operation",
+                self.line
+            ));
+        }
         if !is_terminated {
             return Ok(());
         }
@@ -105,7 +121,7 @@ impl<R: BufRead> Lines<R> {
     /// Reads a line with its newline, or the beginning of a line that is too long; `None` at the end.
     fn read_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut line = Vec::new();
-        let limit = u64::try_from(OPERATION_BYTES_MAX + REMOVED_BYTES_MAX + 1).unwrap_or(u64::MAX);
+        let limit = u64::try_from(LINE_BYTES_LIMIT).unwrap_or(u64::MAX);
         let read = (&mut self.reader).take(limit).read_until(b'\n', &mut line)?;
         Ok((read > 0).then_some(line))
     }
@@ -141,6 +157,7 @@ mod tests {
                 vec![(1, &b"no newline at the end"[..])],
                 0,
             ),
+            (b"a\xef\xbb\xbfb\n", vec![(1, &b"a\xef\xbb\xbfb"[..])], 0),
             (b" \n\r\t\n", vec![(1, &b" "[..]), (2, b"\r\t")], 0),
         ] {
             let expected: Numbered = expected
@@ -167,6 +184,10 @@ mod tests {
             "a\r\n\r\n\u{e9}",
             "\u{feff}a\n\n\u{e9}\n",
             "\u{feff}a\r\n\r\n\u{e9}\r\n",
+            // Joined files, of which some are empty.
+            "\u{feff}a\n\n\u{feff}\u{e9}\n",
+            "a\n\u{feff}\r\n\u{e9}\r\n",
+            "\u{feff}a\r\n\r\n\u{feff}\u{feff}\u{e9}\n",
         ] {
             assert_eq!(
                 operations(text.as_bytes(), false),
@@ -188,6 +209,11 @@ mod tests {
             (b"\xfe\xff\0a\0\n", 0, "standard input is UTF-16"),
             (b"a\0\n\0", 0, "line 1 contains a NUL byte"),
             (b"a\nb\0", 1, "line 2 contains a NUL byte"),
+            (
+                b"\xef\xbb\xbfa\nb\xef\xbb\xbfc",
+                1,
+                "line 2 has a byte-order mark",
+            ),
             (b"a\r\nb\n", 1, "line 2 ends with LF"),
             (b"a\nb\r\n", 1, "line 2 ends with CRLF"),
         ] {
@@ -204,6 +230,13 @@ mod tests {
         assert_eq!(operations(&text, false).0[0].1.len(), OPERATION_BYTES_MAX);
         text.extend(b"\nnext\n");
         assert_eq!(operations(&text, false).0.len(), 2);
+
+        let marked = ["\u{feff}".repeat(3).as_bytes(), &text].concat();
+        assert_eq!(
+            operations(&marked, false).0,
+            [],
+            "no part of a line is an operation"
+        );
 
         let mut text = b"first\n\n".to_vec();
         text.extend(vec![b'x'; 3 * OPERATION_BYTES_MAX]);

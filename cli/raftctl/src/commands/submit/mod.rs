@@ -47,7 +47,7 @@ pub(crate) struct SubmitArgs {
         conflicts_with = "stdin"
     )]
     wait_for: WaitFor,
-    /// Time limit for each operation, including retries; with --stdin, for the time without progress
+    /// Time limit for each operation, including retries; with --stdin, for the time without progress while lines are unanswered
     #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
     pub(crate) timeout: Duration,
     /// Export traces to this OpenTelemetry collector [default: `OTEL_EXPORTER_OTLP_ENDPOINT`, otherwise no tracing]

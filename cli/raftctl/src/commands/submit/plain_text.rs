@@ -9,13 +9,34 @@ pub(super) const REMOVED_BYTES_MAX: usize = UTF_8_MARK.len() + 1;
 
 /// Removes the byte-order mark at the start of a text. `place` begins the error message.
 pub(super) fn remove_mark(text: &mut Vec<u8>, place: &str) -> Result<(), String> {
-    if UTF_16_MARKS.iter().any(|mark| text.starts_with(mark)) {
-        return Err(format!("{place} is UTF-16: {ADVICE}"));
-    }
+    reject_utf_16(text, place)?;
     if text.starts_with(UTF_8_MARK) {
         text.drain(..UTF_8_MARK.len());
     }
     Ok(())
+}
+
+/// Rejects a text that starts with a byte-order mark of UTF-16.
+pub(super) fn reject_utf_16(text: &[u8], place: &str) -> Result<(), String> {
+    if UTF_16_MARKS.iter().any(|mark| text.starts_with(mark)) {
+        return Err(format!("{place} is UTF-16: {ADVICE}"));
+    }
+    Ok(())
+}
+
+/// Removes the byte-order marks at the start of a line, where joined files begin. Returns whether there was one.
+pub(super) fn remove_marks_of_files(line: &mut Vec<u8>) -> bool {
+    let marks = line
+        .chunks(UTF_8_MARK.len())
+        .take_while(|bytes| *bytes == UTF_8_MARK)
+        .count();
+    line.drain(..marks * UTF_8_MARK.len());
+    marks > 0
+}
+
+/// Whether a byte-order mark is anywhere in the text.
+pub(super) fn has_mark(text: &[u8]) -> bool {
+    !text.is_ascii() && text.windows(UTF_8_MARK.len()).any(|bytes| bytes == UTF_8_MARK)
 }
 
 /// Rejects NUL bytes, which also UTF-16 without a mark contains.

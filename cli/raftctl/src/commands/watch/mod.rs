@@ -30,7 +30,8 @@ pub(crate) struct WatchArgs {
     /// if it holds none
     #[arg(long, value_name = "FILE", conflicts_with = "resume")]
     resume_file: Option<PathBuf>,
-    /// Start with the last N committed operations
+    /// Start with the last N committed operations, like `tail`. N is a count, as in `archive read --tail`; `archive read --last` takes
+    /// an index, like --to
     #[arg(long, value_name = "N", conflicts_with_all = ["from", "resume", "resume_file"])]
     #[arg(value_parser = clap::value_parser!(u64).range(1..))]
     last: Option<u64>,
@@ -53,6 +54,13 @@ pub(crate) struct WatchArgs {
 
 /// Prints committed operations, up to the present or continuously.
 pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Failure> {
+    if let (Some(from), Some(to)) = (arguments.from, arguments.to)
+        && from > to
+    {
+        return Err(Failure::usage(format!(
+            "--from {from} is after --to {to}, so the range is empty: give the lower index to --from"
+        )));
+    }
     let options = Options {
         timeout: arguments.timeout,
         ..Options::default()
@@ -67,16 +75,23 @@ pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Fa
     let start = match arguments.last {
         Some(count) => {
             let last = last::committed_index(&log, &replicators, arguments).await?;
+            let first = last.saturating_sub(count) + 1;
+            if first > to {
+                return Err(Failure::failed(format!(
+                    "--last {count} starts at index {first}, after --to {to}: give --from instead of --last, or a higher --to"
+                )));
+            }
             if !arguments.follow {
                 to = to.min(last);
             }
-            Start::Held(last.saturating_sub(count) + 1)
+            Start::Held(first)
         }
         None => from.map_or(Start::Held(1), Start::Exactly),
     };
     let start = token.map_or(start, Start::After);
     let mut remaining = arguments.limit.unwrap_or(u64::MAX);
-    if matches!(start, Start::Exactly(from) | Start::Held(from) if from > to) {
+    if to == 0 {
+        // The log is empty.
         return Ok(());
     }
     let begun = begin(&log, arguments, start).await;
@@ -139,10 +154,13 @@ async fn begin(
         Start::Exactly(from) => (from, true),
         Start::Held(from) => (from, false),
     };
+    let to = arguments.to.unwrap_or(u64::MAX);
     loop {
         let mut watch = log.watch(from, !arguments.follow, arguments.stale);
         match watch.next().await {
-            Err(Error::NoLongerHeld { first_index, .. }) if !is_exact && first_index > from => {
+            Err(Error::NoLongerHeld { first_index, .. })
+                if !is_exact && first_index > from && first_index <= to =>
+            {
                 eprintln!(
                     "raftctl: starting at index {first_index}, as the replicators have dropped earlier operations; their --retain flags \
                      say how many they keep"

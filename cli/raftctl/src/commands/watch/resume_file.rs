@@ -33,7 +33,10 @@ impl ResumeFile {
         match read {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(self.failure("read", &error)),
-            Ok(_) => Ok(Some(text.trim().to_owned()).filter(|token| !token.is_empty())),
+            Ok(_) => {
+                Ok(Some(text.trim_start_matches('\u{feff}').trim().to_owned())
+                    .filter(|token| !token.is_empty()))
+            }
         }
     }
 
@@ -84,6 +87,8 @@ mod tests {
             Ok(None),
             "an empty file, as created by `touch` or `mktemp`"
         );
+        std::fs::write(&path, "\u{feff}1.abc\r\n").unwrap();
+        assert_eq!(file.token(), Ok(Some("1.abc".to_owned())), "saved by an editor");
         for token in ["1.abc", "1.def"] {
             file.store(Some(token)).unwrap();
             assert_eq!(file.token(), Ok(Some(token.to_owned())));
