@@ -14,6 +14,7 @@ pub(crate) mod health;
 pub(crate) mod leader;
 pub(crate) mod member;
 pub(crate) mod query;
+mod restored;
 pub(crate) mod snapshot;
 pub(crate) mod status;
 pub(crate) mod submit;

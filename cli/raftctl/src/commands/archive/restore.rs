@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::{args::RestoreArgs, cluster, progress_bar, utc, warn};
 use crate::{
+    commands::restored::RestoredView,
     common::Common,
     failure::Failure,
     output::{Format, Output},
@@ -22,17 +23,6 @@ use crate::{
 
 /// The directory that a file system creates on a new volume.
 const LOST_AND_FOUND: &str = "lost+found";
-
-#[derive(Serialize)]
-struct RestoredView {
-    data_dir: String,
-    node: u32,
-    member_id: String,
-    cluster_id: String,
-    /// The last restored operation.
-    index: u64,
-    running_hash: String,
-}
 
 /// The result of `--dry-run`.
 #[derive(Serialize)]
@@ -220,12 +210,5 @@ fn print(
         index: restore.target.index,
         running_hash: format!("{:016x}", restore.target.running_hash),
     };
-    let table = || {
-        format!(
-            "Done. Node {} is the only voter of cluster {}, as member {}. Start it with --id {} --data-dir {}. Start the other nodes with \
-             empty data directories, and add them with 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'.",
-            view.node, view.cluster_id, view.member_id, view.node, view.data_dir
-        )
-    };
-    Output::stdout().result(common.output, &view, table, || view.cluster_id.clone())
+    view.print(common.output, "")
 }

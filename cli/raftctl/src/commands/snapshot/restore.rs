@@ -12,10 +12,10 @@ use raftlog_core::{MemberIdentity, SavedSnapshot};
 use raftlog_raft::membership::Member;
 use raftlog_server::confirm::{Answer, confirm};
 use raftlog_storage::{FileDisk, LOCK_FILE};
-use serde::Serialize;
 
 use super::open;
 use crate::{
+    commands::restored::RestoredView,
     common::Common,
     failure::Failure,
     output::{Format, Output},
@@ -47,16 +47,6 @@ pub(crate) struct RestoreArgs {
     /// Do not ask for confirmation
     #[arg(long)]
     yes: bool,
-}
-
-#[derive(Serialize)]
-struct RestoredView {
-    data_dir: String,
-    node: u32,
-    member_id: String,
-    cluster_id: String,
-    /// The last operation in the snapshot.
-    index: u64,
 }
 
 /// Creates the data directory.
@@ -207,18 +197,10 @@ fn print(
         member_id: alone.member.to_string(),
         cluster_id: alone.cluster.to_string(),
         index: saved.place.index.0,
+        running_hash: format!("{:016x}", saved.place.running_hash),
     };
-    Output::stdout().result(
+    view.print(
         common.output,
-        &view,
-        || {
-            format!(
-                "Done. Node {} is the only voter of cluster {}, as member {}. Start it with --id {} --data-dir {}. Start the other \
-                 nodes with empty data directories, and add them with 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'. \
-                 Replicators may keep their data directories; they discard operations after the snapshot.",
-                view.node, view.cluster_id, view.member_id, view.node, view.data_dir
-            )
-        },
-        || view.cluster_id.clone(),
+        " Replicators may keep their data directories; they discard operations after the snapshot.",
     )
 }
