@@ -24,6 +24,7 @@ step_tools() {
   cargo_deny
   go_binary grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4
   go_binary versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0
+  azurite_blob
   prometheus_tools
   base_image
 }
@@ -51,6 +52,14 @@ go_binary() { # NAME PACKAGE
   if command -v "$1" >/dev/null; then return; fi
   command -v go >/dev/null || fail "tests need $1, and there is no Go to build it: install Go"
   GOBIN=$PWD/target/ci/tools/bin go install "$2"
+}
+
+# Microsoft's emulator of Azure Blob Storage.
+azurite_blob() {
+  if command -v azurite-blob >/dev/null; then return; fi
+  command -v npm >/dev/null || fail "tests need Azurite, and there is no npm to install it: install Node.js"
+  npm install --silent --no-audit --no-fund --ignore-scripts --prefix target/ci/npm azurite@3.37.0
+  ln -sf "$PWD/target/ci/npm/node_modules/.bin/azurite-blob" target/ci/tools/bin
 }
 
 # prometheus and promtool, extracted from the distribution's package: its installation would start a service.

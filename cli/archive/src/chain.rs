@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use crate::{
+    error::Error,
     object::{ArchivePosition, Head, Kind, Times},
     segment::{self, Operation},
 };
@@ -37,6 +38,39 @@ pub struct Object {
     pub first: u64,
     /// Its content.
     pub bytes: Vec<u8>,
+}
+
+/// The reason why an operation or an object does not continue a chain.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Mismatch {
+    /// The cluster has left out operations.
+    #[error("the log continues with operation {found} after operation {last}")]
+    Skipped {
+        /// The last operation of the chain.
+        last: u64,
+        /// The operation that came after it.
+        found: u64,
+    },
+    /// The cluster and the archive may both be intact, but have different operations.
+    #[error(
+        "operation {index} of cluster {cluster:016x} differs from that in the archive: the cluster has lost operations that were archived; \
+         archive it to another URL"
+    )]
+    OtherHistory {
+        /// The cluster that is archived.
+        cluster: u64,
+        /// An operation with different running hashes.
+        index: u64,
+    },
+    /// The object belongs under another name.
+    #[error("its content does not match its name")]
+    Misplaced,
+}
+
+impl From<Mismatch> for Error {
+    fn from(mismatch: Mismatch) -> Self {
+        Self::lasting(mismatch.to_string())
+    }
 }
 
 impl Chain {
@@ -80,7 +114,7 @@ impl Chain {
 
     /// Takes the next operation of the log at the time `now`, which may be that of any steady clock. Operations that the archive has
     /// already are ignored.
-    pub fn take(&mut self, operation: Operation, now: Duration) -> Result<(), String> {
+    pub fn take(&mut self, operation: Operation, now: Duration) -> Result<(), Mismatch> {
         let (last, place) = (self.last(), operation.place);
         if place.index < last.index {
             return Ok(());
@@ -89,10 +123,10 @@ impl Chain {
             return self.compare(place, last);
         }
         if place.index != last.index + 1 {
-            return Err(format!(
-                "the log continues with operation {} after operation {}",
-                place.index, last.index
-            ));
+            return Err(Mismatch::Skipped {
+                last: last.index,
+                found: place.index,
+            });
         }
         self.compare(place, segment::next(last, operation.term, &operation.data))?;
         if self.waiting.is_empty() {
@@ -141,12 +175,10 @@ impl Chain {
     }
 
     /// Continues after the object that follows the end of the archive at the time `wall`, whichever archiver wrote it.
-    pub fn advance(&mut self, head: &Head, wall: i64) -> Result<(), String> {
-        if head.cluster != self.cluster {
-            return Err(format!("it belongs to cluster {:016x}", head.cluster));
-        }
-        if head.kind == Kind::Snapshot || head.before.index != self.end.index {
-            return Err("its content does not match its name".to_owned());
+    pub fn advance(&mut self, head: &Head, wall: i64) -> Result<(), Mismatch> {
+        if head.cluster != self.cluster || head.kind == Kind::Snapshot || head.before.index != self.end.index
+        {
+            return Err(Mismatch::Misplaced);
         }
         self.compare(head.before, self.end)?;
         let archived = self
@@ -164,15 +196,14 @@ impl Chain {
         Ok(())
     }
 
-    fn compare(&self, found: ArchivePosition, expected: ArchivePosition) -> Result<(), String> {
+    fn compare(&self, found: ArchivePosition, expected: ArchivePosition) -> Result<(), Mismatch> {
         if found == expected {
             return Ok(());
         }
-        Err(format!(
-            "operation {} of cluster {:016x} differs from that in the archive: the cluster has lost operations that were archived; archive it \
-             to another URL",
-            found.index, self.cluster
-        ))
+        Err(Mismatch::OtherHistory {
+            cluster: self.cluster,
+            index: found.index,
+        })
     }
 }
 
@@ -234,7 +265,13 @@ mod tests {
         let mut archived = chain(start, &log[..2]);
         let ours = head(&archived.segment().unwrap());
         let theirs = head(&chain(start, &other[..2]).segment().unwrap());
-        assert!(archived.advance(&theirs, 0).unwrap_err().contains("another URL"));
+        assert_eq!(
+            archived.advance(&theirs, 0),
+            Err(Mismatch::OtherHistory {
+                cluster: CLUSTER,
+                index: 2
+            })
+        );
         archived.advance(&ours, 0).unwrap();
         assert!(archived.take(other[1].clone(), Duration::ZERO).is_err());
         assert!(archived.take(log[3].clone(), Duration::ZERO).is_err(), "a gap");
@@ -246,7 +283,7 @@ mod tests {
             },
             ours,
         ] {
-            assert!(archived.advance(&head, 0).is_err(), "{head:?}");
+            assert_eq!(archived.advance(&head, 0), Err(Mismatch::Misplaced), "{head:?}");
         }
         assert_eq!(archived.end(), log[1].place, "a refused object changes nothing");
     }

@@ -1,8 +1,9 @@
 //! A local directory as an object store.
 
 use std::{
-    fs::{self, File},
+    fs::{self, File, Permissions},
     io::{self, ErrorKind, Read as _, Write as _},
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -17,6 +18,8 @@ use crate::{
 
 /// Names of files that are being written begin with this. After a crash such a file remains, and can be deleted.
 const INCOMPLETE: &str = ".incomplete-";
+/// The umask is subtracted from this, as for any new file.
+const FILE_MODE: u32 = 0o666;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Directory {
@@ -45,6 +48,7 @@ impl Directory {
     fn run<'a, T: Send + 'static>(
         &'a self,
         action: &'a str,
+        object: Option<&'a str>,
         call: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
     ) -> Answer<'a, T> {
         let path = Arc::clone(&self.path);
@@ -52,8 +56,9 @@ impl Directory {
             let done = tokio::task::spawn_blocking(move || call(&path)).await;
             let done = done.unwrap_or_else(|panicked| Err(io::Error::other(panicked)));
             done.map_err(|error| {
+                let object = object.map(|name| format!(" (object {name})")).unwrap_or_default();
                 Error::temporary(format!(
-                    "cannot {action} {}: {error}; check the disk and the permissions",
+                    "cannot {action} {}{object}: {error}; check the disk and the permissions",
                     self.url
                 ))
             })
@@ -67,14 +72,14 @@ impl Objects for Directory {
     }
 
     fn create<'a>(&'a self, name: &'a str, object: Bytes) -> Answer<'a, Created> {
-        let name = name.to_owned();
-        self.run("write to", move |path| create(path, &name, &object))
+        let owned = name.to_owned();
+        self.run("write to", Some(name), move |path| create(path, &owned, &object))
     }
 
     fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> Answer<'a, Option<Bytes>> {
-        let name = name.to_owned();
-        self.run("read from", move |path| {
-            let file = match File::open(path.join(name)) {
+        let owned = name.to_owned();
+        self.run("read from", Some(name), move |path| {
+            let file = match File::open(path.join(owned)) {
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
                 file => file?,
             };
@@ -85,9 +90,9 @@ impl Objects for Directory {
         })
     }
 
-    fn list<'a>(&'a self, directory: &'a str) -> Answer<'a, Vec<(String, u64)>> {
+    fn list<'a>(&'a self, directory: &'a str, _after: Option<&'a str>) -> Answer<'a, Vec<(String, u64)>> {
         let directory = directory.to_owned();
-        self.run("list", move |path| {
+        self.run("list", None, move |path| {
             let (mut found, mut directories) = (Vec::new(), vec![directory]);
             while let Some(directory) = directories.pop() {
                 for (name, metadata) in entries(&path.join(&directory))? {
@@ -104,9 +109,9 @@ impl Objects for Directory {
     }
 
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
-        let name = name.to_owned();
-        self.run("delete from", move |path| {
-            let file = path.join(name);
+        let owned = name.to_owned();
+        self.run("delete from", Some(name), move |path| {
+            let file = path.join(owned);
             match fs::remove_file(&file) {
                 Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
                 _ => {
@@ -122,7 +127,7 @@ impl Objects for Directory {
     }
 
     fn directories(&self) -> Answer<'_, Vec<String>> {
-        self.run("list", |path| {
+        self.run("list", None, |path| {
             let directories = entries(path)?
                 .into_iter()
                 .filter(|(_, metadata)| metadata.is_dir());
@@ -155,7 +160,10 @@ fn create(root: &Path, name: &str, object: &[u8]) -> io::Result<Created> {
     let path = root.join(name);
     let directory = path.parent().unwrap_or(root);
     create_directories(root, directory)?;
-    let mut file = Builder::new().prefix(INCOMPLETE).tempfile_in(directory)?;
+    let mut file = Builder::new()
+        .prefix(INCOMPLETE)
+        .permissions(Permissions::from_mode(FILE_MODE))
+        .tempfile_in(directory)?;
     file.write_all(object)?;
     file.as_file().sync_all()?;
     match file.persist_noclobber(&path) {
@@ -213,8 +221,8 @@ mod tests {
         assert_eq!(directory.read("a/x", 99).await, Ok(None));
         // The rest of a write that a crash interrupted.
         fs::write(path.join("a/b/.incomplete-x"), "x").unwrap();
-        assert_eq!(directory.list("a").await, Ok(vec![("a/b/c".to_owned(), 5)]));
-        assert_eq!(directory.list("b").await, Ok(Vec::new()));
+        assert_eq!(directory.list("a", None).await, Ok(vec![("a/b/c".to_owned(), 5)]));
+        assert_eq!(directory.list("b", None).await, Ok(Vec::new()));
         assert_eq!(directory.directories().await, Ok(vec!["a".to_owned()]));
         directory.create("a/d/e", "last".into()).await.unwrap();
         directory.delete("a/d/e").await.unwrap();

@@ -6,30 +6,44 @@ use std::fmt;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Error {
     message: String,
-    is_temporary: bool,
+    kind: Kind,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Lasting,
+    Temporary,
+    Unavailable,
 }
 
 impl Error {
     /// An error that lasts until a person does something.
     pub fn lasting(message: impl Into<String>) -> Self {
-        Self {
-            message: message.into(),
-            is_temporary: false,
-        }
+        Self::new(Kind::Lasting, message)
     }
 
     /// An error after which the same call may succeed later.
     pub fn temporary(message: impl Into<String>) -> Self {
+        Self::new(Kind::Temporary, message)
+    }
+
+    /// The store works and has the object, but does not hand it out until a person does something: it is in cold storage, or its
+    /// encryption key is disabled.
+    pub fn unavailable(message: impl Into<String>) -> Self {
+        Self::new(Kind::Unavailable, message)
+    }
+
+    fn new(kind: Kind, message: impl Into<String>) -> Self {
         Self {
             message: message.into(),
-            is_temporary: true,
+            kind,
         }
     }
 
-    /// Adds what to do next to a lasting error. A temporary error is that of a store or a cluster, and says so already.
+    /// Adds what to do next to a lasting error. The others are those of a store or a cluster, and say so already.
     #[must_use]
     pub fn advising(self, advice: &str) -> Self {
-        if self.is_temporary {
+        if self.kind != Kind::Lasting {
             return self;
         }
         Self::lasting(format!("{}; {advice}", self.message))
@@ -37,7 +51,12 @@ impl Error {
 
     /// Whether the same call may succeed later.
     pub fn is_temporary(&self) -> bool {
-        self.is_temporary
+        self.kind == Kind::Temporary
+    }
+
+    /// See [`Error::unavailable`].
+    pub fn is_unavailable(&self) -> bool {
+        self.kind == Kind::Unavailable
     }
 }
 

@@ -38,6 +38,7 @@
 //! | the cluster has lost archived operations and kept its ID | its log is shorter or the running hashes differ, and the archiver ends with an error |
 //! | a replicator that may hold the next operation does not answer | the gap waits for it, for five minutes at most |
 //! | the archive is emptied | the archiver notices it within a minute, and begins again |
+//! | objects are lost | the archiver notices it within a minute. It writes their operations again, or else a snapshot after them |
 //!
 //! [`retention`] deletes the oldest objects of the log, and the snapshots that end before the rest. An archiver that has not seen the end of
 //! the archive for an hour looks again before it writes, so that it does not fill a name that was deleted.
@@ -52,6 +53,7 @@ mod ahead;
 pub mod archiver;
 pub mod chain;
 mod client_source;
+mod cloud;
 mod directory;
 mod error;
 pub mod inventory;
@@ -62,7 +64,6 @@ pub mod objects;
 pub mod operations;
 pub mod restore;
 pub mod retention;
-mod s3;
 pub mod segment;
 pub mod snapshot;
 pub mod source;
@@ -74,6 +75,7 @@ pub mod verify;
 
 pub use archiver::{Archiver, Event, Settings};
 pub use client_source::{ClusterSource, Finder, Replicators};
+pub use cloud::BucketOptions;
 pub use error::Error;
-pub use location::{BucketLocation, Location, open_bucket, open_directory};
+pub use location::{BucketLocation, Location, Provider, open_bucket, open_directory};
 pub use store::Store;

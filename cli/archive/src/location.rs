@@ -1,28 +1,70 @@
 //! The URL of an archive.
 
 use std::{
+    fmt,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use crate::{directory::Directory, error::Error, s3::Bucket, store::Store};
+use crate::{
+    cloud::{self, BucketOptions},
+    directory::Directory,
+    error::Error,
+    store::Store,
+};
 
 /// The location of an archive.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Location {
     /// A local directory.
     Directory(PathBuf),
-    /// A bucket of an S3 store, or a prefix in it.
+    /// A bucket of an object store, or a prefix in it.
     Bucket(BucketLocation),
 }
 
-/// The location of an archive in an S3 store.
+/// The protocol of an object store.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Provider {
+    /// S3, of AWS or of others.
+    S3,
+    /// Google Cloud Storage.
+    Google,
+    /// Azure Blob Storage, whose buckets are called containers.
+    Azure,
+}
+
+impl Provider {
+    fn scheme(self) -> &'static str {
+        match self {
+            Self::S3 => "s3://",
+            Self::Google => "gs://",
+            Self::Azure => "az://",
+        }
+    }
+}
+
+/// The location of an archive in an object store.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BucketLocation {
+    /// The protocol of the store.
+    pub provider: Provider,
     /// Name of the bucket.
     pub bucket: String,
     /// Without slashes at its ends; empty for the whole bucket.
     pub prefix: String,
+}
+
+impl fmt::Display for BucketLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let slash = if self.prefix.is_empty() { "" } else { "/" };
+        write!(
+            f,
+            "{}{}{slash}{}",
+            self.provider.scheme(),
+            self.bucket,
+            self.prefix
+        )
+    }
 }
 
 impl Location {
@@ -33,11 +75,14 @@ impl Location {
         {
             return Ok(Self::Directory(path.into()));
         }
-        if let Some(rest) = url.strip_prefix("s3://") {
-            return parse_bucket(rest);
+        for provider in [Provider::S3, Provider::Google, Provider::Azure] {
+            if let Some(rest) = url.strip_prefix(provider.scheme()) {
+                return parse_bucket(provider, rest);
+            }
         }
         Err(
-            "must be s3://BUCKET/PREFIX, or file:/// and the absolute path of a directory, such as file:///var/backups/raftlog"
+            "must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX, az://CONTAINER/PREFIX, or file:/// and the absolute path of a directory, such \
+             as file:///var/backups/raftlog"
                 .to_owned(),
         )
     }
@@ -48,24 +93,51 @@ pub fn open_directory(path: &Path, create: bool) -> Result<Store, Error> {
     Ok(Store::new(Arc::new(Directory::open(path, create)?)))
 }
 
-/// Opens the archive in a bucket. `endpoint` is the URL of the S3 store, if it is neither that of AWS nor set by environment variables.
-pub fn open_bucket(location: &BucketLocation, endpoint: Option<&str>) -> Result<Store, Error> {
-    Ok(Store::new(Arc::new(Bucket::open(location, endpoint)?)))
+/// Opens the archive in a bucket. Credentials come from the environment. `warn` gets a line for each setting that is ignored.
+pub fn open_bucket(
+    location: &BucketLocation,
+    options: &BucketOptions,
+    warn: &mut dyn FnMut(&str),
+) -> Result<Store, Error> {
+    Ok(Store::new(cloud::open(location, options, warn)?))
 }
 
-/// Accepts what S3 accepts as the name of a bucket, and prefixes that need no encoding.
-fn parse_bucket(rest: &str) -> Result<Location, String> {
-    if rest.contains('@') {
-        return Err(
-            "the URL must not contain credentials: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
-                .to_owned(),
-        );
+/// Accepts what the provider accepts as the name of a bucket, and prefixes that need no encoding.
+fn parse_bucket(provider: Provider, rest: &str) -> Result<Location, String> {
+    let (variables, noun, length_max, signs, their_names) = match provider {
+        Provider::S3 => (
+            "AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            "bucket",
+            63,
+            "-.",
+            ", digits, hyphens and dots",
+        ),
+        Provider::Google => (
+            "GOOGLE_APPLICATION_CREDENTIALS",
+            "bucket",
+            222,
+            "-._",
+            ", digits, hyphens, underscores and dots",
+        ),
+        Provider::Azure => (
+            "AZURE_STORAGE_ACCOUNT_NAME and AZURE_STORAGE_ACCOUNT_KEY",
+            "container",
+            63,
+            "-",
+            ", digits and hyphens",
+        ),
+    };
+    if rest.contains(['@', '?']) {
+        return Err(format!(
+            "the URL must not contain credentials or a query: set {variables}"
+        ));
     }
     let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
-    let in_bucket = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"-.".contains(&byte);
-    if !(3..=63).contains(&bucket.len()) || !bucket.bytes().all(in_bucket) {
+    let in_bucket =
+        |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || signs.contains(letter);
+    if !(3..=length_max).contains(&bucket.len()) || !bucket.chars().all(in_bucket) {
         return Err(format!(
-            "{bucket:?} is not the name of a bucket: it has 3 to 63 lowercase letters, digits, hyphens and dots"
+            "{bucket:?} is not the name of a {noun}: it has 3 to {length_max} lowercase letters{their_names}"
         ));
     }
     let prefix = prefix.trim_end_matches('/');
@@ -77,6 +149,7 @@ fn parse_bucket(rest: &str) -> Result<Location, String> {
         ));
     }
     Ok(Location::Bucket(BucketLocation {
+        provider,
         bucket: bucket.to_owned(),
         prefix: prefix.to_owned(),
     }))
@@ -95,6 +168,10 @@ mod tests {
             ("s3://backups", Some(("backups", ""))),
             ("s3://backups/", Some(("backups", ""))),
             ("s3://my.backups-2/a/b/", Some(("my.backups-2", "a/b"))),
+            ("gs://my_backups/a", Some(("my_backups", "a"))),
+            ("az://backups/a", Some(("backups", "a"))),
+            ("az://my.backups", None),
+            ("az://backups?sig=secret", None),
             ("s3://", None),
             ("s3://Backups", None),
             ("s3://backups//a", None),

@@ -30,8 +30,9 @@ pub trait Objects: Debug + Send + Sync {
     /// Reads the first bytes of an object, at most `bytes_max`. `None` if there is no such object.
     fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> Answer<'a, Option<Bytes>>;
 
-    /// Lists the names and lengths of all objects under a prefix, at any depth.
-    fn list<'a>(&'a self, directory: &'a str) -> Answer<'a, Vec<(String, u64)>>;
+    /// Lists the names and lengths of all objects under a prefix, at any depth. To save requests, it may leave out the names up to
+    /// `after`.
+    fn list<'a>(&'a self, directory: &'a str, after: Option<&'a str>) -> Answer<'a, Vec<(String, u64)>>;
 
     /// Deletes an object, if it exists.
     fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()>;

@@ -41,11 +41,14 @@ async fn base(
     contents: &Contents,
     time: i64,
 ) -> Result<Option<(SnapshotName, Manifest)>, Error> {
-    let mut old = Vec::new();
+    let (mut old, mut unavailable) = (Vec::new(), None);
     // Earlier runs have deleted most that is older, so few have to be read. After the first young snapshot, an old time is that of a clock
     // that was set back.
     for name in &contents.snapshots {
-        match intact(snapshot::read_manifest(store, cluster, *name).await)? {
+        match intact(
+            snapshot::read_manifest(store, cluster, *name).await,
+            &mut unavailable,
+        )? {
             Some((head, _)) if head.times.latest > time => break,
             Some((head, manifest)) => old.push((*name, head.after, manifest)),
             None => {}
@@ -53,20 +56,25 @@ async fn base(
     }
     for (name, place, manifest) in old.into_iter().rev() {
         if let Some(listed) = contents.containing(name.index)
-            && let Some((head, operations)) = intact(store.read_segment(cluster, listed.first).await)?
+            && let Some((head, operations)) =
+                intact(store.read_segment(cluster, listed.first).await, &mut unavailable)?
             && head.times.latest <= time
             && place_at(&head, &operations, name.index) == Some(place)
         {
             return Ok(Some((name, manifest)));
         }
     }
-    Ok(None)
+    unavailable.map_or(Ok(None), Err)
 }
 
-/// `None` for a corrupt object, which must not stop retention for ever.
-fn intact<T>(read: Result<T, Error>) -> Result<Option<T>, Error> {
+/// `None` for a corrupt or unavailable object, which must not stop retention for ever. The latter is noted, in case there is no other base.
+fn intact<T>(read: Result<T, Error>, unavailable: &mut Option<Error>) -> Result<Option<T>, Error> {
     match read {
         Err(error) if error.is_temporary() => Err(error),
+        Err(error) if error.is_unavailable() => {
+            *unavailable = Some(error);
+            Ok(None)
+        }
         read => Ok(read.ok()),
     }
 }

@@ -10,7 +10,7 @@ use raftlog_proto::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 
-use crate::object::{ArchivePosition, HEAD_BYTES, Head, Kind, Times};
+use crate::object::{ArchivePosition, DecodeError, HEAD_BYTES, Head, Kind, Times};
 
 /// Room for the three numbers of a usual operation.
 const NUMBERS_BYTES: usize = 8;
@@ -57,17 +57,22 @@ pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -
 }
 
 /// Reads a segment whose head was checked with its body, and checks that its operations lead from one running hash to the other.
-pub fn decode(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, String> {
+pub fn decode(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, DecodeError> {
     let (mut place, mut term, mut received) = (head.before, 0_u64, 0_i64);
     let mut operations = Vec::new();
     while !body.is_empty() {
-        let mut number =
-            || decode_varint(&mut body).map_err(|_| "its last operation is cut short".to_owned());
+        let mut number = || {
+            decode_varint(&mut body)
+                .map_err(|_| DecodeError::Corrupt("its last operation is cut short".to_owned()))
+        };
         term = term.wrapping_add(number()?);
         received = received.wrapping_add(unzigzag(number()?));
         let length = usize::try_from(number()?).unwrap_or(usize::MAX);
         if length > OPERATION_BYTES_MAX || length > body.remaining() {
-            return Err(format!("operation {} is cut short", place.index + 1));
+            return Err(DecodeError::Corrupt(format!(
+                "operation {} is cut short",
+                place.index + 1
+            )));
         }
         let data = body.split_to(length);
         place = next(place, term, &data);
@@ -82,20 +87,20 @@ pub fn decode(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, String> {
         });
     }
     if place != head.after {
-        return Err(format!(
+        return Err(DecodeError::Corrupt(format!(
             "its operations end with {} and running hash {:016x}, and its head has {} and {:016x}",
             place.index, place.running_hash, head.after.index, head.after.running_hash
-        ));
+        )));
     }
     Ok(operations)
 }
 
 /// Reads the operations of any object of the log. A gap has none.
-pub fn decode_any(head: &Head, body: Bytes) -> Result<Vec<Operation>, String> {
+pub fn decode_any(head: &Head, body: Bytes) -> Result<Vec<Operation>, DecodeError> {
     match head.kind {
         Kind::Segment => decode(head, body),
         Kind::Gap => Ok(Vec::new()),
-        Kind::Snapshot => Err("it is a manifest".to_owned()),
+        Kind::Snapshot => Err(DecodeError::Corrupt("it is a manifest".to_owned())),
     }
 }
 

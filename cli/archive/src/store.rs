@@ -142,7 +142,7 @@ impl Store {
     pub async fn read_segment(&self, cluster: u64, first: u64) -> Result<(Head, Vec<Operation>), Error> {
         let (head, body) = self.read_log(cluster, first).await?;
         let operations = segment::decode_any(&head, body)
-            .map_err(|why| self.corrupt(&names::log(cluster, first), &why))?;
+            .map_err(|error| self.undecodable(&names::log(cluster, first), &error))?;
         Ok((head, operations))
     }
 
@@ -186,7 +186,23 @@ impl Store {
 
     /// Lists the names and lengths of all objects under the prefix of a cluster.
     pub async fn names(&self, cluster: u64) -> Result<Vec<(String, u64)>, Error> {
-        self.objects.list(&names::cluster(cluster)).await
+        self.objects.list(&names::cluster(cluster), None).await
+    }
+
+    /// Like [`Store::names`], without the objects of the log before the name `first`, and without the snapshots before that object.
+    pub(crate) async fn names_from(&self, cluster: u64, first: u64) -> Result<Vec<(String, u64)>, Error> {
+        let Some(before) = first.checked_sub(1) else {
+            return self.names(cluster).await;
+        };
+        // The names of snapshots come after those of the log.
+        let after = names::log(cluster, before);
+        let mut found = self.objects.list(&names::cluster(cluster), Some(&after)).await?;
+        found.retain(|(name, _)| match names::parse(cluster, name) {
+            Some(Named::Log(index)) => index > before,
+            Some(Named::Manifest(snapshot) | Named::Data(snapshot)) => snapshot.index >= before,
+            None => false,
+        });
+        Ok(found)
     }
 
     /// Lists the objects of a cluster.

@@ -9,6 +9,7 @@ use futures::TryStreamExt as _;
 use crate::{
     ahead,
     error::Error,
+    inventory::chains_of,
     names::{self, SnapshotName},
     object::{ArchivePosition, Head},
     snapshot::{self, Manifest, PART_BYTES},
@@ -31,7 +32,7 @@ pub(crate) struct Survey {
     pub(crate) flaws: Vec<Flaw>,
 }
 
-/// An object that is missing or corrupt.
+/// An object that is missing, corrupt or unavailable.
 #[derive(Debug)]
 pub(crate) struct Flaw {
     /// The operations that it may have had, or the last operation of a snapshot. They have no end if the log ends with the flaw.
@@ -54,16 +55,32 @@ impl Flaw {
     }
 }
 
+/// Operations of the log whose objects are missing, before an object that exists.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Hole {
+    /// The position before its first operation.
+    pub(crate) before: ArchivePosition,
+    /// Its last operation.
+    pub(crate) last: u64,
+    /// When the operations after it were received, if that is known. Its own were received by then.
+    pub(crate) received: Option<i64>,
+}
+
 impl Survey {
     /// Sends a request for each object of the log and for each manifest. Fails only if the store does.
     pub(crate) async fn of(store: &Store, cluster: u64) -> Result<Self, Error> {
-        let mut names = store.names(cluster).await?;
-        let mut survey = Self::default().again(store, cluster, &names).await?;
+        Self::default().since(store, cluster, 0).await
+    }
+
+    /// A new survey of the objects from the object `first` of the log on. The heads that this survey has are not read again.
+    pub(crate) async fn since(&self, store: &Store, cluster: u64, first: u64) -> Result<Self, Error> {
+        let mut names = store.names_from(cluster, first).await?;
+        let mut survey = self.again(store, cluster, &names).await?;
         for _ in 1..LISTINGS_MAX {
-            if survey.flaws.is_empty() {
+            if survey.flaws.is_empty() && survey.is_end_restorable() {
                 break;
             }
-            let now = store.names(cluster).await?;
+            let now = store.names_from(cluster, first).await?;
             if now == names {
                 break;
             }
@@ -74,7 +91,7 @@ impl Survey {
     }
 
     /// Surveys these objects, without reading known heads again.
-    async fn again(self, store: &Store, cluster: u64, names: &[(String, u64)]) -> Result<Self, Error> {
+    async fn again(&self, store: &Store, cluster: u64, names: &[(String, u64)]) -> Result<Self, Error> {
         let mut survey = Self {
             contents: Contents::of(cluster, names),
             ..Self::default()
@@ -89,7 +106,11 @@ impl Survey {
         let log = &self.contents.log;
         let reads = log.iter().map(|&listed| {
             let at = known.binary_search_by_key(&listed.first, Head::first);
-            let (store, known) = (store.clone(), at.ok().and_then(|at| known.get(at)).copied());
+            let known = at.ok().and_then(|at| known.get(at)).copied();
+            let (store, known) = (
+                store.clone(),
+                known.filter(|head| head.object_bytes() == listed.bytes),
+            );
             async move {
                 let head = match known {
                     Some(head) => Ok(head),
@@ -190,6 +211,42 @@ impl Survey {
     /// The last operation of the last intact head.
     pub(crate) fn end(&self) -> u64 {
         self.heads.last().map_or(0, |head| head.after.index)
+    }
+
+    /// Whether a restore without a target finds all that it needs.
+    pub(crate) fn is_end_restorable(&self) -> bool {
+        chains_of(self).last().is_some_and(|chain| {
+            chain.restorable(&self.contents.snapshots).is_some()
+                && self.flaws.iter().all(|flaw| *flaw.operations.end() <= chain.last)
+        })
+    }
+
+    /// Whether no object of the log can have this operation or a later one.
+    pub(crate) fn ends_before(&self, index: u64) -> bool {
+        let last = self.contents.log.last().map(|listed| listed.first);
+        last == self.heads.last().map(Head::first) && self.end() < index
+    }
+
+    /// The holes, in order. What is missing before the first object counts only from the newest snapshot on: retention deletes the rest.
+    pub(crate) fn holes(&self) -> Vec<Hole> {
+        let log = &self.contents.log;
+        let hole = |before: ArchivePosition, at: usize| {
+            let next = log.get(at).filter(|next| next.first > before.index + 1)?;
+            Some(Hole {
+                before,
+                last: next.first - 1,
+                received: self.head_of(next.first).map(|head| head.times.earliest),
+            })
+        };
+        let newest = self.snapshots.values().next_back();
+        let leading = newest.and_then(|(head, _)| hole(head.after, 0));
+        let others = self.heads.iter().filter_map(|head| {
+            hole(
+                head.after,
+                log.partition_point(|listed| listed.first <= head.first()),
+            )
+        });
+        leading.into_iter().chain(others).collect()
     }
 
     /// The intact head of the object that has this operation.

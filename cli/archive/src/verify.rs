@@ -31,6 +31,8 @@ pub struct Verified {
     pub restorable: bool,
     /// One line for each problem.
     pub problems: Vec<String>,
+    /// Number of the problems that are objects which the store does not hand out, as in cold storage. They may be intact.
+    pub unavailable: u64,
 }
 
 /// Checks the archive of a cluster. `seen` is called with the number of bytes of each object. Fails only if the store does.
@@ -60,7 +62,7 @@ async fn verify_contents(
         match check_snapshot(store, cluster, *name, seen).await {
             Ok(place) => walk.snapshots.push((*name, place)),
             Err(error) if error.is_temporary() => return Err(error),
-            Err(error) => walk.problem(error.to_string()),
+            Err(error) => walk.unread(&error),
         }
     }
     let mut reads = segments(store, cluster, &contents.log).zip(stream::iter(&contents.log));
@@ -68,7 +70,7 @@ async fn verify_contents(
         match read {
             Ok((head, operations)) => walk.object(&head, &operations),
             Err(error) if error.is_temporary() => return Err(error),
-            Err(error) => walk.problem(error.to_string()),
+            Err(error) => walk.unread(&error),
         }
         seen(listed.bytes);
     }
@@ -111,8 +113,14 @@ impl<'a> Walk<'a> {
                 snapshots: 0,
                 restorable: false,
                 problems: Vec::new(),
+                unavailable: 0,
             },
         }
+    }
+
+    fn unread(&mut self, error: &Error) {
+        self.verified.unavailable += u64::from(error.is_unavailable());
+        self.problem(error.to_string());
     }
 
     fn problem(&mut self, problem: String) {

@@ -108,7 +108,7 @@ async fn run(common: &Common, command: Command) -> Result<(), Failure> {
         }
         Command::Member(command) => member::run(common, command).await,
         Command::Snapshot(command) => snapshot::run(common, command).await,
-        Command::Archive(archive) => archive::run(common, archive).await,
+        Command::Archive(archive) => archive::run(common, *archive).await,
         Command::Bench(bench) => bench::run(common, &bench).await,
         Command::Context(_) | Command::Cert(_) | Command::Completions { .. } | Command::Version => Ok(()),
     }

@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use raftlog_proto::v1::LoggedOperation;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::{Instant, sleep_until, timeout};
 
 use super::{Backoff, Ended, Event, RETRIES, Session};
 use crate::{
     chain::{Chain, Object},
     error::Error,
-    names,
-    object::{ArchivePosition, Head, Kind},
-    objects::Created,
+    object::{ArchivePosition, Kind},
     segment::Operation,
     source::{Next, Operations as _, Source},
 };
@@ -19,6 +17,8 @@ use crate::{
 /// The end of the archive counts as known for this time, or for half of the retention period if that is shorter. Later, retention of another
 /// archiver may have deleted the objects that follow.
 const END_KNOWN: Duration = Duration::from_hours(1);
+/// Time limit for the look at the previous object after a write, during which nothing is archived.
+const LOOK_BACK_MAX: Duration = Duration::from_secs(2);
 
 /// The result of a step: how the session ends, if it does.
 type Step = Result<Option<Ended>, Error>;
@@ -32,10 +32,12 @@ pub(super) struct Copying<'a, S> {
     retry_at: Instant,
     /// The last operation in the snapshot of the latest gap.
     gap_snapshot: u64,
+    /// The name of the last object of the log.
+    last_object: Option<u64>,
 }
 
 impl<'a, S: Source> Copying<'a, S> {
-    pub(super) fn new(session: &'a Session<'a, S>, end: ArchivePosition) -> Self {
+    pub(super) fn new(session: &'a Session<'a, S>, end: ArchivePosition, last_object: Option<u64>) -> Self {
         Self {
             session,
             chain: Chain::new(
@@ -47,6 +49,7 @@ impl<'a, S: Source> Copying<'a, S> {
             backoff: RETRIES,
             retry_at: Instant::now(),
             gap_snapshot: 0,
+            last_object,
         }
     }
 
@@ -106,23 +109,14 @@ impl<'a, S: Source> Copying<'a, S> {
 
     async fn take(&mut self, read: Vec<LoggedOperation>) -> Step {
         self.session.arrived.notify_one();
-        let (received, now) = ((self.session.wall)(), self.session.started.0.elapsed());
+        let (time, now) = ((self.session.wall)(), self.session.started.0.elapsed());
         for operation in read {
             if self.chain.is_full()
                 && let Some(ended) = self.flush().await?
             {
                 return Ok(Some(ended));
             }
-            let operation = Operation {
-                place: ArchivePosition {
-                    index: operation.index,
-                    running_hash: operation.running_hash,
-                },
-                term: operation.term,
-                received,
-                data: operation.data,
-            };
-            self.chain.take(operation, now).map_err(Error::lasting)?;
+            self.chain.take(received(operation, time), now)?;
         }
         Ok(None)
     }
@@ -213,33 +207,45 @@ impl<'a, S: Source> Copying<'a, S> {
     }
 
     /// Creates the next object, or else continues after the object that has its name.
-    async fn create(&mut self, Object { first, bytes }: Object) -> Step {
+    async fn create(&mut self, object: Object) -> Step {
         if !self.may_continue().await? {
             return Ok(Some(Ended::Outdated));
         }
-        let Session {
-            store,
-            cluster,
-            wall,
-            report,
-            ..
-        } = *self.session;
-        let own = Head::decode(&bytes).map_err(|error| Error::lasting(error.to_string()))?;
-        let name = names::log(cluster, first);
-        let head = match store.create(&name, bytes.into()).await? {
-            Created::Now => own,
-            Created::Before => store.read_log(cluster, first).await?.0,
-        };
-        self.chain
-            .advance(&head, wall())
-            .map_err(|why| store.corrupt(&name, &why))?;
-        self.session
-            .set_size(self.session.bytes.get().saturating_add(head.object_bytes()));
+        let head = self.session.append(&mut self.chain, object).await?;
+        let previous = self.last_object.replace(head.first());
         self.session.archived.send_replace(head.after.index);
-        report(match head.kind {
-            Kind::Gap => Event::Missed(first, head.after.index),
+        (self.session.report)(match head.kind {
+            Kind::Gap => Event::Missed(head.first(), head.after.index),
             _ => Event::Archived(head.after),
         });
-        Ok(None)
+        // A write also succeeds in a directory whose mount has gone or come back. The next session finds out what is missing.
+        let is_detached = match previous {
+            Some(previous) => !self.ends_at(previous, head.before).await,
+            None => false,
+        };
+        Ok(is_detached.then_some(Ended::Outdated))
+    }
+
+    /// False only if the store shows that it has no such object of the log.
+    async fn ends_at(&self, first: u64, end: ArchivePosition) -> bool {
+        let head = self.session.store.read_head(self.session.cluster, first);
+        match timeout(LOOK_BACK_MAX, head).await {
+            Ok(Ok(head)) => head.after == end,
+            Ok(Err(error)) => error.is_temporary() || error.is_unavailable(),
+            Err(_) => true,
+        }
+    }
+}
+
+/// An operation that was received at this time.
+pub(super) fn received(operation: LoggedOperation, time: i64) -> Operation {
+    Operation {
+        place: ArchivePosition {
+            index: operation.index,
+            running_hash: operation.running_hash,
+        },
+        term: operation.term,
+        received: time,
+        data: operation.data,
     }
 }

@@ -4,9 +4,10 @@ use std::{convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Backoff, Copying, Event, RETRY_DELAYS, Session, presence};
+use super::{Backoff, Copying, Event, RETRY_DELAYS, Session};
 use crate::{
     error::Error,
+    names::SnapshotName,
     object::ArchivePosition,
     retention,
     snapshot::{self, Pending},
@@ -27,13 +28,15 @@ impl<S: Source> Session<'_, S> {
         if contents.log.is_empty() {
             self.arrived.notified().await;
         }
-        sleep(self.until_next_snapshot(contents).await).await;
+        self.pause(self.until_next_snapshot(contents).await).await;
         loop {
             let mut backoff = Backoff::new(RETRY_DELAYS.0, RETRY_DELAY_MAX);
             let mut is_tidy = loop {
                 let taken = self
                     .archive_snapshot(async |index| self.wait_for_log(index).await)
                     .await;
+                self.needs_snapshot.send_replace(false);
+                self.snapshot_tried.notify_one();
                 // Also after a failed snapshot, because the store may be full.
                 let is_tidy = self.tidy().await;
                 let Err(error) = taken else { break is_tidy };
@@ -42,12 +45,19 @@ impl<S: Source> Session<'_, S> {
             };
             let taken = Instant::now();
             let rest = || self.settings.snapshot_every.saturating_sub(taken.elapsed());
-            while !is_tidy && rest() > RETENTION_RETRY_DELAY {
-                sleep(RETENTION_RETRY_DELAY).await;
+            while !is_tidy && rest() > RETENTION_RETRY_DELAY && self.pause(RETENTION_RETRY_DELAY).await {
                 is_tidy = self.tidy().await;
             }
-            sleep(rest()).await;
+            self.pause(rest()).await;
         }
+    }
+
+    /// Waits for this time. Returns false as soon as a repair needs a snapshot.
+    async fn pause(&self, time: Duration) -> bool {
+        let mut needed = self.needs_snapshot.subscribe();
+        timeout(time, needed.wait_for(|is_needed| *is_needed))
+            .await
+            .is_err()
     }
 
     /// Fails if the archive remains without any snapshot, because nothing could be restored from it.
@@ -59,16 +69,7 @@ impl<S: Source> Session<'_, S> {
         if !self.until_next_snapshot(contents).await.is_zero() {
             return Ok(());
         }
-        let reach = async |index| {
-            if copying.end().index < index {
-                copying.run().await?;
-            }
-            if copying.end().index < index {
-                return Err(log_is_behind(index));
-            }
-            Ok(())
-        };
-        let taken = self.archive_snapshot(reach).await;
+        let taken = self.snapshot_once(copying).await;
         self.tidy().await;
         if let Err(error) = taken {
             if contents.snapshots.is_empty() {
@@ -81,6 +82,20 @@ impl<S: Source> Session<'_, S> {
         Ok(())
     }
 
+    /// Archives a snapshot, and the operations up to it, while nothing else copies them.
+    pub(super) async fn snapshot_once(&self, copying: &mut Copying<'_, S>) -> Result<(), Error> {
+        let reach = async |index| {
+            if copying.end().index < index {
+                copying.run().await?;
+            }
+            if copying.end().index < index {
+                return Err(log_is_behind(index));
+            }
+            Ok(())
+        };
+        self.archive_snapshot(reach).await
+    }
+
     /// Archives a snapshot, once `reach` has brought the archived log up to it, and if it belongs to that log.
     async fn archive_snapshot(&self, reach: impl AsyncFnOnce(u64) -> Result<(), Error>) -> Result<(), Error> {
         let now = (self.wall)();
@@ -89,7 +104,6 @@ impl<S: Source> Session<'_, S> {
         reach(place.index).await?;
         self.check_history(place).await?;
         pending.archive(self.store, now, true).await?;
-        self.has_snapshot.set(true);
         (self.report)(Event::Snapshot(place));
         Ok(())
     }
@@ -144,8 +158,8 @@ impl<S: Source> Session<'_, S> {
 
     /// A snapshot is due at once if the newest cannot be read, if the log after it is gone, or if the clock was set back.
     async fn until_next_snapshot(&self, contents: &Contents) -> Duration {
-        let has_base = presence::base(self.cluster, contents).is_some();
-        let Some(newest) = contents.snapshots.last().filter(|_| has_base) else {
+        let has_log = |newest: &&SnapshotName| contents.containing(newest.index.saturating_add(1)).is_some();
+        let Some(newest) = contents.snapshots.last().filter(has_log) else {
             return Duration::ZERO;
         };
         let Ok((head, _)) = snapshot::read_manifest(self.store, self.cluster, *newest).await else {

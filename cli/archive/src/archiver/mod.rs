@@ -6,7 +6,7 @@
 mod copying;
 mod gap;
 mod maintenance;
-mod presence;
+mod repair;
 mod set_back;
 
 use std::{
@@ -22,7 +22,15 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::{error::Error, object::ArchivePosition, source::Source, store::Store};
+use crate::{
+    chain::{Chain, Mismatch, Object},
+    error::Error,
+    names,
+    object::{ArchivePosition, Head},
+    objects::Created,
+    source::Source,
+    store::Store,
+};
 use copying::Copying;
 use gap::Patience;
 
@@ -64,6 +72,12 @@ pub enum Event {
     Deleted(u64),
     /// Old objects were not deleted for this reason. It will be tried again.
     NotDeleted(Error),
+    /// A check has found all that a restore of the last archived operation needs.
+    Restorable,
+    /// The last archived operation cannot be restored, or that cannot be checked, for this reason. The archiver tries to repair it.
+    Unrestorable(Error),
+    /// The operations from the first to the second had disappeared from the archive, and were archived again.
+    Repaired(u64, u64),
     /// Nothing is archived for this reason. It will be tried again.
     Failing(Error),
 }
@@ -87,7 +101,7 @@ pub struct Archiver<'a, S, W> {
     pub wall: W,
 }
 
-/// The state that both halves of a session share.
+/// The state that the parts of a session share.
 struct Session<'a, S> {
     source: &'a S,
     store: &'a Store,
@@ -105,8 +119,10 @@ struct Session<'a, S> {
     archived: watch::Sender<u64>,
     /// A snapshot waits for the operations up to this index. They are written without regard to the flush interval.
     awaited: watch::Sender<u64>,
-    /// Whether the session has archived a snapshot.
-    has_snapshot: Cell<bool>,
+    /// The end cannot be restored without a new snapshot.
+    needs_snapshot: watch::Sender<bool>,
+    /// Notified after each attempt to archive a snapshot.
+    snapshot_tried: Notify,
     patience: &'a Patience,
 }
 
@@ -114,6 +130,27 @@ impl<S> Session<'_, S> {
     fn set_size(&self, bytes: u64) {
         self.bytes.set(bytes);
         (self.report)(Event::Size(bytes));
+    }
+
+    /// Creates the next object of a chain, and continues after it, or else after the object that has its name. Returns that head.
+    async fn append(&self, chain: &mut Chain, Object { first, bytes }: Object) -> Result<Head, Error> {
+        let own = Head::decode(&bytes).map_err(|error| Error::lasting(error.to_string()))?;
+        let name = names::log(self.cluster, first);
+        let head = match self.store.create(&name, bytes.into()).await? {
+            Created::Now => own,
+            Created::Before => self.store.read_log(self.cluster, first).await?.0,
+        };
+        chain
+            .advance(&head, (self.wall)())
+            .map_err(|mismatch| match mismatch {
+                Mismatch::Misplaced => self.store.corrupt(&name, &mismatch.to_string()),
+                _ => Error::lasting(format!(
+                    "cannot continue after {name} in {}: {mismatch}",
+                    self.store.url()
+                )),
+            })?;
+        self.set_size(self.bytes.get().saturating_add(head.object_bytes()));
+        Ok(head)
     }
 }
 
@@ -142,7 +179,9 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             match ended {
                 Ok(Ended::Complete) => return Ok(()),
                 Ok(Ended::Outdated) => {}
-                Err(error) if error.is_temporary() && !self.settings.once => report(Event::Failing(error)),
+                Err(error) if (error.is_temporary() || error.is_unavailable()) && !self.settings.once => {
+                    report(Event::Failing(error));
+                }
                 Err(error) => return Err(error),
             }
             if begun.elapsed() > RETRY_DELAYS.1 {
@@ -200,24 +239,26 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             arrived: Notify::new(),
             archived: watch::Sender::new(end.index),
             awaited: watch::Sender::new(0),
-            has_snapshot: Cell::new(false),
+            needs_snapshot: watch::Sender::new(false),
+            snapshot_tried: Notify::new(),
             patience,
         };
         report(Event::Begun(cluster, end));
         session.set_size(contents.bytes);
-        let mut copying = Copying::new(&session, end);
+        let mut copying = Copying::new(&session, end, contents.log.last().map(|listed| listed.first));
         let copy = async {
             let ended = copying.run().await?;
             if self.settings.once && matches!(ended, Ended::Complete) && copying.end().index > 0 {
                 session.maintain_once(&contents, &mut copying).await?;
+                session.repair_once(&contents, &mut copying).await?;
             }
             Ok(ended)
         };
-        // Neither half may pause while the other waits: they share connections and credentials, with their locks.
+        // No part may pause while another waits: they share connections and credentials, with their locks.
         tokio::select! {
             ended = copy => return ended,
             never = session.maintain_regularly(&contents), if !self.settings.once => match never {},
-            error = session.watch_presence(&contents), if !self.settings.once => return Err(error),
+            error = session.repair_regularly(&contents), if !self.settings.once => return Err(error),
             () = stop => {}
         }
         let written = timeout(LAST_WRITE_MAX, copying.write()).await;

@@ -1,13 +1,18 @@
 //! The archiver with a cluster in memory.
 
+mod cold;
 mod corruption;
 mod faults;
 mod gaps;
 mod histories;
+mod repairs;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard},
+    sync::{
+        Arc, Mutex, MutexGuard,
+        atomic::{AtomicU64, Ordering},
+    },
     time::Duration,
 };
 
@@ -198,6 +203,10 @@ struct Memory {
     overwrites: bool,
     /// No new object is accepted before this time.
     full_until: Option<Instant>,
+    /// The objects in cold storage.
+    cold: Mutex<BTreeSet<String>>,
+    /// Number of reads.
+    reads: AtomicU64,
 }
 
 impl Memory {
@@ -236,6 +245,10 @@ impl Objects for Memory {
     }
 
     fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> Answer<'a, Option<Bytes>> {
+        self.reads.fetch_add(1, Ordering::Relaxed);
+        if self.cold.lock().unwrap().contains(name) {
+            return Box::pin(async move { Err(Error::unavailable(format!("{name} is in cold storage"))) });
+        }
         let length = usize::try_from(bytes_max).unwrap();
         let object = self
             .objects()
@@ -244,11 +257,11 @@ impl Objects for Memory {
         Box::pin(async { Ok(object) })
     }
 
-    fn list<'a>(&'a self, directory: &'a str) -> Answer<'a, Vec<(String, u64)>> {
+    fn list<'a>(&'a self, directory: &'a str, after: Option<&'a str>) -> Answer<'a, Vec<(String, u64)>> {
         let objects = self.objects();
         let found = objects
             .iter()
-            .filter(|(name, _)| name.starts_with(&format!("{directory}/")));
+            .filter(|(name, _)| name.starts_with(&format!("{directory}/")) && Some(name.as_str()) > after);
         let found: Vec<_> = found
             .map(|(name, object)| (name.clone(), object.len() as u64))
             .collect();

@@ -101,7 +101,7 @@ pub(crate) enum Command {
     /// Copy committed operations to an archive, and restore clusters from it
     ///
     /// Runs until it is stopped. Everyone who can read the archive can read all operations.
-    Archive(archive::ArchiveArgs),
+    Archive(Box<archive::ArchiveArgs>),
     /// Measure throughput and latency
     ///
     /// Also prints the floor: the lowest latency that this host allows, which is the sum of two gRPC round trips and of

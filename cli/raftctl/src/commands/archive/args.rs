@@ -4,21 +4,21 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Subcommand};
 use jiff::Timestamp;
-use raftlog_archive::{Location, restore::Target};
+use raftlog_archive::{BucketOptions, Location, restore::Target};
 use raftlog_client::Endpoint;
+
+use super::keep::Keep;
 
 /// The longest interval that a flag accepts.
 const INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ArchiveArgs {
-    /// URL of the archive: `s3://BUCKET/PREFIX`, or `file:///DIRECTORY` on this host
+    /// URL of the archive: `s3://BUCKET/PREFIX`, `gs://BUCKET/PREFIX`, `az://CONTAINER/PREFIX`, or `file:///DIRECTORY` on this host
     #[arg(long = "to", visible_alias = "from", global = true, value_name = "URL", value_parser = Location::parse)]
     pub(super) url: Option<Location>,
-    /// URL of the S3 store, if it is not that of AWS. Credentials, region and CA come from the variables AWS_*
-    // It is checked when the bucket is opened, so that a service reports a wrong URL in its status.
-    #[arg(long, global = true, value_name = "URL")]
-    pub(super) endpoint: Option<String>,
+    #[command(flatten)]
+    pub(super) bucket: BucketArgs,
     /// Longest time until a committed operation is in the archive
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = interval)]
     pub(super) flush_interval: Duration,
@@ -28,9 +28,10 @@ pub(crate) struct ArchiveArgs {
     /// Time limit for a node to take a snapshot
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = interval)]
     pub(super) snapshot_timeout: Duration,
-    /// Delete what is not needed to restore the cluster as it was within this period, such as 30d [default: keep everything]
-    #[arg(long, value_name = "DURATION", value_parser = period)]
-    pub(super) keep: Option<Duration>,
+    /// Delete what is not needed to restore the cluster as it was within this period, such as 30d; 6m are six minutes, and
+    /// 6months six months [default: keep everything]
+    #[arg(long, value_name = "DURATION", value_parser = keep)]
+    pub(super) keep: Option<Keep>,
     /// Address for health, status and metrics, such as [::]:8080. The archiver then tries again after every failure
     #[arg(long, value_name = "ADDRESS", conflicts_with = "once")]
     pub(super) http_listen: Option<SocketAddr>,
@@ -39,6 +40,40 @@ pub(crate) struct ArchiveArgs {
     pub(super) once: bool,
     #[command(subcommand)]
     pub(super) command: Option<ArchiveCommand>,
+}
+
+// These flags and their variables are checked when the bucket is opened, so that a service reports a mistake in its status.
+#[derive(Clone, Debug, Args)]
+pub(super) struct BucketArgs {
+    /// URL of the store, if it is not that of AWS, Google or Azure. Credentials come from the variables AWS_*, GOOGLE_* or AZURE_*
+    #[arg(long, global = true, value_name = "URL")]
+    endpoint: Option<String>,
+    /// Without other credentials, ask the metadata service of the host, as on EC2, GKE and Azure VMs; or set
+    /// `RAFTCTL_METADATA_CREDENTIALS=true`
+    #[arg(long, global = true)]
+    metadata_credentials: bool,
+    /// Put the S3 bucket into the host name instead of the path; or set `AWS_VIRTUAL_HOSTED_STYLE_REQUEST=true`
+    #[arg(long, global = true)]
+    virtual_hosted: bool,
+    /// Server-side encryption to ask S3 for: `AES256`, `aws:kms` or `aws:kms:dsse` [default: `AWS_SERVER_SIDE_ENCRYPTION`, otherwise that of
+    /// the bucket]
+    #[arg(long, global = true, value_name = "KIND")]
+    sse: Option<String>,
+    /// KMS key for server-side encryption in S3 [default: `AWS_SSE_KMS_KEY_ID`]
+    #[arg(long, global = true, value_name = "KEY")]
+    sse_kms_key_id: Option<String>,
+}
+
+impl From<BucketArgs> for BucketOptions {
+    fn from(flags: BucketArgs) -> Self {
+        Self {
+            endpoint: flags.endpoint,
+            metadata_credentials: flags.metadata_credentials,
+            virtual_hosted: flags.virtual_hosted,
+            sse: flags.sse,
+            sse_kms_key_id: flags.sse_kms_key_id,
+        }
+    }
 }
 
 #[derive(Clone, Debug, Subcommand)]
@@ -72,12 +107,15 @@ pub(super) struct ReadArgs {
     /// ID of the archived cluster, if there are several
     #[arg(long, value_name = "ID", value_parser = cluster)]
     pub(super) cluster: Option<u64>,
-    /// First operation to print [default: the first in the archive]
+    /// Index of the first operation to print [default: the first in the archive]
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) first: Option<u64>,
-    /// Last operation to print [default: the last in the archive]
+    /// Index of the last operation to print. It is not a count as in 'raftctl watch': for that, use --tail [default: the last in the archive]
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     pub(super) last: Option<u64>,
+    /// Print only the last N operations, as 'raftctl watch --last N' does; with --last, those that end at that index
+    #[arg(long, value_name = "N", conflicts_with = "first", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) tail: Option<u64>,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -105,7 +143,7 @@ pub(super) struct RestoreArgs {
     /// Address of the node for clients [default: as in the archived cluster]
     #[arg(long, value_name = "HOST:PORT", value_parser = Endpoint::parse)]
     pub(super) client_address: Option<Endpoint>,
-    /// Restore no operations for clients to read: objects before the newest snapshot may then be corrupt
+    /// Restore no operations for clients to read: objects before the newest snapshot may then be corrupt or in cold storage
     #[arg(long)]
     pub(super) without_history: bool,
     /// Change nothing, and only describe the result
@@ -124,6 +162,13 @@ fn interval(text: &str) -> Result<Duration, String> {
         interval if interval > INTERVAL_MAX => Err("must be at most 366 days".to_owned()),
         interval => Ok(interval),
     }
+}
+
+fn keep(text: &str) -> Result<Keep, String> {
+    Ok(Keep {
+        period: period(text)?,
+        text: text.split_whitespace().collect(),
+    })
 }
 
 fn period(text: &str) -> Result<Duration, String> {

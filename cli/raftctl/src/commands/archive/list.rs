@@ -27,10 +27,11 @@ struct ChainView {
 }
 
 pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
-    let mut views = Vec::new();
+    let (mut views, mut has_problems) = (Vec::new(), false);
     for cluster in store.clusters().await? {
         let found = inventory::view(store, cluster).await?;
         warn(&found.problems);
+        has_problems |= !found.problems.is_empty();
         let parent = found.parent;
         views.extend(found.chains.into_iter().map(|chain| ChainView {
             cluster: found.cluster.clone(),
@@ -47,7 +48,7 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
     }
     let mut output = Output::stdout();
     if common.output == Format::Table {
-        output.line(&rows(store, &views))?;
+        output.line(&rows(store, &views, has_problems))?;
     } else {
         let mut records = Records::new(common.output);
         for view in &views {
@@ -57,7 +58,10 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
     output.flush()
 }
 
-fn rows(store: &Store, views: &[ChainView]) -> String {
+fn rows(store: &Store, views: &[ChainView], has_problems: bool) -> String {
+    if views.is_empty() && has_problems {
+        return format!("{} contains no operations that can be read.", store.url());
+    }
     if views.is_empty() {
         return format!("{} contains no archive.", store.url());
     }

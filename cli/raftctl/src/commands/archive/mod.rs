@@ -2,6 +2,7 @@
 
 mod args;
 mod first_start;
+mod keep;
 mod list;
 mod monitor;
 mod read;
@@ -14,7 +15,7 @@ mod verify;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use indicatif::{ProgressBar, ProgressStyle};
-use raftlog_archive::{Error, Location, Store, open_bucket, open_directory};
+use raftlog_archive::{BucketOptions, Error, Location, Store, open_bucket, open_directory};
 
 pub(crate) use args::ArchiveArgs;
 use args::ArchiveCommand;
@@ -25,8 +26,8 @@ use crate::{common::Common, failure::Failure, text};
 const WARNINGS_MAX: usize = 10;
 
 pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), Failure> {
-    let (url, endpoint) = (arguments.url.clone(), arguments.endpoint.clone());
-    let open = |location, create| open(location, create, endpoint.as_deref());
+    let (url, options) = (arguments.url.clone(), arguments.bucket.clone().into());
+    let open = |location, create| open(location, create, &options);
     match arguments.command.clone() {
         None if arguments.http_listen.is_some() => {
             service::run(common, || open(url.clone(), true), &arguments).await
@@ -37,6 +38,7 @@ pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), F
             verify::run(common, &open(location.or(url), false)?).await
         }
         Some(ArchiveCommand::Read(mut read)) => {
+            read::check_range(&read)?;
             read::run(common, &open(read.location.take().or(url), false)?, &read).await
         }
         Some(ArchiveCommand::Restore(restore)) if restore.first_start && !first_start::is_due(&restore)? => {
@@ -49,7 +51,7 @@ pub(crate) async fn run(common: &Common, arguments: ArchiveArgs) -> Result<(), F
     }
 }
 
-fn open(location: Option<Location>, create: bool, endpoint: Option<&str>) -> Result<Store, Failure> {
+fn open(location: Option<Location>, create: bool, options: &BucketOptions) -> Result<Store, Failure> {
     let location = location.ok_or_else(|| {
         Failure::usage(
             "no archive is given: add its URL, for example --to file:///var/backups/raftlog or --to s3://BUCKET/PREFIX",
@@ -57,7 +59,9 @@ fn open(location: Option<Location>, create: bool, endpoint: Option<&str>) -> Res
     })?;
     match location {
         Location::Directory(path) => Ok(open_directory(&path, create)?),
-        Location::Bucket(location) => Ok(open_bucket(&location, endpoint)?),
+        Location::Bucket(location) => Ok(open_bucket(&location, options, &mut |warning| {
+            eprintln!("raftctl: warning: {warning}");
+        })?),
     }
 }
 
@@ -82,13 +86,15 @@ async fn cluster(store: &Store, given: Option<u64>) -> Result<u64, Failure> {
     }
 }
 
-/// Lists missing and corrupt objects on stderr.
+/// Lists missing, corrupt and unavailable objects on stderr.
 fn warn(problems: &[String]) {
     for problem in problems.iter().take(WARNINGS_MAX) {
         eprintln!("raftctl: {problem}");
     }
     if problems.len() > WARNINGS_MAX {
-        eprintln!("raftctl: more objects are missing or corrupt: run 'raftctl archive verify'");
+        eprintln!(
+            "raftctl: more objects are missing or corrupt, or in cold storage: run 'raftctl archive verify'"
+        );
     }
 }
 

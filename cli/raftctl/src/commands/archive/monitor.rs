@@ -31,7 +31,15 @@ struct State {
     snapshot_problem: Option<String>,
     /// Why old objects are not deleted, in one line.
     retention_problem: Option<String>,
+    /// Whether the last archived operation can be restored; `None` until that was checked.
+    restorable: Option<bool>,
     /// Why nothing is archived, in one line.
+    #[serde(skip)]
+    failure: Option<String>,
+    /// Why the last archived operation cannot be restored, in one line.
+    #[serde(skip)]
+    damage: Option<String>,
+    /// Why the archiver is not healthy: the failure, or else the damage.
     problem: Option<String>,
 }
 
@@ -49,8 +57,12 @@ raftlog_metrics::declare! {
         index: Gauge<u64, AtomicU64> = "raftlog_archive_index",
         /// Length of all archived objects of the cluster
         bytes: Gauge<u64, AtomicU64> = "raftlog_archive_size_bytes",
-        /// 1 while nothing can be archived
+        /// 1 while nothing can be archived, or the last archived operation cannot be restored
         failing: Gauge<i64, AtomicI64> = "raftlog_archive_failing",
+        /// 1 if the latest check has found all objects that a restore of the last archived operation needs
+        restorable: Gauge<i64, AtomicI64> = "raftlog_archive_restorable",
+        /// Operations that had disappeared from the archive, and were archived again
+        repaired: Counter = "raftlog_archive_repaired_operations",
         /// Operations that replicators dropped before they were archived
         missed: Counter = "raftlog_archive_missed_operations",
         /// Failed attempts to archive a snapshot
@@ -76,7 +88,9 @@ impl Monitor {
         let mut state = self.state();
         match event {
             Event::Begun(cluster, end) => {
-                state.cluster_id = Some(text::id(*cluster));
+                if state.cluster_id.replace(text::id(*cluster)) != Some(text::id(*cluster)) {
+                    (state.restorable, state.damage) = (None, None);
+                }
                 state.snapshot_problem = None;
                 self.archived(&mut state, end.index);
             }
@@ -106,26 +120,40 @@ impl Monitor {
                 state.retention_problem = Some(error.to_string());
                 self.metrics.failed_deletions.inc();
             }
-            Event::Failing(error) => self.fail(&mut state, error.to_string()),
+            Event::Restorable => (state.restorable, state.damage) = (Some(true), None),
+            Event::Unrestorable(error) => {
+                (state.restorable, state.damage) = (Some(false), Some(error.to_string()));
+            }
+            Event::Repaired(first, last) => {
+                self.metrics
+                    .repaired
+                    .inc_by(last.saturating_sub(*first).saturating_add(1));
+            }
+            Event::Failing(error) => state.failure = Some(error.to_string()),
             Event::Deleted(_) => state.retention_problem = None,
         }
+        self.conclude(&mut state);
     }
 
     /// Notes that the archiver ended with an error. It will be started again.
     pub(super) fn failed(&self, why: String) {
-        self.fail(&mut self.state(), why);
+        let mut state = self.state();
+        state.failure = Some(why);
+        self.conclude(&mut state);
     }
 
     fn archived(&self, state: &mut State, index: u64) {
         state.index = Some(index);
-        state.problem = None;
+        state.failure = None;
         self.metrics.index.set(index);
-        self.metrics.failing.set(0);
     }
 
-    fn fail(&self, state: &mut State, why: String) {
-        state.problem = Some(why);
-        self.metrics.failing.set(1);
+    fn conclude(&self, state: &mut State) {
+        state.problem = state.failure.as_ref().or(state.damage.as_ref()).cloned();
+        self.metrics.failing.set(state.problem.is_some().into());
+        self.metrics
+            .restorable
+            .set((state.restorable == Some(true)).into());
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -156,6 +184,22 @@ mod tests {
     use raftlog_archive::{Error, object::ArchivePosition};
 
     use super::*;
+
+    #[test]
+    fn successful_writes_do_not_make_an_unrestorable_archive_healthy() {
+        let monitor = Monitor::new();
+        let end = ArchivePosition::default();
+        monitor.note(&Event::Begun(7, end));
+        assert_eq!(monitor.status()["restorable"], Value::Null);
+        monitor.note(&Event::Unrestorable(Error::temporary("a hole")));
+        for event in [Event::Archived(end), Event::Begun(7, end)] {
+            monitor.note(&event);
+            assert_eq!(monitor.status()["problem"], "a hole");
+            assert!(!monitor.ready().yes && monitor.metrics.failing.get() == 1);
+        }
+        monitor.note(&Event::Restorable);
+        assert!(monitor.ready().yes && monitor.metrics.restorable.get() == 1);
+    }
 
     #[test]
     fn status_has_the_last_operation_and_the_present_problem() {

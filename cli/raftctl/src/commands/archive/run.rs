@@ -22,10 +22,29 @@ struct EventView {
     #[serde(skip_serializing_if = "Option::is_none")]
     index: Option<u64>,
     message: String,
+    /// How `--keep` was read, in the event `begun`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    keep_seconds: Option<f64>,
 }
 
 pub(super) async fn run(common: &Common, store: &Store, arguments: &ArchiveArgs) -> Result<(), Failure> {
+    announce(common, arguments)?;
     archive(common, store, arguments, &mut signals()?, &mut |_| {}).await
+}
+
+/// Says how `--keep` was read, before anything is deleted. The formats for scripts have it in the event `begun`.
+pub(super) fn announce(common: &Common, arguments: &ArchiveArgs) -> Result<(), Failure> {
+    let Some(keep) = &arguments.keep else {
+        return Ok(());
+    };
+    if let Some(warning) = keep.warning(arguments.snapshot_every) {
+        eprintln!("raftctl: {warning}");
+    }
+    let mut output = Output::stdout();
+    if common.output == Format::Table {
+        output.line(&keep.notice())?;
+    }
+    output.flush()
 }
 
 pub(super) fn signals() -> Result<Signals, Failure> {
@@ -56,7 +75,7 @@ pub(super) async fn archive(
         settings: Settings {
             flush_interval: arguments.flush_interval,
             snapshot_every: arguments.snapshot_every,
-            keep: arguments.keep,
+            keep: arguments.keep.as_ref().map(|keep| keep.period),
             once: arguments.once,
         },
         wall: || milliseconds(SystemTime::now()),
@@ -69,7 +88,7 @@ pub(super) async fn archive(
     let mut report = |event| {
         note(&event);
         if printed.is_ok()
-            && let Some(view) = describe(store, event)
+            && let Some(view) = describe(store, archiver.settings, event)
         {
             bar.set_position(view.index.unwrap_or(0).max(bar.position()));
             printed = bar.suspend(|| print(common.output, &mut output, &mut records, &view));
@@ -96,10 +115,11 @@ fn print(
 }
 
 /// `None` for events that only the status shows.
-fn describe(store: &Store, event: Event) -> Option<EventView> {
+fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView> {
+    let keep = settings.keep.filter(|_| matches!(event, Event::Begun(..)));
     let url = store.url();
     let (event, index, message) = match event {
-        Event::Size(_) | Event::Deleted(0) => return None,
+        Event::Size(_) | Event::Deleted(0) | Event::Restorable => return None,
         Event::Begun(cluster, end) => {
             let from = end.index + 1;
             let message = format!(
@@ -144,11 +164,18 @@ fn describe(store: &Store, event: Event) -> Option<EventView> {
             ("deleted", None, message)
         }
         Event::NotDeleted(error) => ("not-deleted", None, format!("old objects remain: {error}")),
+        Event::Unrestorable(error) => ("unrestorable", None, format!("repairing the archive: {error}")),
+        Event::Repaired(first, last) => (
+            "repaired",
+            None,
+            format!("operations {first} to {last} had disappeared from {url}, and are archived again"),
+        ),
         Event::Failing(error) => ("failing", None, format!("trying again: {error}")),
     };
     Some(EventView {
         event,
         index,
         message,
+        keep_seconds: keep.map(|keep| keep.as_secs_f64()),
     })
 }

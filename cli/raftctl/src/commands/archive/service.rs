@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::{
     ArchiveArgs,
     monitor::Monitor,
-    run::{archive, signals},
+    run::{announce, archive, signals},
 };
 use crate::{common::Common, failure::Failure};
 
@@ -40,6 +40,7 @@ pub(super) async fn run(
         probe,
     ));
     let mut signals = signals()?;
+    announce(common, arguments)?;
     loop {
         let ended = match opened {
             Ok(store) => {

@@ -12,7 +12,7 @@ use crate::{
 
 pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
     let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
-    let (mut problems, mut unrestorable) = (Vec::new(), None);
+    let (mut problems, mut unavailable, mut unrestorable) = (Vec::new(), 0, None);
     let clusters = store.clusters().await?;
     if clusters.is_empty() && store.read(names::CHECK).await?.is_none() {
         return Err(Failure::failed(format!(
@@ -50,6 +50,7 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
         if !verified.restorable {
             unrestorable.get_or_insert(verified.cluster);
         }
+        unavailable += verified.unavailable;
         problems.extend(verified.problems);
     }
     output.flush()?;
@@ -58,6 +59,11 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
         (None, Some(cluster)) => Err(Failure::failed(format!(
             "cluster {cluster} in {} cannot be restored: no object is corrupt, but there is no snapshot; if the archive is new, wait for \
              its first snapshot, and otherwise run 'raftctl archive --to URL --once'",
+            store.url()
+        ))),
+        (Some(first), _) if unavailable == problems.len() as u64 => Err(Failure::failed(format!(
+            "{} of {} cannot be checked, and all others are intact: {first}",
+            count(unavailable, "object"),
             store.url()
         ))),
         (Some(first), _) => Err(Failure::failed(format!(

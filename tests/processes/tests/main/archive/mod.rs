@@ -1,6 +1,8 @@
 //! Operations are copied to a local directory, and clusters are restored from it.
 
 mod changes;
+mod flags;
+mod repairs;
 
 use processes::cluster::{Cluster, Options};
 use processes::machines::{Kind, Machines};

@@ -1,10 +1,13 @@
 //! Archives in a real S3 server, which is killed, stopped, filled up and corrupted.
 
+mod buckets;
 mod clock;
+mod clouds;
 mod credentials;
 mod profiles;
 mod restores;
 mod servers;
+mod stand_in;
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -179,14 +179,19 @@ async fn roles_need_tls_and_explain_refusals() {
     let aws = Aws::start().await;
     let plain = servers::http(|_| (200, FROM_STS.to_owned())).await;
     let certificates = Certificates::create(&aws.home.path().join("other"));
-    let denial = "<Code>AccessDenied</Code><Message>hush</Message>";
+    let denial = "<Code>AccessDenied</Code><Message>the reason</Message>";
     let denying = servers::https(&certificates, |_| (403, denial.to_owned())).await;
     let ca = certificates.path("peer-ca.crt").display().to_string();
     for (profile, endpoint, ca, words) in [
         ("web", &plain, None, "without TLS"),
         ("role", &plain, None, "without TLS"),
         ("role", &denying, None, "certificate"),
-        ("role", &denying, Some(&*ca), "403 Forbidden (AccessDenied)"),
+        (
+            "role",
+            &denying,
+            Some(&*ca),
+            "403 Forbidden (AccessDenied): the reason",
+        ),
     ] {
         let mut variables = vec![("AWS_PROFILE", profile), ("AWS_ENDPOINT_URL_STS", endpoint)];
         variables.extend(ca.map(|ca| ("AWS_CA_BUNDLE", ca)));
@@ -194,4 +199,48 @@ async fn roles_need_tls_and_explain_refusals() {
         listed.expect(1, &[words]);
         assert!(requests.is_empty(), "{profile}: {requests:?}");
     }
+}
+
+#[test_support::test]
+async fn refusal_of_a_web_identity_has_the_message_of_sts_without_the_token() {
+    let aws = Aws::start().await;
+    let certificates = Certificates::create(&aws.home.path().join("other"));
+    let denial = "<Code>AccessDenied</Code><Message>Not authorized with hush-hush-token</Message>";
+    let denying = servers::https(&certificates, |_| (403, denial.to_owned())).await;
+    let (ca, token) = (certificates.path("peer-ca.crt"), aws.home.path().join("token"));
+    fs::write(&token, "hush-hush-token").expect("it can be written");
+    let variables = [
+        ("AWS_CA_BUNDLE", ca.to_str().expect("UTF-8")),
+        ("AWS_ENDPOINT_URL_STS", &denying),
+        ("AWS_ROLE_ARN", "arn:aws:iam::1:role/archiver"),
+        ("AWS_WEB_IDENTITY_TOKEN_FILE", token.to_str().expect("UTF-8")),
+    ];
+    let (listed, _) = aws.list(&variables).await;
+    listed.expect(1, &["Not authorized with [hidden]", "trust policy"]);
+    assert!(!listed.stderr[0].contains("s3:ListBucket"), "{listed:?}");
+}
+
+#[test_support::test]
+async fn broken_config_is_a_warning_unless_a_profile_is_chosen() {
+    let aws = Aws::start().await;
+    fs::write(aws.home.path().join(".aws/config"), "[default\nhush").expect("it can be written");
+    let keys = [
+        ("AWS_ACCESS_KEY_ID", "own-key"),
+        ("AWS_SECRET_ACCESS_KEY", "hush"),
+    ];
+    for (variables, expected) in [
+        (&[][..], &["container", "s3 container-key us-east-1"][..]),
+        (&keys, &["s3 own-key us-east-1"]),
+    ] {
+        let (listed, requests) = aws.list(variables).await;
+        assert_eq!(requests, expected);
+        let warning = &listed.stderr[0];
+        assert!(
+            warning.contains("warning") && warning.contains(".aws/config"),
+            "{listed:?}"
+        );
+    }
+    let (listed, requests) = aws.list(&[("AWS_PROFILE", "default")]).await;
+    listed.expect(1, &["correct the file"]);
+    assert!(requests.is_empty(), "{requests:?}");
 }

@@ -19,12 +19,14 @@ use raftlog_tls::secrets::shown_path;
 use reqwest::Url;
 use serde::Deserialize;
 
-use crate::Error;
-
-use super::{
-    client::Http,
-    credentials::{self, Variable},
-    failure::Failure,
+use super::settings::trust;
+use crate::{
+    Error,
+    cloud::{
+        client::Http,
+        failure::Failure,
+        options::{self, Variable},
+    },
 };
 
 const RELATIVE_URI: &str = "AWS_CONTAINER_CREDENTIALS_RELATIVE_URI";
@@ -35,7 +37,7 @@ const ECS: &str = "169.254.170.2";
 const LOCAL_HOSTS: [&str; 4] = ["localhost", ECS, "169.254.170.23", "fd00:ec2::23"];
 
 #[derive(Clone)]
-pub(crate) struct Service {
+pub(super) struct Service {
     url: Url,
     /// Takes precedence over `token`, and is read for each request.
     token_file: Option<PathBuf>,
@@ -52,7 +54,7 @@ impl fmt::Debug for Service {
 
 impl Service {
     /// `None` if no variable has its URL.
-    pub(crate) fn find(variable: Variable<'_>, ca_file: Option<&Path>) -> Result<Option<Self>, Error> {
+    pub(super) fn find(variable: Variable<'_>, ca_file: Option<&Path>) -> Result<Option<Self>, Error> {
         let (name, url) = match (variable(RELATIVE_URI), variable(FULL_URI)) {
             (Some(path), _) => (
                 RELATIVE_URI,
@@ -70,11 +72,11 @@ impl Service {
             url,
             token_file: variable("AWS_CONTAINER_AUTHORIZATION_TOKEN_FILE").map(PathBuf::from),
             token: variable("AWS_CONTAINER_AUTHORIZATION_TOKEN"),
-            http: Http::direct(ca_file)?,
+            http: Http::direct(trust(ca_file))?,
         }))
     }
 
-    pub(crate) async fn credentials(&self) -> Result<Credentials, Failure> {
+    pub(super) async fn credentials(&self) -> Result<Credentials, Failure> {
         let issued = self.ask().await.map_err(|why| {
             Failure::new(format!(
                 "there are no credentials from {self:?}: {why}; check the role of the container and the variables AWS_CONTAINER_*"
@@ -92,11 +94,11 @@ impl Service {
         ))
     }
 
-    async fn ask(&self) -> Result<Issued, String> {
+    async fn ask(&self) -> Result<Issued, Failure> {
         let token = match &self.token_file {
             Some(file) => Some(
-                credentials::read(file)
-                    .map_err(|error| format!("cannot read {}: {error}", shown_path(file)))?,
+                options::read(file)
+                    .map_err(|error| Failure::new(format!("cannot read {}: {error}", shown_path(file))))?,
             ),
             None => self.token.clone(),
         };
@@ -106,18 +108,18 @@ impl Service {
         }
         let request = request
             .body(HttpRequestBody::empty())
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| Failure::new(error.to_string()))?;
         let (parts, body) = self
             .http
             .exchange(request)
             .await
-            .map_err(|error| Failure::explanation(&error))?;
+            .map_err(|error| Failure::new(Failure::explanation(&error)))?;
         if !parts.status.is_success() {
-            return Err(format!("it answers {}", parts.status));
+            return Err(Failure::new(format!("it answers {}", parts.status)));
         }
         // The error of the parser could quote a secret.
         serde_json::from_slice(&body)
-            .map_err(|_| "its answer has no AccessKeyId and SecretAccessKey".to_owned())
+            .map_err(|_| Failure::new("its answer has no AccessKeyId and SecretAccessKey"))
     }
 }
 

@@ -6,7 +6,7 @@ use reqwest::Url;
 use crate::Error;
 
 /// Checks the URL of a server. `origin` is the flag or the variable that it comes from.
-pub(crate) fn endpoint(origin: &str, url: &str) -> Result<String, Error> {
+pub(super) fn endpoint(origin: &str, url: &str) -> Result<String, Error> {
     let rest = url
         .strip_prefix("https://")
         .or_else(|| url.strip_prefix("http://"));
@@ -21,8 +21,31 @@ pub(crate) fn endpoint(origin: &str, url: &str) -> Result<String, Error> {
     )))
 }
 
+/// Checks the URL of a service that gets secrets and returns credentials.
+pub(super) fn issuer(origin: &str, url: &str) -> Result<String, Error> {
+    if !url.starts_with("https://") {
+        return Err(Error::lasting(format!(
+            "{origin} does not begin with https://, and the token of a role must not be sent without TLS: correct it"
+        )));
+    }
+    endpoint(origin, url)
+}
+
+/// Puts the bucket before the host of a checked endpoint, unless it is there already.
+pub(super) fn virtual_hosted(endpoint: &str, bucket: &str) -> Result<String, Error> {
+    let (scheme, rest) = endpoint.split_once("://").unwrap_or_default();
+    let rest = rest.strip_prefix(&format!("{bucket}.")).unwrap_or(rest);
+    let url = format!("{scheme}://{bucket}.{}", rest.trim_end_matches('/'));
+    if is_url(&url) {
+        return Ok(url);
+    }
+    Err(Error::lasting(format!(
+        "{endpoint} has no host name to put the bucket before: give the endpoint by its name, or remove --virtual-hosted"
+    )))
+}
+
 /// Checks a region, which becomes a part of headers and host names. `origin` is the setting that it comes from.
-pub(crate) fn region(origin: &str, region: &str) -> Result<String, Error> {
+pub(super) fn region(origin: &str, region: &str) -> Result<String, Error> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
     if region.bytes().all(is_allowed) && is_url(&format!("https://s3.{region}.amazonaws.com")) {
         return Ok(region.to_owned());
@@ -40,6 +63,24 @@ fn is_url(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn virtual_hosted_bucket_is_in_the_host_name_once() {
+        for (endpoint, expected) in [
+            (
+                "https://s3.example.com:9000/",
+                Some("https://backups.s3.example.com:9000"),
+            ),
+            (
+                "https://backups.s3.example.com",
+                Some("https://backups.s3.example.com"),
+            ),
+            ("http://127.0.0.1:7070", None),
+            ("http://[::1]:7070", None),
+        ] {
+            assert_eq!(virtual_hosted(endpoint, "backups").ok().as_deref(), expected);
+        }
+    }
 
     #[test]
     fn endpoint_is_a_url_without_credentials() {

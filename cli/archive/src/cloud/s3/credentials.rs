@@ -1,12 +1,10 @@
 //! Chooses the source of the credentials for S3, and renews them.
 //!
-//! The default chain of `aws-config` is not used: it ends with the instance metadata service, which is never asked, and it continues with
+//! The default chain of `aws-config` is not used: it ends with the instance metadata service, which needs a flag here, and it continues with
 //! another identity if keys are incomplete or a profile is missing.
 
 use std::{
     fmt,
-    fs::File,
-    io::{self, Read as _},
     path::Path,
     sync::Arc,
     time::{Duration, Instant, SystemTime},
@@ -16,28 +14,27 @@ use async_trait::async_trait;
 use futures::lock::Mutex;
 use object_store::{aws::AwsCredential, client::CredentialProvider};
 
-use crate::Error;
-
 use super::{
-    address, checked,
-    client::Http,
     container::Service,
-    failure::Failure,
-    profile::{Contents, Profile},
+    profile::{Contents, Profile, Summary},
+};
+use crate::{
+    Error,
+    cloud::{
+        BucketOptions, address, checked,
+        client::Http,
+        failure::Failure,
+        options::{Variable, is_true},
+    },
 };
 
-/// Maximum size of a file with credentials.
-const FILE_BYTES_MAX: u64 = 1 << 20;
 /// Credentials are renewed after half of their remaining time, and at the latest after this time.
 const RENEW_AFTER_MAX: Duration = Duration::from_mins(5);
 /// Time limit for a renewal, which may run a `credential_process`.
 const RENEWAL_TIMEOUT: Duration = Duration::from_mins(2);
 
-/// Reads an environment variable.
-pub(crate) type Variable<'a> = &'a dyn Fn(&str) -> Option<String>;
-
 #[derive(Clone)]
-pub(crate) enum Source {
+pub(super) enum Source {
     Keys {
         key_id: String,
         secret_key: String,
@@ -54,23 +51,24 @@ pub(crate) enum Source {
     /// With the service that the profile may use as its `credential_source`.
     Profile(Profile, Option<Service>),
     Container(Service),
+    /// The instance metadata service, at this URL or else at its usual address.
+    Metadata(Option<String>),
 }
 
 impl Source {
-    /// Finds the first source in the order of the AWS tools.
-    pub(crate) fn find(
+    /// Finds the first source in the order of the AWS tools. `summary` is called only if the profile matters.
+    pub(super) fn find<'a>(
+        options: &BucketOptions,
         variable: Variable<'_>,
-        profile: Profile,
+        (profile, summary): (&Profile, &dyn Fn() -> &'a Result<Summary, Failure>),
         ca_file: Option<&Path>,
     ) -> Result<Self, Error> {
         match (variable("AWS_ACCESS_KEY_ID"), variable("AWS_SECRET_ACCESS_KEY")) {
             (Some(id), Some(secret_key)) => {
-                let in_header = |name, value: &str| {
-                    checked::header(name, value).map_err(|why| Error::lasting(why.to_string()))
-                };
-                let token = variable("AWS_SESSION_TOKEN").map(|token| in_header("AWS_SESSION_TOKEN", &token));
+                let token =
+                    variable("AWS_SESSION_TOKEN").map(|token| checked::header("AWS_SESSION_TOKEN", &token));
                 return Ok(Self::Keys {
-                    key_id: in_header("AWS_ACCESS_KEY_ID", &id)?,
+                    key_id: checked::header("AWS_ACCESS_KEY_ID", &id)?,
                     secret_key,
                     token: token.transpose()?,
                 });
@@ -82,13 +80,8 @@ impl Source {
         if let (Some(token_file), Some(role)) =
             (variable("AWS_WEB_IDENTITY_TOKEN_FILE"), variable("AWS_ROLE_ARN"))
         {
-            let endpoint = variable("AWS_ENDPOINT_URL_STS");
-            if endpoint.as_ref().is_some_and(|url| !url.starts_with("https://")) {
-                return Err(Error::lasting(
-                    "AWS_ENDPOINT_URL_STS does not begin with https://, and the token of a role must not be sent without TLS: correct it",
-                ));
-            }
-            let endpoint = endpoint.map(|url| address::endpoint("AWS_ENDPOINT_URL_STS", &url));
+            let endpoint =
+                variable("AWS_ENDPOINT_URL_STS").map(|url| address::issuer("AWS_ENDPOINT_URL_STS", &url));
             return Ok(Self::Role {
                 token_file,
                 role,
@@ -97,15 +90,36 @@ impl Source {
             });
         }
         let service = Service::find(variable, ca_file);
-        if profile.is_chosen() {
+        // If a chosen profile gives no credentials, no other identity takes its place.
+        if profile.is_expected || summary().as_ref().is_ok_and(|summary| summary.has_credentials) {
             // Most profiles do not need the service, so its variables may be invalid.
-            return Ok(Self::Profile(profile, service.unwrap_or_default()));
+            return Ok(Self::Profile(profile.clone(), service.unwrap_or_default()));
         }
-        service?.map(Self::Container).ok_or_else(|| {
-            Error::lasting(
-                "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE",
-            )
-        })
+        if let Some(service) = service? {
+            return Ok(Self::Container(service));
+        }
+        if options.allows_metadata(variable)? {
+            return Self::metadata(variable);
+        }
+        if summary().is_err() {
+            // Its requests report the mistake, until the file is corrected.
+            return Ok(Self::Profile(profile.clone(), None));
+        }
+        Err(Error::lasting(
+            "there are no credentials for S3: set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_SHARED_CREDENTIALS_FILE, or on EC2 give \
+             --metadata-credentials",
+        ))
+    }
+
+    fn metadata(variable: Variable<'_>) -> Result<Self, Error> {
+        const ENDPOINT: &str = "AWS_EC2_METADATA_SERVICE_ENDPOINT";
+        if is_true(variable, "AWS_EC2_METADATA_DISABLED")? {
+            return Err(Error::lasting(
+                "AWS_EC2_METADATA_DISABLED forbids what --metadata-credentials allows: remove either",
+            ));
+        }
+        let endpoint = variable(ENDPOINT).map(|url| address::endpoint(ENDPOINT, &url));
+        Ok(Self::Metadata(endpoint.transpose()?))
     }
 }
 
@@ -116,6 +130,7 @@ impl fmt::Display for Source {
             Self::Role { .. } => f.write_str("the role in AWS_ROLE_ARN"),
             Self::Profile(profile, _) => f.write_str(&profile.origin()),
             Self::Container(service) => write!(f, "{service:?}"),
+            Self::Metadata(_) => f.write_str("the instance metadata service"),
         }
     }
 }
@@ -124,17 +139,9 @@ fn incomplete(set: &str, missing: &str) -> Error {
     Error::lasting(format!("{set} is set, and {missing} is not: set both"))
 }
 
-/// Reads a file with a secret.
-pub(crate) fn read(path: &Path) -> io::Result<String> {
-    let mut bytes = Vec::new();
-    File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
-    // A comment in another encoding does no harm.
-    Ok(String::from_utf8_lossy(&raftlog_tls::saved::decode(&bytes)).into_owned())
-}
-
 /// Where credentials that expire or change come from.
 #[derive(Debug)]
-pub(crate) enum Issuer {
+pub(super) enum Issuer {
     Profile {
         profile: Profile,
         region: String,
@@ -146,13 +153,13 @@ pub(crate) enum Issuer {
 
 /// Keeps credentials until they are due, or the files of their profile change. The files are read for each request.
 #[derive(Debug)]
-pub(crate) struct Renewing {
+pub(super) struct Renewing {
     issuer: Issuer,
     latest: Mutex<Option<(Arc<AwsCredential>, Instant, Contents)>>,
 }
 
 impl Renewing {
-    pub(crate) fn new(issuer: Issuer) -> Self {
+    pub(super) fn new(issuer: Issuer) -> Self {
         Self {
             issuer,
             latest: Mutex::default(),
@@ -225,7 +232,7 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::s3::settings::Settings;
+    use crate::cloud::{client::Trust, options::environment, s3::settings::Settings};
 
     const CONTAINER: (&str, &str) = ("AWS_CONTAINER_CREDENTIALS_FULL_URI", "http://127.0.0.1:9/a");
 
@@ -239,12 +246,12 @@ mod tests {
     }
 
     fn settings(home: &TempDir, variables: &[(&str, &str)]) -> Result<Settings, Error> {
+        let home = [("HOME", home.path().to_str().unwrap())];
         Settings::new(
-            None,
-            &|name| match variables.iter().find(|(known, _)| *known == name) {
-                Some((_, value)) => Some((*value).to_owned()),
-                None => (name == "HOME").then(|| home.path().display().to_string()),
-            },
+            "backups",
+            &BucketOptions::default(),
+            &environment(&[variables, &home].concat()),
+            &mut |_| {},
         )
     }
 
@@ -256,7 +263,7 @@ mod tests {
         Renewing::new(Issuer::Profile {
             profile,
             region: settings.region,
-            http: Http::direct(None).unwrap(),
+            http: Http::direct(Trust::SYSTEM).unwrap(),
             container,
         })
     }
@@ -280,7 +287,8 @@ mod tests {
             (5, ("config", ""), "profile \"other\""),
             (6, ("credentials", ""), "profile \"default\""),
             (6, ("config", "[default]\nrole_arn = a"), "profile \"default\""),
-            (6, ("config", "broken"), "profile \"default\""),
+            (6, ("config", "broken"), "http://127.0.0.1:9"),
+            (7, ("config", "broken"), "profile \"default\""),
             (6, ("config", "[default]\nregion = a"), "http://127.0.0.1:9"),
             (7, ("config", "[default]\nregion = a"), "there are no credentials"),
         ] {

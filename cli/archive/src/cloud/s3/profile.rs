@@ -24,11 +24,12 @@ use raftlog_text::{causes, one_line, root_cause};
 use raftlog_tls::secrets::shown_path;
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
-use super::{
+use super::container::Service;
+use crate::cloud::{
     client::Http,
-    container::Service,
-    credentials::{Variable, read},
-    failure::{Failure, TEXT_LENGTH_MAX},
+    failure::Failure,
+    options::{Variable, read},
+    refusal::TEXT_LENGTH_MAX,
 };
 
 /// A profile with any of these settings is meant to give credentials.
@@ -44,17 +45,25 @@ const CREDENTIAL_SETTINGS: [&str; 8] = [
 ];
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Profile {
+pub(super) struct Profile {
     name: String,
     config: Option<PathBuf>,
     credentials: Option<PathBuf>,
     /// Whether a variable or a credentials file shows that the user expects this profile to be used.
-    is_expected: bool,
+    pub(super) is_expected: bool,
+}
+
+/// What a profile says at the start.
+#[derive(Debug)]
+pub(super) struct Summary {
+    pub(super) region: Option<String>,
+    /// It has settings that are meant to give credentials.
+    pub(super) has_credentials: bool,
 }
 
 /// The contents of both files at one moment.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Contents {
+pub(super) struct Contents {
     config: String,
     credentials: String,
 }
@@ -69,7 +78,7 @@ impl Contents {
 }
 
 impl Profile {
-    pub(crate) fn find(variable: Variable<'_>) -> Self {
+    pub(super) fn find(variable: Variable<'_>) -> Self {
         let in_home = |file| Some(Path::new(&variable("HOME")?).join(file)).filter(|path| path.is_file());
         let path = |name, default| variable(name).map(PathBuf::from).or_else(|| in_home(default));
         let (name, credentials) = (
@@ -84,23 +93,23 @@ impl Profile {
         }
     }
 
-    /// Whether the credentials have to come from this profile. If it then gives none, no other identity takes its place.
-    pub(crate) fn is_chosen(&self) -> bool {
-        let has_credentials = |profiles: ProfileSet| {
-            CREDENTIAL_SETTINGS
+    /// Reads and parses both files.
+    pub(super) fn summary(&self) -> Result<Summary, Failure> {
+        let profiles = self.parse(&self.read()?)?;
+        Ok(Summary {
+            // An indented line continues the value before it, and may be a secret.
+            region: profiles
+                .get("region")
+                .and_then(|region| region.lines().next())
+                .map(str::to_owned),
+            has_credentials: CREDENTIAL_SETTINGS
                 .iter()
-                .any(|name| profiles.get(name).is_some())
-        };
-        self.is_expected || self.load().map_or(true, has_credentials)
-    }
-
-    pub(crate) fn region(&self) -> Option<String> {
-        // An indented line continues the value before it, and may be a secret.
-        Some(self.load().ok()?.get("region")?.lines().next()?.to_owned())
+                .any(|name| profiles.get(name).is_some()),
+        })
     }
 
     /// The profile, for messages.
-    pub(crate) fn origin(&self) -> String {
+    pub(super) fn origin(&self) -> String {
         let files = [&self.credentials, &self.config].into_iter().flatten();
         let files: Vec<_> = files.map(|file| shown_path(file)).collect();
         let files = if files.is_empty() {
@@ -111,7 +120,7 @@ impl Profile {
         format!("profile {:?} in {files}", self.name)
     }
 
-    pub(crate) fn read(&self) -> Result<Contents, Failure> {
+    pub(super) fn read(&self) -> Result<Contents, Failure> {
         let credentials = self.credentials.as_ref().map(|path| {
             read(path).map_err(|error| {
                 Failure::new(format!(
@@ -132,7 +141,7 @@ impl Profile {
 
     /// The keys of the profile in the credentials file, unless it assumes a role with them. As in the AWS CLI and in version 0.1.0, they
     /// come before other settings, whereas the SDK prefers those, and refuses both files for a mistake in any profile.
-    fn keys(&self, contents: &Contents) -> Option<Credentials> {
+    fn keys(&self, contents: &Contents, profiles: Option<&ProfileSet>) -> Option<Credentials> {
         let value = |name: &str| {
             let mut is_in_profile = false;
             let values = contents.credentials.lines().filter_map(|line| {
@@ -148,18 +157,13 @@ impl Profile {
             values.last().filter(|value| !value.is_empty())
         };
         let (id, secret) = (value("aws_access_key_id")?, value("aws_secret_access_key")?);
-        let has_role = |profiles: ProfileSet| {
+        let has_role = profiles.is_some_and(|profiles| {
             profiles
                 .get("role_arn")
                 .and(profiles.get("source_profile"))
                 .is_some()
-        };
-        let keys = Credentials::new(id, secret, value("aws_session_token"), None, "file");
-        (!self.parse(contents).is_ok_and(has_role)).then_some(keys)
-    }
-
-    fn load(&self) -> Result<ProfileSet, Failure> {
-        self.parse(&self.read()?)
+        });
+        (!has_role).then(|| Credentials::new(id, secret, value("aws_session_token"), None, "file"))
     }
 
     fn parse(&self, contents: &Contents) -> Result<ProfileSet, Failure> {
@@ -177,17 +181,18 @@ impl Profile {
     }
 
     /// `region` is that of the security token service. `container` serves `credential_source = EcsContainer`.
-    pub(crate) async fn credentials(
+    pub(super) async fn credentials(
         &self,
         contents: &Contents,
         region: &str,
         http: &Http,
         container: Option<&Service>,
     ) -> Result<Credentials, Failure> {
-        if let Some(keys) = self.keys(contents) {
+        let profiles = self.parse(contents);
+        if let Some(keys) = self.keys(contents, profiles.as_ref().ok()) {
             return Ok(keys);
         }
-        if self.parse(contents)?.get_profile(&self.name).is_none() {
+        if profiles?.get_profile(&self.name).is_none() {
             return Err(self.failure("there is no such profile; add it, or correct AWS_PROFILE"));
         }
         let refusal = |why: &'static str| {
@@ -205,7 +210,7 @@ impl Profile {
             .profile_name(&self.name)
             .with_custom_provider(
                 "Ec2InstanceMetadata",
-                refusal("the instance metadata service is never asked; use source_profile instead of credential_source"),
+                refusal("the instance metadata service is never asked for a profile; use source_profile, or --metadata-credentials without a profile"),
             );
         let builder = match container {
             Some(service) => builder.with_custom_provider("EcsContainer", service.clone()),
@@ -288,7 +293,10 @@ mod tests {
                 credentials: Some(credentials.clone()),
                 is_expected: true,
             };
-            let keys = profile.keys(&profile.read().unwrap()).expect("there are keys");
+            let contents = profile.read().unwrap();
+            let keys = profile
+                .keys(&contents, profile.parse(&contents).ok().as_ref())
+                .expect("there are keys");
             assert_eq!(
                 (keys.access_key_id(), keys.secret_access_key()),
                 ("a", "b="),

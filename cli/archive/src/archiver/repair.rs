@@ -1,0 +1,233 @@
+//! Checks that the end of the archive can be restored, and repairs the archive. Writes go on succeeding after objects were lost.
+//!
+//! A **hole** is a range of operations whose objects are missing. It is filled from the cluster. If the cluster has dropped them, or an
+//! object cannot be read, a new snapshot makes the end restorable again. No gap is written then, so that a copy can still be put back.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use super::{Backoff, Copying, Event, RETRIES, Session, copying::received};
+use crate::{
+    chain::Chain,
+    error::Error,
+    source::{Next, Operations as _, Source},
+    store::Contents,
+    survey::{Hole, Survey},
+};
+
+/// Interval between checks of the objects from the newest snapshot on.
+const INTERVAL: Duration = Duration::from_mins(1);
+/// Interval between checks of the older objects whose operations the cluster still has.
+const OLDER_INTERVAL: Duration = Duration::from_hours(24);
+/// The delays between requests for a snapshot while the end cannot be restored. Each may copy a large state.
+const SNAPSHOT_DELAYS: Backoff = Backoff::new(Duration::from_mins(1), Duration::from_hours(1));
+/// A hole is given up for now if the cluster sends nothing for this time.
+const STANDSTILL_MAX: Duration = Duration::from_mins(1);
+
+/// The part of the archive that is checked.
+struct Scope {
+    /// Its first object of the log.
+    from: u64,
+    /// The latest result, whose heads need not be read again.
+    survey: Survey,
+}
+
+/// The result of a check, after all holes were filled that can be.
+enum Verdict {
+    Restorable,
+    /// Only a new snapshot helps.
+    Unrestorable(Error),
+    /// The last objects of the log are gone, so the archiver has to continue at an earlier operation.
+    Shortened(Error),
+}
+
+impl<S: Source> Session<'_, S> {
+    /// Returns once the log has lost its end, so that the next session writes it again. `contents` are those at the start.
+    pub(super) async fn repair_regularly(&self, contents: &Contents) -> Error {
+        if contents.log.is_empty() {
+            self.snapshot_tried.notified().await;
+        }
+        let (mut scope, mut widened) = (self.widest_scope(contents).await, Instant::now());
+        let (mut retries, mut snapshots, mut snapshot_due) = (RETRIES, SNAPSHOT_DELAYS, Instant::now());
+        let mut reported = None;
+        let mut report = |event: Event| {
+            if reported.as_ref() != Some(&event) {
+                (self.report)(reported.insert(event).clone());
+            }
+        };
+        loop {
+            let pause = match self.repair(&mut scope, &mut report).await {
+                Ok(Verdict::Restorable) => {
+                    report(Event::Restorable);
+                    (retries, snapshots, snapshot_due) = (RETRIES, SNAPSHOT_DELAYS, Instant::now());
+                    INTERVAL
+                }
+                Ok(Verdict::Shortened(error)) => {
+                    report(Event::Unrestorable(error.clone()));
+                    return error;
+                }
+                Ok(Verdict::Unrestorable(error)) => {
+                    report(Event::Unrestorable(error));
+                    if snapshot_due <= Instant::now() {
+                        self.needs_snapshot.send_replace(true);
+                        snapshot_due = Instant::now() + snapshots.fail();
+                    }
+                    retries.fail()
+                }
+                Err(error) => {
+                    report(Event::Unrestorable(error));
+                    retries.fail()
+                }
+            };
+            let _ = timeout(pause, self.snapshot_tried.notified()).await;
+            if widened.elapsed() >= OLDER_INTERVAL
+                && let Ok(contents) = self.store.contents(self.cluster).await
+            {
+                (scope, widened) = (self.widest_scope(&contents).await, Instant::now());
+            }
+        }
+    }
+
+    /// Fails unless the end can be restored afterwards. `contents` are those at the start.
+    pub(super) async fn repair_once(
+        &self,
+        contents: &Contents,
+        copying: &mut Copying<'_, S>,
+    ) -> Result<(), Error> {
+        let mut scope = self.widest_scope(contents).await;
+        let mut verdict = self.repair(&mut scope, &mut |_| {}).await?;
+        if let Verdict::Unrestorable(error) = verdict {
+            (self.report)(Event::Unrestorable(error.clone()));
+            self.snapshot_once(copying)
+                .await
+                .map_err(|why| Error::temporary(format!("{error}; there is no new snapshot: {why}")))?;
+            verdict = self.repair(&mut scope, &mut |_| {}).await?;
+        }
+        match verdict {
+            Verdict::Restorable => Ok(()),
+            Verdict::Unrestorable(error) | Verdict::Shortened(error) => Err(error),
+        }
+    }
+
+    /// Begins at the newest snapshot, or at the oldest operation that the cluster has if that is older.
+    async fn widest_scope(&self, contents: &Contents) -> Scope {
+        let dropped = self.source.dropped(self.cluster, 1).await.last;
+        let oldest = contents.containing(dropped.map_or(0, |last| last.index));
+        Scope {
+            from: oldest.map_or(0, |listed| listed.first).min(base(contents)),
+            survey: Survey::default(),
+        }
+    }
+
+    /// Checks the archive, and fills its holes. `report` is told if that has to happen before the end can be restored.
+    async fn repair(&self, scope: &mut Scope, report: &mut dyn FnMut(Event)) -> Result<Verdict, Error> {
+        let archived = *self.archived.borrow();
+        self.survey(scope).await?;
+        if scope.survey.ends_before(archived) {
+            return Ok(Verdict::Shortened(Error::temporary(format!(
+                "objects of cluster {:016x} have disappeared from {}, and are archived again as far as the cluster has them: check the \
+                 lifecycle rules and the other users of the store",
+                self.cluster,
+                self.store.url()
+            ))));
+        }
+        let holes = scope.survey.holes();
+        if !holes.is_empty() {
+            let problem = self.problem(&scope.survey);
+            if let Some(error) = &problem {
+                report(Event::Unrestorable(error.clone()));
+            }
+            // If the cluster has dropped the operations of a hole, it has also dropped those of all earlier holes.
+            for hole in holes.iter().rev() {
+                match self.fill(hole).await {
+                    Ok(true) => {}
+                    Err(error) if problem.is_some() && error.is_temporary() => return Err(error),
+                    Ok(false) | Err(_) => break,
+                }
+            }
+            self.survey(scope).await?;
+        }
+        if let Some(error) = self.problem(&scope.survey) {
+            return Ok(Verdict::Unrestorable(error));
+        }
+        scope.from = base(&scope.survey.contents);
+        Ok(Verdict::Restorable)
+    }
+
+    /// If the newest objects do not suffice for a restore, all are looked at: an older snapshot may serve.
+    async fn survey(&self, scope: &mut Scope) -> Result<(), Error> {
+        let (store, cluster) = (self.store, self.cluster);
+        scope.survey = scope.survey.since(store, cluster, scope.from).await?;
+        if scope.from > 0 && !scope.survey.is_end_restorable() {
+            scope.from = 0;
+            scope.survey = scope.survey.since(store, cluster, 0).await?;
+        }
+        Ok(())
+    }
+
+    /// Why the end cannot be restored, if that is so.
+    fn problem(&self, survey: &Survey) -> Option<Error> {
+        if survey.is_end_restorable() {
+            return None;
+        }
+        let newest = survey.flaws.iter().max_by_key(|flaw| *flaw.operations.end());
+        let why = newest.map_or_else(
+            || "it has no snapshot for its last operations".to_owned(),
+            |flaw| flaw.error.to_string(),
+        );
+        Some(Error::temporary(format!(
+            "the end of cluster {:016x} in {} cannot be restored: {why}; see 'raftctl archive list'",
+            self.cluster,
+            self.store.url()
+        )))
+    }
+
+    /// Archives the operations of a hole again. Returns false if the cluster no longer has them.
+    async fn fill(&self, hole: &Hole) -> Result<bool, Error> {
+        let first = hole.before.index + 1;
+        let time = hole.received.unwrap_or_else(self.wall);
+        let mut chain = Chain::new(self.cluster, hole.before, Duration::ZERO, time);
+        let mut operations = self.source.operations(self.cluster, first, false);
+        let mut is_held = true;
+        while is_held && chain.last().index < hole.last {
+            let next = timeout(STANDSTILL_MAX, operations.next()).await.map_err(|_| {
+                Error::temporary(format!(
+                    "operations {first} to {} are missing in {}, and no replicator sends them: see 'raftctl status'",
+                    hole.last,
+                    self.store.url()
+                ))
+            })?;
+            let Next::Operations(read) = next? else {
+                is_held = false;
+                continue;
+            };
+            for operation in read.into_iter().take_while(|read| read.index <= hole.last) {
+                if chain.is_full() {
+                    self.write_all(&mut chain).await?;
+                }
+                chain.take(received(operation, time), Duration::ZERO)?;
+            }
+        }
+        self.write_all(&mut chain).await?;
+        let last = chain.end().index;
+        if last >= first {
+            (self.report)(Event::Repaired(first, last));
+        }
+        Ok(is_held)
+    }
+
+    async fn write_all(&self, chain: &mut Chain) -> Result<(), Error> {
+        while let Some(segment) = chain.segment() {
+            self.append(chain, segment).await?;
+        }
+        Ok(())
+    }
+}
+
+/// The name of the object of the log that has the last operation of the newest snapshot; 0 if there is none.
+fn base(contents: &Contents) -> u64 {
+    let newest = contents.snapshots.last();
+    let listed = newest.and_then(|newest| contents.containing(newest.index));
+    listed.map_or(0, |listed| listed.first)
+}

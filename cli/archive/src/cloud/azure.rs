@@ -1,0 +1,281 @@
+//! Azure Blob Storage. The bucket is a container, and its storage account comes from the environment.
+
+use std::sync::Arc;
+
+use http::{HeaderValue, StatusCode};
+use object_store::azure::{AzureConfigKey as Key, MicrosoftAzure, MicrosoftAzureBuilder};
+
+use super::{
+    BucketOptions, address,
+    bucket::{Action, Bucket, retries, unusable},
+    checked::Checked,
+    client::{Http, Trust},
+    options::{Variable, first},
+    refusal::Refusal,
+};
+use crate::{BucketLocation, Error};
+
+const CONNECTION_STRING: &str = "AZURE_STORAGE_CONNECTION_STRING";
+const ACCOUNTS: [&str; 2] = ["AZURE_STORAGE_ACCOUNT_NAME", "AZURE_STORAGE_ACCOUNT"];
+const KEYS: [&str; 3] = [
+    "AZURE_STORAGE_ACCOUNT_KEY",
+    "AZURE_STORAGE_ACCESS_KEY",
+    "AZURE_STORAGE_KEY",
+];
+const SAS_TOKENS: [&str; 2] = ["AZURE_STORAGE_SAS_TOKEN", "AZURE_STORAGE_SAS_KEY"];
+
+pub(super) fn open(
+    location: &BucketLocation,
+    options: &BucketOptions,
+    variable: Variable<'_>,
+) -> Result<Bucket<MicrosoftAzure>, Error> {
+    let (account, endpoint) = account(options, variable)?;
+    let builder = MicrosoftAzureBuilder::new()
+        .with_account(account)
+        .with_container_name(&location.bucket)
+        .with_endpoint(endpoint.clone())
+        .with_retry(retries());
+    let http = Http::new(Trust::SYSTEM)?;
+    let (issuing, origin) = with_credentials(builder.clone(), options, variable, &http)?;
+    // Only a store that was built has a provider. The error could quote a part of a key.
+    let issuing = issuing.build().map_err(|_| {
+        Error::lasting(format!(
+            "{origin} has no valid key or SAS token: copy it again from the storage account"
+        ))
+    })?;
+    let checked = Checked {
+        provider: Arc::clone(issuing.credentials()),
+        origin: origin.to_owned(),
+    };
+    let store = builder
+        .with_http_connector(http)
+        .with_credentials(Arc::new(checked))
+        .build();
+    Bucket::new(
+        store.map_err(|error| unusable(location, &error))?,
+        location,
+        &endpoint,
+        explain,
+    )
+}
+
+/// A field of the connection string, with the name of that variable.
+fn field(variable: Variable<'_>, name: &str) -> Option<(&'static str, String)> {
+    let text = variable(CONNECTION_STRING)?;
+    let mut fields = text.split(';').filter_map(|field| field.split_once('='));
+    let (_, value) = fields.find(|(known, _)| known.trim().eq_ignore_ascii_case(name))?;
+    Some((CONNECTION_STRING, value.trim().to_owned()))
+}
+
+/// The name of the storage account, and its URL.
+fn account(options: &BucketOptions, variable: Variable<'_>) -> Result<(String, String), Error> {
+    let (origin, account) = first(variable, &ACCOUNTS)
+        .or_else(|| field(variable, "AccountName"))
+        .ok_or_else(|| {
+            Error::lasting(format!(
+                "the storage account of the Azure container is not known: set {}",
+                ACCOUNTS[0]
+            ))
+        })?;
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    if !(3..=24).contains(&account.len()) || !account.bytes().all(is_allowed) {
+        return Err(Error::lasting(format!(
+            "{origin} does not have the name of a storage account: give 3 to 24 lowercase letters and digits"
+        )));
+    }
+    let endpoint = if let Some(endpoint) = options.endpoint(variable, &["AZURE_STORAGE_ENDPOINT"])? {
+        endpoint
+    } else {
+        let suffix = field(variable, "EndpointSuffix")
+            .map_or_else(|| "core.windows.net".to_owned(), |(_, suffix)| suffix);
+        let url = field(variable, "BlobEndpoint")
+            .map_or_else(|| format!("https://{account}.blob.{suffix}"), |(_, url)| url);
+        address::endpoint("the endpoint in AZURE_STORAGE_CONNECTION_STRING", &url)?
+    };
+    Ok((account, endpoint.trim_end_matches('/').to_owned()))
+}
+
+/// Always sets the type of the credentials, so that the builder tries no other. Returns their origin too, for messages.
+fn with_credentials(
+    builder: MicrosoftAzureBuilder,
+    options: &BucketOptions,
+    variable: Variable<'_>,
+    http: &Http,
+) -> Result<(MicrosoftAzureBuilder, &'static str), Error> {
+    let advice =
+        "check AZURE_CLIENT_ID, AZURE_TENANT_ID, and the secret or the federated credential of that identity";
+    let builder = builder.with_http_connector(http.for_credentials(advice));
+    if let Some((origin, key)) = first(variable, &KEYS).or_else(|| field(variable, "AccountKey")) {
+        return Ok((
+            builder.with_credential_type("access_key").with_access_key(key),
+            origin,
+        ));
+    }
+    if let Some((origin, token)) =
+        first(variable, &SAS_TOKENS).or_else(|| field(variable, "SharedAccessSignature"))
+    {
+        return Ok((
+            builder
+                .with_credential_type("sas_token")
+                .with_config(Key::SasKey, token),
+            origin,
+        ));
+    }
+    for (origin, kind, key) in [
+        ("AZURE_CLIENT_SECRET", "client_secret", Key::ClientSecret),
+        (
+            "AZURE_FEDERATED_TOKEN_FILE",
+            "workload_identity",
+            Key::FederatedTokenFile,
+        ),
+    ] {
+        if let Some(value) = variable(origin) {
+            let builder = with_application(builder, variable, origin)?;
+            return Ok((builder.with_credential_type(kind).with_config(key, value), origin));
+        }
+    }
+    if options.allows_metadata(variable)? {
+        return Ok((with_managed_identity(builder, variable)?, "the metadata service"));
+    }
+    Err(Error::lasting(format!(
+        "there are no credentials for Azure: set {} or {}, use a workload identity, or for a managed identity give --metadata-credentials",
+        KEYS[0], SAS_TOKENS[0]
+    )))
+}
+
+/// The identity at Microsoft Entra ID that the secret or the token in `origin` belongs to.
+fn with_application(
+    builder: MicrosoftAzureBuilder,
+    variable: Variable<'_>,
+    origin: &str,
+) -> Result<MicrosoftAzureBuilder, Error> {
+    let required = |name: &str| {
+        variable(name).ok_or_else(|| Error::lasting(format!("{origin} is set, and {name} is not: set both")))
+    };
+    let (client, tenant) = (required("AZURE_CLIENT_ID")?, required("AZURE_TENANT_ID")?);
+    if !tenant
+        .bytes()
+        .all(|byte| byte.is_ascii_alphanumeric() || b"-.".contains(&byte))
+    {
+        return Err(Error::lasting(
+            "AZURE_TENANT_ID is neither an ID nor a domain: correct it",
+        ));
+    }
+    let builder = builder.with_client_id(client).with_tenant_id(tenant);
+    Ok(match variable("AZURE_AUTHORITY_HOST") {
+        Some(url) => {
+            builder.with_authority_host(address::issuer("AZURE_AUTHORITY_HOST", &url)?.trim_end_matches('/'))
+        }
+        None => builder,
+    })
+}
+
+fn with_managed_identity(
+    builder: MicrosoftAzureBuilder,
+    variable: Variable<'_>,
+) -> Result<MicrosoftAzureBuilder, Error> {
+    // `object_store` reads this variable itself, and panics if it does not fit into a header.
+    if std::env::var("IDENTITY_HEADER").is_ok_and(|secret| HeaderValue::from_str(&secret).is_err()) {
+        return Err(Error::lasting(
+            "IDENTITY_HEADER contains a line break or another control character: remove it",
+        ));
+    }
+    let http = Http::direct(Trust::SYSTEM)?
+        .for_credentials("check the managed identity of the host, and AZURE_CLIENT_ID");
+    let mut builder = builder
+        .with_credential_type("managed_identity")
+        .with_http_connector(http);
+    if let Some((origin, url)) = first(variable, &["AZURE_MSI_ENDPOINT", "IDENTITY_ENDPOINT"]) {
+        builder = builder.with_msi_endpoint(address::endpoint(origin, &url)?);
+    }
+    Ok(match variable("AZURE_CLIENT_ID") {
+        Some(client) => builder.with_client_id(client),
+        None => builder,
+    })
+}
+
+fn explain(refusal: &Refusal, _: Action) -> Option<String> {
+    let advice = match (refusal.status, refusal.code.as_str()) {
+        (_, "ContainerNotFound") => "create the container, or check the URL and the storage account",
+        (_, "AuthorizationPermissionMismatch") => {
+            "the identity needs the role Storage Blob Data Contributor, and a SAS token the permissions rwl, for --keep also d"
+        }
+        (StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN, _) => {
+            "check the key or the token, the network rules of the storage account, and the clock of this host"
+        }
+        _ => return None,
+    };
+    Some(format!("it answers {refusal}; {advice}"))
+}
+
+/// None of these tests makes a request.
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Provider, cloud::options::environment};
+
+    const ACCOUNT: (&str, &str) = (ACCOUNTS[0], "shop");
+
+    #[test]
+    fn url_of_the_account_comes_from_its_name_or_from_the_connection_string() {
+        for (variable, expected) in [
+            (ACCOUNT, "https://shop.blob.core.windows.net"),
+            (
+                (
+                    CONNECTION_STRING,
+                    "AccountName=shop;AccountKey=a==;EndpointSuffix=core.invalid",
+                ),
+                "https://shop.blob.core.invalid",
+            ),
+            (
+                (
+                    CONNECTION_STRING,
+                    "AccountName=shop;BlobEndpoint=http://127.0.0.1:9/shop/;",
+                ),
+                "http://127.0.0.1:9/shop",
+            ),
+        ] {
+            let found = account(&BucketOptions::default(), &environment(&[variable]));
+            assert_eq!(found, Ok(("shop".to_owned(), expected.to_owned())));
+        }
+    }
+
+    #[test]
+    fn unusable_credentials_are_named_and_not_quoted() {
+        let location = BucketLocation {
+            provider: Provider::Azure,
+            bucket: "backups".to_owned(),
+            prefix: String::new(),
+        };
+        let (secret, client) = (("AZURE_CLIENT_SECRET", "hush"), ("AZURE_CLIENT_ID", "id"));
+        for (variables, expected) in [
+            (&[][..], ACCOUNTS[0]),
+            (&[(ACCOUNTS[1], "hush/==")], "AZURE_STORAGE_ACCOUNT does not"),
+            (&[ACCOUNT, client], "--metadata-credentials"),
+            (&[ACCOUNT, (KEYS[2], "hush!")], "AZURE_STORAGE_KEY has no valid"),
+            (
+                &[ACCOUNT, (SAS_TOKENS[0], "hush")],
+                "AZURE_STORAGE_SAS_TOKEN has no valid",
+            ),
+            (&[ACCOUNT, secret, client], "AZURE_TENANT_ID is not"),
+            (
+                &[ACCOUNT, secret, client, ("AZURE_TENANT_ID", "a b")],
+                "AZURE_TENANT_ID is neither",
+            ),
+            (
+                &[
+                    ACCOUNT,
+                    secret,
+                    client,
+                    ("AZURE_TENANT_ID", "a"),
+                    ("AZURE_AUTHORITY_HOST", "http://127.0.0.1:9"),
+                ],
+                "without TLS",
+            ),
+        ] {
+            let opened = open(&location, &BucketOptions::default(), &environment(variables));
+            let why = opened.unwrap_err().to_string();
+            assert!(why.contains(expected) && !why.contains("hush"), "{why}");
+        }
+    }
+}

@@ -1,0 +1,230 @@
+//! A bucket of any provider, or a prefix in it.
+
+use std::{
+    fmt::Display,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures::TryStreamExt as _;
+use http::StatusCode;
+use object_store::{
+    Error as StoreError, GetOptions, GetRange, ObjectStore, ObjectStoreExt as _, PutMode, PutPayload,
+    RetryConfig, path::Path,
+};
+
+use super::{failure::Failure, refusal::Refusal};
+use crate::{
+    BucketLocation, Error,
+    objects::{Answer, Created, Objects},
+};
+
+/// How often, and how long, a failed request is sent again.
+pub(super) fn retries() -> RetryConfig {
+    RetryConfig {
+        max_retries: 5,
+        retry_timeout: Duration::from_mins(1),
+        ..RetryConfig::default()
+    }
+}
+
+/// The error of settings that `object_store` does not accept.
+pub(super) fn unusable(location: &BucketLocation, why: &dyn Display) -> Error {
+    Error::lasting(format!("cannot use {location}: {why}"))
+}
+
+/// What a request does. Each needs a permission of its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    List,
+    Read,
+    Write,
+    Delete,
+}
+
+/// Explains a refusal with the terms of a provider, and says what to do next. `None` if it knows nothing about it.
+pub(super) type Explain = fn(&Refusal, Action) -> Option<String>;
+
+/// It is generic, so that a binary does not contain the calls of `ObjectStore` that archives have no use for.
+#[derive(Debug)]
+pub(super) struct Bucket<S> {
+    store: S,
+    /// The same store with a checksum in each write, and whether that has turned out to be needed.
+    checksummed: Option<(S, AtomicBool)>,
+    prefix: Path,
+    url: String,
+    server: String,
+    explain: Explain,
+}
+
+impl<S: ObjectStore> Bucket<S> {
+    /// `server` is for messages.
+    pub(super) fn new(
+        store: S,
+        location: &BucketLocation,
+        server: &str,
+        explain: Explain,
+    ) -> Result<Self, Error> {
+        Ok(Self {
+            store,
+            checksummed: None,
+            prefix: Path::parse(&location.prefix).map_err(|error| unusable(location, &error))?,
+            url: location.to_string(),
+            server: server.to_owned(),
+            explain,
+        })
+    }
+
+    /// Buckets with Object Lock refuse writes without a checksum, and some stores refuse the header of a checksum. So `store`, which sends
+    /// it, is used once a write has been refused as invalid.
+    pub(super) fn or_with_checksums(self, store: S) -> Self {
+        Self {
+            checksummed: Some((store, AtomicBool::new(false))),
+            ..self
+        }
+    }
+
+    async fn put(&self, path: &Path, object: Bytes) -> Result<(), StoreError> {
+        let put = async |store: &S| {
+            let payload = PutPayload::from_bytes(object.clone());
+            store
+                .put_opts(path, payload, PutMode::Create.into())
+                .await
+                .map(drop)
+        };
+        let Some((checksummed, is_needed)) = &self.checksummed else {
+            return put(&self.store).await;
+        };
+        if !is_needed.load(Ordering::Relaxed) {
+            let is_invalid =
+                |refusal: &Refusal| refusal.status == StatusCode::BAD_REQUEST && !refusal.is_transient();
+            match put(&self.store).await {
+                Err(error) if Failure::refusal(&error).is_some_and(is_invalid) => {}
+                ended => return ended,
+            }
+        }
+        let ended = put(checksummed).await;
+        if ended.is_ok() {
+            is_needed.store(true, Ordering::Relaxed);
+        }
+        ended
+    }
+
+    fn path(&self, name: &str) -> Path {
+        self.prefix.parts().chain(Path::from(name).parts()).collect()
+    }
+
+    /// The name of an object below the prefix.
+    fn name(&self, path: &Path) -> Option<String> {
+        let parts: Vec<_> = path
+            .prefix_match(&self.prefix)?
+            .map(|part| part.as_ref().to_owned())
+            .collect();
+        Some(parts.join("/"))
+    }
+
+    fn failed(&self, action: Action, object: Option<&str>, error: &StoreError) -> Error {
+        let Self { url, server, .. } = self;
+        let refusal = Failure::refusal(error);
+        let why = match refusal {
+            Some(refusal) if refusal.is_of_cold_object() => {
+                format!(
+                    "it is in cold storage ({}): have the store restore it if you need it",
+                    refusal.code
+                )
+            }
+            Some(refusal) => (self.explain)(refusal, action)
+                .unwrap_or_else(|| format!("it answers {refusal}; check its log and the endpoint")),
+            None => Failure::explanation(error),
+        };
+        let verb = match action {
+            Action::List => "list",
+            Action::Read => "read from",
+            Action::Write => "write to",
+            Action::Delete => "delete from",
+        };
+        let object = object.map(|name| format!(" (object {name})")).unwrap_or_default();
+        let message = format!("cannot {verb} {url} at {server}{object}: {why}");
+        if action == Action::Read
+            && refusal.is_some_and(|refusal| refusal.is_of_cold_object() || refusal.is_of_retired_key())
+        {
+            return Error::unavailable(message);
+        }
+        Error::temporary(message)
+    }
+}
+
+impl<S: ObjectStore> Objects for Bucket<S> {
+    fn url(&self) -> &str {
+        &self.url
+    }
+
+    fn create<'a>(&'a self, name: &'a str, object: Bytes) -> Answer<'a, Created> {
+        Box::pin(async move {
+            match self.put(&self.path(name), object).await {
+                Ok(()) => Ok(Created::Now),
+                Err(StoreError::AlreadyExists { .. }) => Ok(Created::Before),
+                Err(error) => Err(self.failed(Action::Write, Some(name), &error)),
+            }
+        })
+    }
+
+    fn read<'a>(&'a self, name: &'a str, bytes_max: u64) -> Answer<'a, Option<Bytes>> {
+        Box::pin(async move {
+            let options = GetOptions {
+                range: Some(GetRange::Bounded(0..bytes_max)),
+                ..GetOptions::default()
+            };
+            let read = async {
+                let found = self.store.get_opts(&self.path(name), options).await?;
+                found.bytes().await
+            };
+            // An empty object has no range.
+            let is_empty = |refusal: &Refusal| refusal.status == StatusCode::RANGE_NOT_SATISFIABLE;
+            match read.await {
+                Ok(object) => Ok(Some(object)),
+                Err(StoreError::NotFound { .. }) => Ok(None),
+                Err(error) if Failure::refusal(&error).is_some_and(is_empty) => Ok(Some(Bytes::new())),
+                Err(error) => Err(self.failed(Action::Read, Some(name), &error)),
+            }
+        })
+    }
+
+    fn list<'a>(&'a self, directory: &'a str, after: Option<&'a str>) -> Answer<'a, Vec<(String, u64)>> {
+        Box::pin(async move {
+            let directory = self.path(directory);
+            let found = match after {
+                Some(after) => self.store.list_with_offset(Some(&directory), &self.path(after)),
+                None => self.store.list(Some(&directory)),
+            };
+            let found = found.try_filter_map(async |object| {
+                Ok(self.name(&object.location).map(|name| (name, object.size)))
+            });
+            let found: Result<Vec<_>, _> = found.try_collect().await;
+            found.map_err(|error| self.failed(Action::List, None, &error))
+        })
+    }
+
+    fn delete<'a>(&'a self, name: &'a str) -> Answer<'a, ()> {
+        Box::pin(async move {
+            match self.store.delete(&self.path(name)).await {
+                Ok(()) | Err(StoreError::NotFound { .. }) => Ok(()),
+                Err(error) => Err(self.failed(Action::Delete, Some(name), &error)),
+            }
+        })
+    }
+
+    fn directories(&self) -> Answer<'_, Vec<String>> {
+        Box::pin(async {
+            let prefix = Some(&self.prefix).filter(|prefix| !prefix.as_ref().is_empty());
+            let found = self.store.list_with_delimiter(prefix).await;
+            let found = found.map_err(|error| self.failed(Action::List, None, &error))?;
+            Ok(found
+                .common_prefixes
+                .iter()
+                .filter_map(|directory| self.name(directory))
+                .collect())
+        })
+    }
+}

@@ -1,0 +1,95 @@
+//! The reason why a request failed, as it passes through `object_store` and `aws-config`.
+
+use std::{error::Error, fmt};
+
+use raftlog_text::{causes, one_line, root_cause};
+use rustls::CertificateError;
+
+use super::refusal::{Refusal, TEXT_LENGTH_MAX};
+
+/// The reason why a request failed.
+#[derive(Debug)]
+pub(super) enum Failure {
+    /// The store has refused it. The next step depends on the provider and on the request.
+    Refused(Refusal),
+    /// Any other reason, also a refusal of credentials, with the next step.
+    Explained(String),
+}
+
+impl Failure {
+    pub(super) fn new(why: impl Into<String>) -> Self {
+        Self::Explained(why.into())
+    }
+
+    /// The explanation of a connection that failed. `ca_variable` is where users give the CA of the server.
+    pub(super) fn of_connection(error: &(dyn Error + 'static), ca_variable: &str) -> Self {
+        let root = causes(error).last().unwrap_or(error);
+        let why = root.to_string();
+        Self::new(match root.downcast_ref::<rustls::Error>() {
+            Some(rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)) => format!(
+                "its certificate is signed by a CA that is not trusted here: set {ca_variable} to a file with its CA"
+            ),
+            Some(rustls::Error::InvalidCertificate(_)) => {
+                format!("its certificate is not accepted: {why}; check the endpoint")
+            }
+            Some(rustls::Error::InvalidMessage(_)) => {
+                "it answers without TLS: use an endpoint with http://".to_owned()
+            }
+            _ => format!("{why}; check the endpoint and the network"),
+        })
+    }
+
+    /// Explains an error, which may have a failure among its causes.
+    pub(super) fn explanation(error: &(dyn Error + 'static)) -> String {
+        match causes(error).find_map(|cause| cause.downcast_ref::<Self>()) {
+            Some(failure) => failure.to_string(),
+            None => one_line(&root_cause(error), TEXT_LENGTH_MAX),
+        }
+    }
+
+    /// The answer of the store, if that is the cause of an error.
+    pub(super) fn refusal<'a>(error: &'a (dyn Error + 'static)) -> Option<&'a Refusal> {
+        match causes(error).find_map(|cause| cause.downcast_ref::<Self>())? {
+            Self::Refused(refusal) => Some(refusal),
+            Self::Explained(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Refused(refusal) => write!(f, "it answers {refusal}"),
+            Self::Explained(why) => f.write_str(why),
+        }
+    }
+}
+
+impl Error for Failure {}
+
+impl From<Failure> for object_store::Error {
+    fn from(failure: Failure) -> Self {
+        Self::Generic {
+            store: "archive",
+            source: Box::new(failure),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io;
+
+    use super::*;
+
+    #[test]
+    fn explanation_is_found_below_other_errors() {
+        let inner = io::Error::other(Failure::new("why"));
+        let error = object_store::Error::Generic {
+            store: "S3",
+            source: Box::new(inner),
+        };
+        assert_eq!(Failure::explanation(&error), "why");
+        assert_eq!(Failure::explanation(&io::Error::other("a\nb")), "a b");
+    }
+}

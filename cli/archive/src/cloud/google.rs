@@ -1,0 +1,272 @@
+//! Google Cloud Storage. It ignores `If-None-Match` in the writes of S3, so it needs its own protocol.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use async_trait::async_trait;
+use futures::lock::Mutex;
+use http::{Request, StatusCode};
+use object_store::{
+    client::{CredentialProvider, HttpRequestBody},
+    gcp::{
+        GcpCredential, GcpCredentialProvider, GoogleCloudStorage, GoogleCloudStorageBuilder, GoogleConfigKey,
+    },
+};
+use raftlog_tls::secrets::shown_path;
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{
+    BucketOptions, address,
+    bucket::{Action, Bucket, retries, unusable},
+    checked::Checked,
+    client::{Http, Trust},
+    failure::Failure,
+    options::{self, Variable, first},
+    refusal::Refusal,
+};
+use crate::{BucketLocation, Error};
+
+const KEY: &str = "GOOGLE_SERVICE_ACCOUNT_KEY";
+const KEY_FILES: [&str; 2] = ["GOOGLE_APPLICATION_CREDENTIALS", "GOOGLE_SERVICE_ACCOUNT"];
+/// The file of `gcloud auth application-default login`, in the home directory.
+const LOGIN_FILE: &str = ".config/gcloud/application_default_credentials.json";
+const METADATA_HOST: &str = "GCE_METADATA_HOST";
+/// A token of the metadata service is renewed after half of its time, and at the latest after this time.
+const RENEW_AFTER_MAX: Duration = Duration::from_mins(5);
+
+pub(super) fn open(
+    location: &BucketLocation,
+    options: &BucketOptions,
+    variable: Variable<'_>,
+) -> Result<Bucket<GoogleCloudStorage>, Error> {
+    let http = Http::new(Trust::SYSTEM)?;
+    let builder = GoogleCloudStorageBuilder::new()
+        .with_bucket_name(&location.bucket)
+        .with_retry(retries());
+    let mut endpoint = options.endpoint(variable, &["GOOGLE_BASE_URL"])?;
+    let (provider, origin) = match Key::find(variable)? {
+        Some(key) => {
+            endpoint = endpoint.or(key.endpoint()?);
+            (key.provider(builder.clone(), &http)?, key.origin)
+        }
+        None if options.allows_metadata(variable)? => {
+            let provider: GcpCredentialProvider = Arc::new(Metadata::new(variable)?);
+            (provider, "the metadata service".to_owned())
+        }
+        None => {
+            return Err(Error::lasting(format!(
+                "there are no credentials for Google Cloud Storage: set {} or {KEY}, or on GKE and Compute Engine give --metadata-credentials",
+                KEY_FILES[0]
+            )));
+        }
+    };
+    let mut builder = builder
+        .with_http_connector(http)
+        .with_credentials(Arc::new(Checked { provider, origin }));
+    if let Some(endpoint) = &endpoint {
+        builder = builder.with_base_url(endpoint.trim_end_matches('/'));
+    }
+    let store = builder.build().map_err(|error| unusable(location, &error))?;
+    Bucket::new(
+        store,
+        location,
+        endpoint.as_deref().unwrap_or("Google Cloud Storage"),
+        explain,
+    )
+}
+
+/// The key of a service account, or the login of a user.
+struct Key {
+    json: Value,
+    file: Option<PathBuf>,
+    /// For messages.
+    origin: String,
+}
+
+impl Key {
+    fn find(variable: Variable<'_>) -> Result<Option<Self>, Error> {
+        let login = || Some(Path::new(&variable("HOME")?).join(LOGIN_FILE)).filter(|file| file.is_file());
+        let (text, file, origin) = if let Some(text) = variable(KEY) {
+            (text, None, KEY.to_owned())
+        } else if let Some(file) = first(variable, &KEY_FILES)
+            .map(|(_, file)| file.into())
+            .or_else(login)
+        {
+            let origin = shown_path(&file).into_owned();
+            let text = options::read(&file).map_err(|error| {
+                Error::lasting(format!(
+                    "cannot read the credentials in {origin}: {error}; check {}",
+                    KEY_FILES[0]
+                ))
+            })?;
+            (text, Some(file), origin)
+        } else {
+            return Ok(None);
+        };
+        // What is not JSON is refused later, like any other text that is not a key.
+        let json = serde_json::from_str(&text).unwrap_or_default();
+        Ok(Some(Self { json, file, origin }))
+    }
+
+    /// The keys for emulators have the URL of their store.
+    fn endpoint(&self) -> Result<Option<String>, Error> {
+        let url = self.json.get("gcs_base_url").and_then(Value::as_str);
+        url.map(|url| address::endpoint("gcs_base_url", url)).transpose()
+    }
+
+    fn provider(
+        &self,
+        builder: GoogleCloudStorageBuilder,
+        http: &Http,
+    ) -> Result<GcpCredentialProvider, Error> {
+        let (key, value) = match (self.json.get("type").and_then(Value::as_str), &self.file) {
+            (Some("authorized_user"), Some(file)) => (
+                GoogleConfigKey::ApplicationCredentials,
+                file.display().to_string(),
+            ),
+            _ => (GoogleConfigKey::ServiceAccountKey, self.json.to_string()),
+        };
+        let http = http.for_credentials("run 'gcloud auth application-default login'");
+        // Only a store that was built has a provider. The error could quote the key.
+        let store = builder.with_config(key, value).with_http_connector(http).build().map_err(|_| {
+            Error::lasting(format!(
+                "{} has neither the JSON key of a service account nor the login of a user: create a key, or for Workload Identity \
+                 remove it and give --metadata-credentials",
+                self.origin
+            ))
+        })?;
+        Ok(Arc::clone(store.credentials()))
+    }
+}
+
+/// The tokens of the metadata service. That of `object_store` continues with a fixed address if the given address fails.
+#[derive(Debug)]
+struct Metadata {
+    url: String,
+    http: Http,
+    latest: Mutex<Option<(Arc<GcpCredential>, Instant)>>,
+}
+
+#[derive(Deserialize)]
+struct Token {
+    access_token: String,
+    expires_in: u64,
+}
+
+impl Metadata {
+    fn new(variable: Variable<'_>) -> Result<Self, Error> {
+        let host = variable(METADATA_HOST).unwrap_or_else(|| "metadata.google.internal".to_owned());
+        let url = format!("http://{host}/computeMetadata/v1/instance/service-accounts/default/token");
+        let url = address::endpoint(METADATA_HOST, &url)
+            .ok()
+            .filter(|_| !host.contains('/'));
+        Ok(Self {
+            url: url.ok_or_else(|| {
+                Error::lasting(format!("{METADATA_HOST} is not HOST or HOST:PORT: correct it"))
+            })?,
+            http: Http::direct(Trust::SYSTEM)?
+                .for_credentials("check the service account of the pod or the host"),
+            latest: Mutex::default(),
+        })
+    }
+
+    async fn ask(&self) -> Result<Token, Failure> {
+        let request = Request::get(&self.url)
+            .header("metadata-flavor", "Google")
+            .body(HttpRequestBody::empty());
+        let request = request.map_err(|error| Failure::new(error.to_string()))?;
+        let answer = self.http.send(request).await;
+        let (_, body) = answer.map_err(|error| Failure::new(Failure::explanation(&error)))?;
+        // The error of the parser could quote a secret.
+        serde_json::from_slice(&body).map_err(|_| {
+            Failure::new(format!(
+                "the metadata service answers without an access token: check {METADATA_HOST}"
+            ))
+        })
+    }
+}
+
+#[async_trait]
+impl CredentialProvider for Metadata {
+    type Credential = GcpCredential;
+
+    async fn get_credential(&self) -> object_store::Result<Arc<GcpCredential>> {
+        let mut latest = self.latest.lock().await;
+        if let Some((credential, due)) = &*latest
+            && Instant::now() < *due
+        {
+            return Ok(Arc::clone(credential));
+        }
+        let token = self.ask().await?;
+        let due = Instant::now() + RENEW_AFTER_MAX.min(Duration::from_secs(token.expires_in / 2));
+        let credential = Arc::new(GcpCredential {
+            bearer: token.access_token,
+        });
+        *latest = Some((Arc::clone(&credential), due));
+        Ok(credential)
+    }
+}
+
+fn explain(refusal: &Refusal, action: Action) -> Option<String> {
+    let advice = match (refusal.status, refusal.code.as_str(), action) {
+        (_, "NoSuchBucket", _) => "create the bucket, or check the URL",
+        (StatusCode::UNAUTHORIZED, ..) => "check the credentials, and the clock of this host",
+        (StatusCode::FORBIDDEN, _, Action::List) => "this needs storage.objects.list",
+        (StatusCode::FORBIDDEN, _, Action::Read) => "this needs storage.objects.get",
+        (StatusCode::FORBIDDEN, _, Action::Write) => "this needs storage.objects.create",
+        (StatusCode::FORBIDDEN, _, Action::Delete) => {
+            "--keep needs storage.objects.delete, and a shorter retention policy"
+        }
+        _ => return None,
+    };
+    Some(format!("it answers {refusal}; {advice}"))
+}
+
+/// None of these tests makes a request.
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Provider, cloud::options::environment};
+
+    #[test]
+    fn unusable_credentials_are_named_and_not_quoted() {
+        let location = BucketLocation {
+            provider: Provider::Google,
+            bucket: "backups".to_owned(),
+            prefix: String::new(),
+        };
+        let allowed = ("RAFTCTL_METADATA_CREDENTIALS", "true");
+        for (variables, expected) in [
+            (&[(METADATA_HOST, "127.0.0.1:9")][..], "--metadata-credentials"),
+            (&[allowed, (METADATA_HOST, "http://127.0.0.1:9")], METADATA_HOST),
+            (&[(KEY, "hush")], "GOOGLE_SERVICE_ACCOUNT_KEY has neither"),
+            (
+                &[(
+                    KEY,
+                    r#"{"private_key": "hush", "private_key_id": "", "client_email": ""}"#,
+                )],
+                "has neither",
+            ),
+            (
+                &[(KEY, r#"{"type": "external_account", "disable_oauth": "hush"}"#)],
+                "has neither",
+            ),
+            (&[(KEY_FILES[0], "/no/such/file")], "/no/such/file"),
+            (
+                &[(
+                    KEY_FILES[0],
+                    r#"{"private_key": "-----BEGIN PRIVATE KEY-----hush"}"#,
+                )],
+                "[hidden]",
+            ),
+        ] {
+            let opened = open(&location, &BucketOptions::default(), &environment(variables));
+            let why = opened.unwrap_err().to_string();
+            assert!(why.contains(expected) && !why.contains("hush"), "{why}");
+        }
+    }
+}

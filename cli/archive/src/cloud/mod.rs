@@ -1,0 +1,38 @@
+//! Archives in the object stores of clouds, and in stores with the same protocols.
+//!
+//! Each provider's module chooses its credentials explicitly: left alone, `object_store` would ask a metadata service.
+
+mod address;
+mod azure;
+mod bucket;
+mod checked;
+mod client;
+mod failure;
+mod google;
+mod options;
+mod refusal;
+mod s3;
+
+use std::sync::Arc;
+
+use crate::{BucketLocation, Error, Provider, objects::Objects};
+pub use options::BucketOptions;
+
+/// Opens a bucket with the flags in `options` and the environment variables. Nothing is sent yet.
+pub(crate) fn open(
+    location: &BucketLocation,
+    options: &BucketOptions,
+    warn: &mut dyn FnMut(&str),
+) -> Result<Arc<dyn Objects>, Error> {
+    let variable = |name: &str| options::trimmed(&std::env::var_os(name)?.to_string_lossy());
+    Ok(match (location.provider, options.s3_flag()) {
+        (Provider::S3, _) => Arc::new(s3::open(location, options, &variable, warn)?),
+        (_, Some(flag)) => {
+            return Err(Error::lasting(format!(
+                "{flag} applies only to s3:// URLs, and not to {location}: remove it"
+            )));
+        }
+        (Provider::Google, None) => Arc::new(google::open(location, options, &variable)?),
+        (Provider::Azure, None) => Arc::new(azure::open(location, options, &variable)?),
+    })
+}
