@@ -1280,12 +1280,12 @@ spec:
                     type: object
                 type: object
               archive:
-                description: The continuous archive of operations in S3, from which
-                  clusters can be restored.
+                description: The continuous archive of operations in an object store,
+                  from which clusters can be restored.
                 properties:
                   endpoint:
-                    description: The URL of the S3 store, if it is not that of AWS,
-                      such as <https://s3.example.org>.
+                    description: The URL of the store, if it is not that of AWS, Google
+                      or Azure, such as <https://s3.example.org>.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
@@ -1305,7 +1305,8 @@ spec:
                   keep:
                     default: 30d
                     description: The cluster can be restored as it was at any time
-                      within this period, such as 30d. Older objects are deleted.
+                      within this period, such as 30d; m is minutes. Older objects
+                      are deleted.
                     maxLength: 6
                     type: string
                     x-kubernetes-validations:
@@ -1313,9 +1314,8 @@ spec:
                         as 30d
                       rule: self.matches('^[1-9][0-9]{0,4}(m|h|d)$')
                   secretName:
-                    description: 'The Secret with the variables of the AWS tools:
-                      `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, and if needed
-                      `AWS_REGION`.'
+                    description: The Secret with the environment variables for the
+                      store, such as `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
                     maxLength: 253
                     type: string
                   snapshotEvery:
@@ -1330,14 +1330,14 @@ spec:
                         are 366 days
                       rule: duration(self) <= duration('8784h')
                   url:
-                    description: The bucket and a key prefix, such as `s3://backups/raftlog`.
-                      Several clusters can share it.
+                    description: The bucket and a key prefix, such as `s3://backups/raftlog`,
+                      or with `gs://` or `az://`. Several clusters can share it.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
-                    - message: archive.url must be s3://BUCKET/PREFIX with letters,
-                        digits and - . _ =
-                      rule: self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')
+                    - message: archive.url must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX
+                        or az://CONTAINER/PREFIX with letters, digits and - . _ =
+                      rule: self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}|gs://[a-z0-9][-._a-z0-9]{2,221}|az://[a-z0-9][-a-z0-9]{2,62})(/[-A-Za-z0-9._=]+)*/?$')
                     - message: 'archive.url must have no path segment . or ..: remove
                         it'
                       rule: '!self.matches(''/[.][.]?(/|$)'')'
@@ -1361,8 +1361,8 @@ spec:
                             as status.clusterId of the archived cluster
                           rule: self.matches('^([0-9a-f]{16})?$')
                       endpoint:
-                        description: The URL of the S3 store, if it is not that of
-                          AWS.
+                        description: The URL of the store, if it is not that of AWS,
+                          Google or Azure.
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
@@ -1370,7 +1370,8 @@ spec:
                             or http://
                           rule: self.matches('^(https?://[^@?# ]+)?$')
                       secretName:
-                        description: The Secret with the variables of the AWS tools.
+                        description: The Secret with the environment variables for
+                          the store.
                         maxLength: 253
                         type: string
                       targetIndex:
@@ -1395,9 +1396,10 @@ spec:
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
-                        - message: bootstrap.archive.url must be s3://BUCKET/PREFIX
-                            with letters, digits and - . _ =
-                          rule: self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')
+                        - message: bootstrap.archive.url must be s3://BUCKET/PREFIX,
+                            gs://BUCKET/PREFIX or az://CONTAINER/PREFIX with letters,
+                            digits and - . _ =
+                          rule: self.matches('^((s3://[a-z0-9][-.a-z0-9]{2,62}|gs://[a-z0-9][-._a-z0-9]{2,221}|az://[a-z0-9][-a-z0-9]{2,62})(/[-A-Za-z0-9._=]+)*/?)?$')
                         - message: 'bootstrap.archive.url must have no path segment
                             . or ..: remove it'
                           rule: '!self.matches(''/[.][.]?(/|$)'')'

@@ -1120,11 +1120,13 @@ spec:
                     type: object
                 type: object
               archive:
-                description: The continuous archive of operations in S3, from which clusters can be restored.
+                description: >-
+                  The continuous archive of operations in an object store, from which clusters
+                  can be restored.
                 properties:
                   endpoint:
                     description: >-
-                      The URL of the S3 store, if it is not that of AWS, such as
+                      The URL of the store, if it is not that of AWS, Google or Azure, such as
                       <https://s3.example.org>.
                     maxLength: 512
                     type: string
@@ -1144,14 +1146,16 @@ spec:
                     default: 30d
                     description: >-
                       The cluster can be restored as it was at any time within this period, such as
-                      30d. Older objects are deleted.
+                      30d; m is minutes. Older objects are deleted.
                     maxLength: 6
                     type: string
                     x-kubernetes-validations:
                     - message: archive.keep must be a whole number of m, h or d, such as 30d
                       rule: self.matches('^[1-9][0-9]{0,4}(m|h|d)$')
                   secretName:
-                    description: "The Secret with the variables of the AWS tools: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, and if needed `AWS_REGION`."
+                    description: >-
+                      The Secret with the environment variables for the store, such as
+                      `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
                     maxLength: 253
                     type: string
                   snapshotEvery:
@@ -1165,13 +1169,16 @@ spec:
                       rule: duration(self) <= duration('8784h')
                   url:
                     description: >-
-                      The bucket and a key prefix, such as `s3://backups/raftlog`. Several clusters
-                      can share it.
+                      The bucket and a key prefix, such as `s3://backups/raftlog`, or with `gs://` or
+                      `az://`. Several clusters can share it.
                     maxLength: 512
                     type: string
                     x-kubernetes-validations:
-                    - message: archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _ =
-                      rule: self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')
+                    - message: >-
+                        archive.url must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
+                        az://CONTAINER/PREFIX with letters, digits and - . _ =
+                      rule: >-
+                        self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}|gs://[a-z0-9][-._a-z0-9]{2,221}|az://[a-z0-9][-a-z0-9]{2,62})(/[-A-Za-z0-9._=]+)*/?$')
                     - message: "archive.url must have no path segment . or ..: remove it"
                       rule: "!self.matches('/[.][.]?(/|$)')"
                 required:
@@ -1193,14 +1200,14 @@ spec:
                             archived cluster
                           rule: self.matches('^([0-9a-f]{16})?$')
                       endpoint:
-                        description: The URL of the S3 store, if it is not that of AWS.
+                        description: The URL of the store, if it is not that of AWS, Google or Azure.
                         maxLength: 512
                         type: string
                         x-kubernetes-validations:
                         - message: bootstrap.archive.endpoint must begin with https:// or http://
                           rule: self.matches('^(https?://[^@?# ]+)?$')
                       secretName:
-                        description: The Secret with the variables of the AWS tools.
+                        description: The Secret with the environment variables for the store.
                         maxLength: 253
                         type: string
                       targetIndex:
@@ -1229,9 +1236,10 @@ spec:
                         type: string
                         x-kubernetes-validations:
                         - message: >-
-                            bootstrap.archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _
-                            =
-                          rule: self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')
+                            bootstrap.archive.url must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or
+                            az://CONTAINER/PREFIX with letters, digits and - . _ =
+                          rule: >-
+                            self.matches('^((s3://[a-z0-9][-.a-z0-9]{2,62}|gs://[a-z0-9][-._a-z0-9]{2,221}|az://[a-z0-9][-a-z0-9]{2,62})(/[-A-Za-z0-9._=]+)*/?)?$')
                         - message: "bootstrap.archive.url must have no path segment . or ..: remove it"
                           rule: "!self.matches('/[.][.]?(/|$)')"
                     type: object

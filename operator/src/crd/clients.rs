@@ -23,34 +23,34 @@ pub struct ConsoleSpec {
     pub hosts: Vec<String>,
 }
 
-/// A URL of an archive in S3.
-const BUCKET: &str = "self.matches('^s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?$')";
+/// A URL of an archive in S3, Google Cloud Storage or Azure Blob Storage.
+const BUCKET: &str = "self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}|gs://[a-z0-9][-._a-z0-9]{2,221}|az://[a-z0-9][-a-z0-9]{2,62})(/[-A-Za-z0-9._=]+)*/?$')";
 /// The same, or an empty text.
-const BUCKET_OR_NONE: &str = "self.matches('^(s3://[a-z0-9][-.a-z0-9]{2,62}(/[-A-Za-z0-9._=]+)*/?)?$')";
+const BUCKET_OR_NONE: &str = "self.matches('^((s3://[a-z0-9][-.a-z0-9]{2,62}|gs://[a-z0-9][-._a-z0-9]{2,221}|az://[a-z0-9][-a-z0-9]{2,62})(/[-A-Za-z0-9._=]+)*/?)?$')";
 /// No path segment of a URL is `.` or `..`.
 const PLAIN_DIRECTORIES: &str = "!self.matches('/[.][.]?(/|$)')";
 /// The longest interval that `raftctl archive` accepts: 366 days.
 const INTERVAL: &str = "duration(self) <= duration('8784h')";
-/// The URL of an S3 store; empty for that of AWS.
+/// The URL of a store; empty for that of its provider.
 const ENDPOINT: &str = "self.matches('^(https?://[^@?# ]+)?$')";
 
-/// The continuous archive of operations in S3.
+/// The continuous archive of operations in an object store.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ArchiveSpec {
-    /// The bucket and a key prefix, such as `s3://backups/raftlog`. Several clusters can share it.
+    /// The bucket and a key prefix, such as `s3://backups/raftlog`, or with `gs://` or `az://`. Several clusters can share it.
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new(BUCKET).message(
-        "archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _ ="
+        "archive.url must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX with letters, digits and - . _ ="
     ))]
     #[x_kube(validation = Rule::new(PLAIN_DIRECTORIES).message("archive.url must have no path segment . or ..: remove it"))]
     pub url: String,
-    /// The URL of the S3 store, if it is not that of AWS, such as <https://s3.example.org>.
+    /// The URL of the store, if it is not that of AWS, Google or Azure, such as <https://s3.example.org>.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new(ENDPOINT).message("archive.endpoint must begin with https:// or http://"))]
     pub endpoint: String,
-    /// The Secret with the variables of the AWS tools: `AWS_ACCESS_KEY_ID`, `AWS_SECRET_ACCESS_KEY`, and if needed `AWS_REGION`.
+    /// The Secret with the environment variables for the store, such as `AWS_ACCESS_KEY_ID` and `AWS_SECRET_ACCESS_KEY`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 253))]
     pub secret_name: String,
@@ -62,7 +62,7 @@ pub struct ArchiveSpec {
     #[serde(default = "ArchiveSpec::snapshot_every")]
     #[x_kube(validation = Rule::new(INTERVAL).message("archive.snapshotEvery must be at most 8784h, which are 366 days"))]
     pub snapshot_every: DurationText,
-    /// The cluster can be restored as it was at any time within this period, such as 30d. Older objects are deleted.
+    /// The cluster can be restored as it was at any time within this period, such as 30d; m is minutes. Older objects are deleted.
     #[serde(default = "ArchiveSpec::keep")]
     #[schemars(length(max = 6))]
     #[x_kube(validation = Rule::new("self.matches('^[1-9][0-9]{0,4}(m|h|d)$')").message(
@@ -113,16 +113,16 @@ pub struct BootstrapArchiveSpec {
     #[serde(default)]
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new(BUCKET_OR_NONE).message(
-        "bootstrap.archive.url must be s3://BUCKET/PREFIX with letters, digits and - . _ ="
+        "bootstrap.archive.url must be s3://BUCKET/PREFIX, gs://BUCKET/PREFIX or az://CONTAINER/PREFIX with letters, digits and - . _ ="
     ))]
     #[x_kube(validation = Rule::new(PLAIN_DIRECTORIES).message("bootstrap.archive.url must have no path segment . or ..: remove it"))]
     pub url: String,
-    /// The URL of the S3 store, if it is not that of AWS.
+    /// The URL of the store, if it is not that of AWS, Google or Azure.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 512))]
     #[x_kube(validation = Rule::new(ENDPOINT).message("bootstrap.archive.endpoint must begin with https:// or http://"))]
     pub endpoint: String,
-    /// The Secret with the variables of the AWS tools.
+    /// The Secret with the environment variables for the store.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     #[schemars(length(max = 253))]
     pub secret_name: String,

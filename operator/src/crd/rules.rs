@@ -80,6 +80,8 @@ fn valid_specs_are_accepted() {
         "bootstrap: {archive: {url: 's3://backups', clusterId: '', targetIndex: 0, targetTime: '2026-01-31T12:00:00Z'}}",
         "bootstrap: {archive: {url: 's3://backups/..a/.b', targetTime: '2026-01-31T12:00:00.5+02:00'}}",
         "archive: {url: 's3://backups', snapshotEvery: 8784h}",
+        "archive: {url: 'gs://my_backups/raft'}\nbootstrap: {archive: {url: 'az://backups/raft'}}",
+        "archive: {url: 'az://backups'}\nbootstrap: {archive: {url: 'gs://backups'}}",
         "tls: {peers: false, clients: Require, secretName: mine, clientCA: {configMapName: ca}, \
          names: [raft.example.com, '*.example.com', 10.0.0.7, 'fd00::1']}",
         "access: {anonymous: [], rules: [{who: {serviceAccount: shop/checkout}, may: [submit, read]}, {who: {uri: 'spiffe://a/b'}, may: [admin]}]}",
@@ -111,6 +113,7 @@ fn invalid_specs_are_refused_with_advice() {
         ),
         ("storage: {size: 1Mi}", "at least 32Mi"),
         ("archive: {url: 'file:///a'}", "archive.url must be s3://"),
+        ("archive: {url: 'az://my.backups'}", "az://CONTAINER/PREFIX"),
         ("archive: {url: 's3://bbb/../x'}", "no path segment . or .."),
         (
             "bootstrap: {archive: {url: 's3://bbb/.'}}",

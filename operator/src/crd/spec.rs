@@ -96,7 +96,7 @@ pub struct RaftClusterSpec {
     #[serde(default)]
     pub console: ConsoleSpec,
 
-    /// The continuous archive of operations in S3, from which clusters can be restored.
+    /// The continuous archive of operations in an object store, from which clusters can be restored.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "ArchiveSpec")]
     pub archive: Option<ArchiveSpec>,
