@@ -2,7 +2,7 @@
 
 use thiserror::Error;
 
-use crate::disk::DiskError;
+use crate::disk::{DiskError, DiskErrorKind};
 
 /// The reason why a data directory cannot be used.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -84,6 +84,19 @@ impl OpenError {
     }
 }
 
+/// A file was deleted, moved or replaced while the process used it. Report the error and exit.
+#[derive(Debug, Clone, PartialEq, Eq, Error)]
+#[error(
+    "data directory {directory} has lost {file}, which was deleted, moved or replaced while in use, so nothing more is stored: put the \
+     data back, or move the rest away and start with an empty directory"
+)]
+pub struct FilesLost {
+    /// The directory.
+    pub directory: String,
+    /// The first file that was missed.
+    pub file: String,
+}
+
 /// The log can no longer be used: report the error and exit. After a failed write or fsync, the content of the disk is
 /// unknown until the next start has checked it.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -91,6 +104,9 @@ pub enum Fatal {
     /// A read, a write or an fsync failed.
     #[error("{0}: the content of the disk is unknown until the next start; check the disk and start again")]
     Disk(#[source] DiskError),
+    /// Files have vanished from the data directory.
+    #[error(transparent)]
+    Lost(DiskError),
     /// A read returned other data than were written.
     #[error("{file} is corrupt at offset {offset}: {problem}: check the disk and start again")]
     Corrupt {
@@ -103,10 +119,19 @@ pub enum Fatal {
     },
 }
 
+impl From<DiskError> for Fatal {
+    fn from(error: DiskError) -> Self {
+        match error.kind {
+            DiskErrorKind::Lost => Self::Lost(error),
+            _ => Self::Disk(error),
+        }
+    }
+}
+
 impl From<Fatal> for OpenError {
     fn from(fatal: Fatal) -> Self {
         match fatal {
-            Fatal::Disk(error) => Self::Disk(error),
+            Fatal::Disk(error) | Fatal::Lost(error) => Self::Disk(error),
             Fatal::Corrupt {
                 file,
                 offset,

@@ -208,7 +208,7 @@ pub use disk::{
     DirectoryLock, Disk, DiskError, DiskErrorKind, FileDisk, FileInfo, FileName, IN_USE_MAX, LOCK_FILE, Op,
     Outcome,
 };
-pub use error::{Fatal, OpenError};
+pub use error::{Fatal, FilesLost, OpenError};
 pub use record::Record;
 pub use wal::{
     Append, BATCH_BYTES_MAX, FORMAT_VERSION, OpId, RECORD_BYTES_MAX, Recovery, STATE_BYTES_MAX, Ticket,

@@ -5,17 +5,19 @@ use std::fs::{self, File, OpenOptions};
 use std::io::{self, IoSlice, Read as _, Write as _};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 
 use super::directory_lock::DirectoryLock;
 use super::in_place;
 use super::page_cache::{self, PageCache};
+use super::presence::Presence;
 use super::reserve::Reserve;
 use super::zeros::Zeros;
 use super::{Disk, DiskError, DiskErrorKind, FileInfo, FileName, Op, Outcome};
-use crate::error::OpenError;
+use crate::error::{FilesLost, OpenError};
 
 /// Maximum number of open files. Beyond it, the file with the lowest name is closed.
 const OPEN_FILES_MAX: usize = 64;
@@ -23,6 +25,8 @@ const OPEN_FILES_MAX: usize = 64;
 const COPY_BYTES: usize = 256 * 1024;
 /// Maximum number of buffers in a vectored write (`IOV_MAX` is 1024).
 const SLICES_MAX: usize = 1024;
+/// Time between two checks that all files still exist.
+const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A data directory, which stays locked until this value is dropped. A single I/O thread should own it.
 #[derive(Debug)]
@@ -36,6 +40,9 @@ pub struct FileDisk {
     /// Files are only overwritten in place with an attribute.
     needs_attribute: bool,
     reserve: Reserve,
+    presence: Presence,
+    /// When all files are checked next.
+    check_at: Instant,
     lock: DirectoryLock,
 }
 
@@ -71,6 +78,8 @@ impl FileDisk {
             zeros: Zeros::written(),
             page_cache: None,
             reserve: Reserve::of(directory),
+            presence: Presence::of(directory),
+            check_at: Instant::now() + PRESENCE_INTERVAL,
             lock,
         })
     }
@@ -96,6 +105,26 @@ impl FileDisk {
     /// that releases them later than this disk.
     pub fn lock(&self) -> DirectoryLock {
         self.lock.clone()
+    }
+
+    /// Waits for the next item of a queue; `None` once the queue has ended. Meanwhile checks every second that all files in use still
+    /// exist, and calls `lost` if not. All later writes fail.
+    pub fn next_watching<T>(&mut self, queue: &Receiver<T>, mut lost: impl FnMut(FilesLost)) -> Option<T> {
+        loop {
+            let now = Instant::now();
+            if now >= self.check_at {
+                self.check_at = now + PRESENCE_INTERVAL;
+                self.check_files().unwrap_or_else(&mut lost);
+            }
+            match queue.recv_timeout(self.check_at - now) {
+                Err(RecvTimeoutError::Timeout) => {}
+                received => return received.ok(),
+            }
+        }
+    }
+
+    fn check_files(&mut self) -> Result<(), FilesLost> {
+        self.presence.check_all(|file| self.files.contains_key(&file))
     }
 
     fn path(&self, file: FileName) -> PathBuf {
@@ -132,6 +161,7 @@ impl FileDisk {
             self.files.pop_first();
         }
         self.files.insert(name, file);
+        self.presence.expect(name);
     }
 
     fn write(&mut self, name: FileName, offset: u64, data: &[Bytes]) -> Result<(), Failure> {
@@ -226,6 +256,7 @@ impl FileDisk {
             return Err(Failure::before(error));
         }
         fs::rename(&aside, path).map_err(Failure::before)?;
+        self.presence.expect(name);
         self.handle.sync_all().map_err(Failure::sync)
     }
 
@@ -253,6 +284,7 @@ impl FileDisk {
         fs::rename(path, new_path).map_err(Failure::before)?;
         // An open handle of the replaced file would still refer to its old content.
         self.files.remove(&to);
+        self.presence.forget(name);
         if let Some(file) = self.files.remove(&name) {
             self.keep(to, file);
         }
@@ -261,6 +293,7 @@ impl FileDisk {
 
     fn remove(&mut self, name: FileName) -> Result<(), Failure> {
         self.files.remove(&name);
+        self.presence.forget(name);
         match fs::remove_file(self.path(name)) {
             Ok(()) => self.handle.sync_all().map_err(Failure::sync),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -330,6 +363,16 @@ impl Disk for FileDisk {
             Op::List => self.list().map(Outcome::Files).map_err(Failure::before),
             Op::Volume => self.volume().map(Outcome::Volume).map_err(Failure::before),
         };
+        // After the operation, so that nothing is acknowledged that was written after the loss.
+        let present = match op {
+            Op::Write { file, .. } if result.is_ok() => self.presence.check(*file),
+            Op::Read { .. } | Op::List | Op::Volume | Op::Remove { .. } if result.is_ok() => Ok(()),
+            _ => self.check_files(),
+        };
+        present.map_err(|lost| DiskError {
+            kind: DiskErrorKind::Lost,
+            message: lost.to_string(),
+        })?;
         result.map_err(|failure| self.error(op, &failure))
     }
 

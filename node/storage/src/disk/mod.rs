@@ -5,6 +5,7 @@ mod file_disk;
 mod file_name;
 mod in_place;
 mod page_cache;
+mod presence;
 mod reserve;
 #[cfg(any(test, feature = "simulation"))]
 pub mod simulated;
@@ -120,6 +121,8 @@ pub enum DiskErrorKind {
     Full,
     /// The file does not exist.
     Missing,
+    /// Files in use have vanished from the directory, so what is written does not survive a restart.
+    Lost,
     /// Any other failure. After a failed fsync the content of the disk is unknown, so the operation must not be retried.
     Failed,
 }

@@ -320,7 +320,7 @@ impl Snapshots {
             (Purpose::Read(reading), Err(_)) if !self.kept.contains_key(&reading.index) => {
                 Ok(vec![SnapshotEvent::Gone { id: reading.id }])
             }
-            (_, Err(error)) => Err(Fatal::Disk(error)),
+            (_, Err(error)) => Err(error.into()),
         }
     }
 

@@ -403,7 +403,7 @@ impl<R: Record> Wal<R> {
                 Ok(self.disk_is_full())
             }
             (Purpose::Read(_), Ok(other)) => unreachable!("expected data, not {other:?}"),
-            (_, Err(error)) => Err(Fatal::Disk(error)),
+            (_, Err(error)) => Err(error.into()),
         }
     }
 

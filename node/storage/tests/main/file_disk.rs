@@ -149,3 +149,44 @@ fn identity_is_stored_as_text_and_corruption_is_detected() {
     let line = Identity::load(&mut disk).unwrap_err().to_string();
     assert!(line.contains("identity is corrupt at offset"), "{line}");
 }
+
+#[test_support::test]
+fn write_fails_after_the_file_has_lost_its_name() {
+    type Loss = fn(&std::path::Path);
+    let losses: [(&str, Loss); 4] = [
+        ("the directory is deleted", |directory| {
+            fs::remove_dir_all(directory).unwrap();
+        }),
+        ("the directory is moved", |directory| {
+            fs::rename(directory, directory.with_extension("old")).unwrap();
+        }),
+        ("the file is deleted", |directory| {
+            fs::remove_file(directory.join("some-file")).unwrap();
+        }),
+        ("the file is replaced", |directory| {
+            fs::copy(directory.join("some-file"), directory.join("copy")).unwrap();
+            fs::rename(directory.join("copy"), directory.join("some-file")).unwrap();
+        }),
+    ];
+    for (case, lose) in losses {
+        let parent = tempfile::tempdir().unwrap();
+        let directory = parent.path().join("data");
+        let mut disk = FileDisk::open(&directory).unwrap();
+        let create = Op::Create {
+            file: FILE,
+            head: Bytes::new(),
+            length: 512,
+        };
+        let write = Op::Write {
+            file: FILE,
+            offset: 0,
+            data: vec!["precious".into()],
+        };
+        disk.execute(&create).unwrap();
+        disk.execute(&write).unwrap();
+        lose(&directory);
+        for op in [write, create] {
+            assert_eq!(disk.execute(&op).unwrap_err().kind, DiskErrorKind::Lost, "{case}");
+        }
+    }
+}

@@ -29,18 +29,18 @@ enum DownloadError {
 
 /// The destination of a snapshot.
 enum Target {
-    File(Saving),
-    StandardOutput(Printing),
+    File(Box<Saving>),
+    StandardOutput(Box<Printing>),
 }
 
 impl Target {
     /// Returns the offset from which data are needed.
     fn begin(file: &Path, manifest: &Manifest) -> Result<(Self, u64), String> {
         if is_standard_output(file) {
-            Ok((Self::StandardOutput(Printing::begin(manifest)?), 0))
+            Ok((Self::StandardOutput(Box::new(Printing::begin(manifest)?)), 0))
         } else {
             let (saving, offset) = Saving::begin(file, manifest).map_err(|error| error.to_string())?;
-            Ok((Self::File(saving), offset))
+            Ok((Self::File(Box::new(saving)), offset))
         }
     }
 
