@@ -6,6 +6,7 @@ mod codec;
 pub mod error;
 #[cfg(feature = "grpc")]
 pub mod only_grpc;
+mod outcomes;
 pub mod reason;
 
 /// Package `raftlog.v1`: messages, clients and servers.

@@ -23,6 +23,7 @@ const FILES: [&str; 12] = [
 /// Methods that were added after the first release. Servers written before do not have them, so their traits answer for them.
 const LATER_METHODS: [&str; 3] = ["announce_addresses", "hash_operations", "submit_many"];
 const WITH_GRPC: &str = r#"#[cfg(feature = "grpc")]"#;
+const COMPARABLE: &str = "#[derive(Eq, Hash)]";
 /// If this variable is set, the test writes the files instead of comparing them.
 const WRITE: &str = "RAFT_GENERATE";
 
@@ -37,6 +38,10 @@ fn generated_code_is_up_to_date() {
         .codec_path("crate::codec::Codec")
         .client_mod_attribute(".", WITH_GRPC)
         .server_mod_attribute(".", WITH_GRPC)
+        // prost derives neither for a message with a list of messages, and released code relies on them.
+        .message_attribute(".raftlog.v1.ExecutionOutcomes", COMPARABLE)
+        .message_attribute(".raftlog.v1.ExecutorStatus", COMPARABLE)
+        .message_attribute(".raftlog.v1.ReplicatorStatus", COMPARABLE)
         .out_dir(fresh.path())
         .compile_fds(descriptors)
         .unwrap();

@@ -116,6 +116,8 @@ pub struct OperationResult {
     pub index: OperationIndex,
     /// At most [`RESULT_BYTES_MAX`] long; absent if the executor has no result, or no longer.
     pub result: Option<Bytes>,
+    /// Whether the operation was given up instead of executed; absent if that is unknown.
+    pub skipped: Option<bool>,
 }
 
 /// Why an executor has no result for a query.
@@ -272,6 +274,7 @@ impl OperationResult {
             index: self.index.0,
             available: self.result.is_some(),
             result: self.result.unwrap_or_default(),
+            skipped: self.skipped,
         }
     }
 
@@ -281,6 +284,7 @@ impl OperationResult {
         Self {
             index: OperationIndex(result.index),
             result: is_available.then_some(result.result),
+            skipped: result.skipped,
         }
     }
 }
@@ -326,6 +330,13 @@ fn with_short_texts(mut status: ExecutorStatus) -> ExecutorStatus {
     {
         shorten(&mut failure.message, MESSAGE_BYTES_MAX);
     }
+    if let Some(outcomes) = &mut status.outcomes {
+        let surplus = outcomes
+            .runs
+            .len()
+            .saturating_sub(v1::ExecutionOutcomes::RUNS_MAX);
+        outcomes.runs.drain(..surplus);
+    }
     status
 }
 
@@ -362,7 +373,11 @@ mod tests {
     }
 
     fn results(bytes: usize) -> FromReplicator {
-        let result = |index, result| OperationResult { index, result };
+        let result = |index, result| OperationResult {
+            index,
+            result,
+            skipped: Some(false),
+        };
         FromReplicator::Results(vec![
             result(OperationIndex(1), None),
             result(OperationIndex(2), Some(vec![b'r'; bytes].into())),
@@ -450,7 +465,11 @@ mod tests {
     #[test]
     fn too_long_operation_results_count_as_absent() {
         let decoded = FromReplicator::decode(results(RESULT_BYTES_MAX + 1).encode());
-        let absent = |index| OperationResult { index, result: None };
+        let absent = |index| OperationResult {
+            index,
+            result: None,
+            skipped: Some(false),
+        };
         assert_eq!(
             decoded,
             Ok(FromReplicator::Results(vec![

@@ -13,6 +13,7 @@ use raftlog_raft::message::Message;
 use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::telemetry::timings::Timings;
 use raftlog_core::{
     BootstrapRefusal, Committed, Input, MembershipChange, MembershipRefusal, Proposed, Query, QueryRefusal,
     QueryResult, Refusal, SnapshotChunk, SnapshotId, SnapshotRefusal, Status, StreamEnd, StreamId,
@@ -127,6 +128,7 @@ pub(crate) struct Handle {
     commands: mpsc::Sender<Command>,
     published: watch::Receiver<Arc<Status>>,
     volume: Volume,
+    timings: Timings,
 }
 
 impl Handle {
@@ -139,7 +141,12 @@ impl Handle {
             commands,
             published,
             volume,
+            timings: Timings::default(),
         }
+    }
+
+    pub(crate) fn timings(&self) -> &Timings {
+        &self.timings
     }
 
     /// The space of the volume with the data directory.

@@ -323,10 +323,17 @@ fn start_engine(
         formation: Formation::new(core.clone(), addresses.dialer.clone()),
         history: History::start(core.clone(), replicator, metrics.clone()),
         published,
+        timings: core.timings().clone(),
         metrics: metrics.clone(),
     };
     let stop = CancellationToken::new();
     let run = Core::new(node, status, edges).run(inputs, disk.completions, stop.clone());
+    let run = async {
+        tokio::select! {
+            ended = run => ended,
+            Ok(lost) = disk.lost => Err(lost.to_string()),
+        }
+    };
     Ok((
         Engine {
             task: tokio::spawn(run),

@@ -302,7 +302,8 @@ pub struct Recovered {
     pub configuration: ::core::option::Option<Configuration>,
 }
 /// The status of a replicator's executor.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Eq, Hash)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecutorStatus {
     /// log, http, exec or state-machine.
     #[prost(string, tag = "1")]
@@ -330,6 +331,28 @@ pub struct ExecutorStatus {
     /// operation in the state.
     #[prost(message, optional, tag = "8")]
     pub snapshot_failure: ::core::option::Option<ExecutorFailure>,
+    /// What became of the operations up to the replicator's executed index. Absent from old versions.
+    #[prost(message, optional, tag = "9")]
+    pub outcomes: ::core::option::Option<ExecutionOutcomes>,
+}
+/// The outcomes that a replicator remembers. It keeps them in memory only.
+#[derive(Eq, Hash)]
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ExecutionOutcomes {
+    /// At most 1,024, in ascending order. A run ends before the next run, and the last run at the executed index. The outcome of operations
+    /// before the first run is unknown.
+    #[prost(message, repeated, tag = "1")]
+    pub runs: ::prost::alloc::vec::Vec<OutcomeRun>,
+    /// The replicator skips operations that it gives up, or has dead letters of an earlier process.
+    #[prost(bool, tag = "2")]
+    pub may_skip: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct OutcomeRun {
+    #[prost(uint64, tag = "1")]
+    pub first_index: u64,
+    #[prost(enumeration = "ExecutionOutcome", tag = "2")]
+    pub outcome: i32,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExecutorFailure {
@@ -354,6 +377,41 @@ pub struct RestoreProgress {
     pub received_bytes: u64,
     #[prost(uint64, tag = "3")]
     pub total_bytes: u64,
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ExecutionOutcome {
+    /// The outcome is unknown.
+    Unspecified = 0,
+    Executed = 1,
+    /// The operation was given up, and recorded as a dead letter.
+    Skipped = 2,
+    /// The operation was left to another replicator: to that of the leader, or to the origin of a snapshot.
+    Elsewhere = 3,
+}
+impl ExecutionOutcome {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "EXECUTION_OUTCOME_UNSPECIFIED",
+            Self::Executed => "EXECUTION_OUTCOME_EXECUTED",
+            Self::Skipped => "EXECUTION_OUTCOME_SKIPPED",
+            Self::Elsewhere => "EXECUTION_OUTCOME_ELSEWHERE",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "EXECUTION_OUTCOME_UNSPECIFIED" => Some(Self::Unspecified),
+            "EXECUTION_OUTCOME_EXECUTED" => Some(Self::Executed),
+            "EXECUTION_OUTCOME_SKIPPED" => Some(Self::Skipped),
+            "EXECUTION_OUTCOME_ELSEWHERE" => Some(Self::Elsewhere),
+            _ => None,
+        }
+    }
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -527,6 +585,14 @@ pub struct NodeStatus {
     /// Why the node is not ready, for applications that act on it. Empty if it is ready, and from old versions, which only send reason.
     #[prost(message, repeated, tag = "45")]
     pub not_ready_reasons: ::prost::alloc::vec::Vec<NotReadyReason>,
+    /// The node leads, and refuses submissions because its own disk or log is full, or those of too many other members.
+    #[prost(bool, tag = "46")]
+    pub lacks_room: bool,
+    /// The batches of operations that this process has committed as leader, and the sum of their times from append to commit.
+    #[prost(uint64, tag = "47")]
+    pub committed_batches: u64,
+    #[prost(uint64, tag = "48")]
+    pub commit_microseconds: u64,
 }
 /// A condition for readiness that a node does not meet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -596,7 +662,8 @@ pub struct MemberProgress {
     #[prost(bool, tag = "9")]
     pub execution_fails: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Eq, Hash)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicatorStatus {
     #[prost(bool, tag = "1")]
     pub connected: bool,
@@ -614,6 +681,24 @@ pub struct ReplicatorStatus {
     /// HOST:PORT at which clients reach the replicator. Empty if it is not known, and for replicators of old versions.
     #[prost(string, tag = "7")]
     pub client_address: ::prost::alloc::string::String,
+    /// Absent while no committed operation waits for the connected replicator, and from nodes of old versions.
+    #[prost(message, optional, tag = "8")]
+    pub backlog: ::core::option::Option<ExecutionBacklog>,
+}
+/// The committed operations that a replicator has not executed, as its node has observed them.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecutionBacklog {
+    #[prost(enumeration = "ExecutionPace", tag = "1")]
+    pub pace: i32,
+    /// How long the oldest of them has waited.
+    #[prost(uint64, tag = "2")]
+    pub waited_milliseconds: u64,
+    /// How long the executor has completed none of them.
+    #[prost(uint64, tag = "3")]
+    pub stalled_milliseconds: u64,
+    /// How long the executor needs for all of them at its recent rate; 0 if there is no such rate.
+    #[prost(uint64, tag = "4")]
+    pub remaining_milliseconds: u64,
 }
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
@@ -708,6 +793,40 @@ impl NotReadyKind {
         }
     }
 }
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ExecutionPace {
+    Unspecified = 0,
+    KeepsUp = 1,
+    /// An operation has waited for 30 seconds, or the executor needs more than a minute for those that wait.
+    Behind = 2,
+    /// The executor has completed nothing for 10 seconds, although operations wait.
+    Stalled = 3,
+}
+impl ExecutionPace {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "EXECUTION_PACE_UNSPECIFIED",
+            Self::KeepsUp => "EXECUTION_PACE_KEEPS_UP",
+            Self::Behind => "EXECUTION_PACE_BEHIND",
+            Self::Stalled => "EXECUTION_PACE_STALLED",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "EXECUTION_PACE_UNSPECIFIED" => Some(Self::Unspecified),
+            "EXECUTION_PACE_KEEPS_UP" => Some(Self::KeepsUp),
+            "EXECUTION_PACE_BEHIND" => Some(Self::Behind),
+            "EXECUTION_PACE_STALLED" => Some(Self::Stalled),
+            _ => None,
+        }
+    }
+}
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubmitClientRequestRequest {
     /// 1 byte to 1 MiB.
@@ -748,6 +867,10 @@ pub struct SubmitClientRequestResponse {
     /// differ, those of this request are not in the log. Leaders of earlier versions never set it.
     #[prost(bool, tag = "7")]
     pub not_compared: bool,
+    /// With WAIT_FOR_EXECUTED: whether the leader's replicator gave the operation up (--on-failure skip) instead of executing it. Absent if
+    /// that is unknown, as for a repeated request after a restart or a change of the leader, and from old versions.
+    #[prost(bool, optional, tag = "8")]
+    pub skipped: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SubmitStreamRequest {
@@ -793,6 +916,12 @@ pub struct SubmitStreamResponse {
     /// Those indexes in runs to which not_compared of SubmitClientRequestResponse applies.
     #[prost(uint64, repeated, tag = "7")]
     pub not_compared: ::prost::alloc::vec::Vec<u64>,
+    /// With WAIT_FOR_EXECUTED: the operations in runs that the leader's replicator gave up (--on-failure skip) instead of executing them.
+    #[prost(message, repeated, tag = "8")]
+    pub skipped: ::prost::alloc::vec::Vec<IndexRun>,
+    /// With WAIT_FOR_EXECUTED: the operations in runs of which it is unknown whether they were executed or skipped.
+    #[prost(message, repeated, tag = "9")]
+    pub maybe_skipped: ::prost::alloc::vec::Vec<IndexRun>,
 }
 /// Operations with the consecutive indexes first_index, first_index + 1, ...
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3726,6 +3855,9 @@ pub struct OperationResult {
     /// At most 64 KiB.
     #[prost(bytes = "bytes", tag = "3")]
     pub result: ::prost::bytes::Bytes,
+    /// Whether the operation was given up instead of executed; absent if that is unknown.
+    #[prost(bool, optional, tag = "4")]
+    pub skipped: ::core::option::Option<bool>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Place {

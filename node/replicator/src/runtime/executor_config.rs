@@ -75,6 +75,16 @@ impl ExecutorConfig {
         }
     }
 
+    /// Whether operations that are given up are skipped.
+    pub(super) fn skips(&self) -> bool {
+        match self {
+            Self::Log | Self::StateMachine { .. } => false,
+            Self::Http { calling, .. } | Self::Exec { calling, .. } => {
+                calling.policy.on_failure == OnFailure::Skip
+            }
+        }
+    }
+
     /// The error is one line with the flag and a valid value.
     pub(super) fn from_flags(flags: ExecutorFlags) -> Result<Self, String> {
         refuse_flags_without_effect(&flags)?;

@@ -28,7 +28,7 @@ use super::config::Config;
 use super::driver::disk_thread::DiskThread;
 use super::driver::{Driver, Stories};
 use super::executor::{
-    self, ByLines, CallMetrics, CallingSetup, DeadLetters, Executor, Http, OnFailure, PerOperation,
+    self, ByLines, CallMetrics, CallingSetup, DeadLetters, Executor, Http, OnFailure, Outcomes, PerOperation,
     StateMachine,
 };
 use super::executor_config::{CallingConfig, ExecutorConfig};
@@ -75,6 +75,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     let (metrics, suppressed, mut registry) =
         (Metrics::default(), Suppressed::default(), Registry::default());
     metrics.register(&mut registry);
+    metrics.configured(config.executor.kind(), config.execute_on.rule());
     let connections_max = listener::connections_max(listener::raise_descriptor_limit());
     let watchers = Watchers::new(config.watchers_max, connections_max);
     watchers.register(&mut registry);
@@ -101,7 +102,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
             config.data_dir.display()
         )
     })?;
-    let (disk, completions) = DiskThread::start(disk, volume.clone())
+    let (disk, completions, lost) = DiskThread::start(disk, volume.clone())
         .map_err(|error| format!("cannot start the disk's thread: {error}"))?;
     let disk = (disk, completions, volume.changes());
     let stories = Stories {
@@ -152,6 +153,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
 
     let ended = tokio::select! {
         ended = &mut driver => ended,
+        Ok(lost) = lost => return Err(lost.to_string()),
         // A replicator without its ports is useless. A restart may be able to bind them again.
         Some(ended) = servers.join_next() => return Err(format!("a gRPC server ended: {ended:?}")),
         ended = &mut http => return Err(format!("the HTTP server ended: {ended:?}")),
@@ -286,7 +288,11 @@ fn start_executor(
     executed: OperationIndex,
 ) -> Result<Executor, String> {
     let whose = (config.node, config.executor.kind());
-    let (mut executor, link) = executor::link(whose, handle, runs_max, executed);
+    let kind = config.executor.kind();
+    let may_skip = config.executor.skips()
+        || (kind != core::ExecutorKind::StateMachine && DeadLetters::exist_in(&config.data_dir));
+    let outcomes = Outcomes::new((kind, config.execute_on.rule()), may_skip, executed);
+    let (mut executor, link) = executor::link(whose, handle, runs_max, executed, outcomes);
     let on_leader = config.execute_on == ExecuteOn::Leader;
     link.status.send_modify(|status| status.on_leader = on_leader);
     executor.results.register(registry);

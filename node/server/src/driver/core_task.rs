@@ -27,6 +27,7 @@ use crate::replicator::history::History;
 use crate::telemetry::commits::{self, Commits};
 use crate::telemetry::lines;
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::timings::Timings;
 use crate::wire::{self, Envelope};
 use raftlog_core::{
     BootstrapRefusal, Committed, FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse,
@@ -64,6 +65,7 @@ pub(crate) struct Edges {
     pub(crate) formation: Formation,
     pub(crate) history: History,
     pub(crate) published: watch::Sender<Arc<Status>>,
+    pub(crate) timings: Timings,
     pub(crate) metrics: Metrics,
 }
 
@@ -342,6 +344,7 @@ impl Core {
         self.edges.metrics.observe_status(&self.status, &status);
         self.commits
             .observe(&self.status, &status, now, &self.edges.metrics.commit_seconds);
+        self.edges.timings.observe(&status, self.commits.times, now);
         self.edges.peers.set_configuration(&status.configuration);
         let urgent = is_urgent(&self.status, &status);
         self.status = status;

@@ -5,8 +5,8 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{self, JoinHandle};
 use std::time::Instant;
 
-use raftlog_storage::{Disk, DiskError, Op, OpId, Outcome};
-use tokio::sync::mpsc;
+use raftlog_storage::{Disk, DiskError, FileDisk, FilesLost, Op, OpId, Outcome};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::telemetry::metrics::Metrics;
 
@@ -22,30 +22,37 @@ pub(crate) type Completion = (OpId, Result<Outcome, DiskError>);
 pub(crate) struct DiskThread {
     pub(crate) operations: SyncSender<(OpId, Op)>,
     pub(crate) completions: mpsc::Receiver<Completion>,
+    /// Is told if files vanish from the data directory.
+    pub(crate) lost: oneshot::Receiver<FilesLost>,
     pub(crate) thread: JoinHandle<()>,
 }
 
 /// Starts the thread. It ends when `operations` is dropped and all queued operations are executed.
-pub(crate) fn start(disk: impl Disk + Send + 'static, metrics: Metrics) -> io::Result<DiskThread> {
+pub(crate) fn start(disk: FileDisk, metrics: Metrics) -> io::Result<DiskThread> {
     let (operations, queue) = sync_channel(QUEUED_OPS_MAX);
     let (done, completions) = mpsc::channel(COMPLETIONS_MAX);
+    let (report, lost) = oneshot::channel();
     let thread = thread::Builder::new()
         .name("disk".into())
-        .spawn(move || run(disk, &queue, &done, &metrics))?;
+        .spawn(move || run(disk, &queue, &done, report, &metrics))?;
     Ok(DiskThread {
         operations,
         completions,
+        lost,
         thread,
     })
 }
 
 fn run(
-    mut disk: impl Disk,
+    mut disk: FileDisk,
     queue: &Receiver<(OpId, Op)>,
     done: &mpsc::Sender<Completion>,
+    report: oneshot::Sender<FilesLost>,
     metrics: &Metrics,
 ) {
-    while let Ok((id, op)) = queue.recv() {
+    let mut report = Some(report);
+    let mut lost = |lost| drop(report.take().map(|report| report.send(lost)));
+    while let Some((id, op)) = disk.next_watching(queue, &mut lost) {
         let start = Instant::now();
         let result = disk.execute(&op);
         metrics.observe_disk(name(&op), start.elapsed());

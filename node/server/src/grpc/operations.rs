@@ -24,7 +24,7 @@ use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
 use crate::handle::Handle;
 use crate::lifecycle::Lifecycle;
-use crate::replicator::results::Results;
+use crate::replicator::results::{Outcome, Results};
 use crate::telemetry::lines::{Forward, Stories, Submit};
 use crate::telemetry::metrics::Metrics;
 use crate::wire;
@@ -187,8 +187,8 @@ impl OperationsService {
         wait_for: v1::WaitFor,
         deadline: Option<Instant>,
     ) -> Result<v1::SubmitClientRequestResponse, Status> {
-        let result = match wait_for {
-            v1::WaitFor::Committed => None,
+        let Outcome { result, skipped } = match wait_for {
+            v1::WaitFor::Committed => Outcome::default(),
             v1::WaitFor::Executed => self.result(committed.operation_index, deadline).await?,
         };
         let result_available = result.is_some();
@@ -200,15 +200,12 @@ impl OperationsService {
             result: result.unwrap_or_default(),
             result_available,
             not_compared: committed.not_compared,
+            skipped,
         })
     }
 
     /// The result of a committed operation, once this node's replicator has executed it.
-    async fn result(
-        &self,
-        index: OperationIndex,
-        deadline: Option<Instant>,
-    ) -> Result<Option<Bytes>, Status> {
+    async fn result(&self, index: OperationIndex, deadline: Option<Instant>) -> Result<Outcome, Status> {
         let Some(result) = self.results.wait_for(index) else {
             let why = "too many results are outstanding, as the executor of this node is far behind";
             return Err(refusal::maybe_executed(index, why));
@@ -357,7 +354,7 @@ impl Operations for OperationsService {
         let status = self.core.status().await;
         let status = wire::status_to_wire(
             &status,
-            self.core.space(),
+            &self.core,
             &self.config,
             self.lifecycle.is_stopping(),
             &self.guard,

@@ -73,13 +73,30 @@ impl Ready {
         self.term = committed.term;
         self.not_compared
             .extend(committed.not_compared.then_some(index.0));
-        match self.runs.last_mut() {
-            Some(run) if run.first_index + run.count == index.0 => run.count += 1,
-            _ => self.runs.push(IndexRun {
-                first_index: index.0,
-                count: 1,
-            }),
+        extend(&mut self.runs, index.0);
+    }
+
+    /// The indexes that meet a condition.
+    pub(crate) fn runs_where(&self, holds: impl Fn(u64) -> bool) -> Vec<IndexRun> {
+        let mut runs = Vec::new();
+        let indexes = self
+            .runs
+            .iter()
+            .flat_map(|run| run.first_index..run.first_index + run.count);
+        for index in indexes.filter(|index| holds(*index)) {
+            extend(&mut runs, index);
         }
+        runs
+    }
+}
+
+fn extend(runs: &mut Vec<IndexRun>, index: u64) {
+    match runs.last_mut() {
+        Some(run) if run.first_index + run.count == index => run.count += 1,
+        _ => runs.push(IndexRun {
+            first_index: index,
+            count: 1,
+        }),
     }
 }
 

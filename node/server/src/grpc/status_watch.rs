@@ -13,6 +13,8 @@ use crate::wire;
 
 /// The interval if the caller sets none.
 const DEFAULT_INTERVAL: Duration = Duration::from_millis(250);
+/// Time between two looks at a backlog, which gets older without any change of the node.
+const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends statuses to a watcher until it disconnects, or until the node drains.
 pub(crate) async fn run(
@@ -32,7 +34,7 @@ pub(crate) async fn run(
         let stopped = service.lifecycle.is_stopping();
         let status = wire::status_to_wire(
             &watch.borrow_and_update(),
-            service.core.space(),
+            &service.core,
             &service.config,
             stopped,
             &service.guard,
@@ -55,7 +57,11 @@ pub(crate) async fn run(
             }
             continue;
         }
+        let has_backlog = status
+            .replicator
+            .is_some_and(|replicator| replicator.backlog.is_some());
         tokio::select! {
+            () = tokio::time::sleep(BACKLOG_INTERVAL), if has_backlog => {}
             changed = watch.changed() => if changed.is_err() { return },
             () = sleep_until(due) => {}
             () = stopping.cancelled(), if !stopped => {}

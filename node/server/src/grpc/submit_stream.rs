@@ -344,14 +344,16 @@ impl<'a> LocalStream<'a> {
             for _ in 0..count {
                 self.room.pop_front();
             }
+            let mut response = self.response(ready.term);
             if self.requests.wait_for == v1::WaitFor::Executed {
                 self.executed(&ready, answered, responses).await?;
+                let outcomes = self.service.results.outcomes();
+                let is_skipped = |index| outcomes.as_ref()?.is_skipped(index);
+                response.skipped = ready.runs_where(|index| is_skipped(index) == Some(true));
+                response.maybe_skipped = ready.runs_where(|index| is_skipped(index).is_none());
             }
-            let response = v1::SubmitStreamResponse {
-                runs: ready.runs,
-                not_compared: ready.not_compared,
-                ..self.response(ready.term)
-            };
+            response.runs = ready.runs;
+            response.not_compared = ready.not_compared;
             send(response, responses).await?;
         }
         ready

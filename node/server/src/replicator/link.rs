@@ -11,7 +11,7 @@ use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::{self, replicator_client::ReplicatorClient};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_time::{Backoff, jitter};
-use replicate_log::{FromReplicator, Hello, PROTOCOL_VERSION, ToReplicator};
+use replicate_log::{FromReplicator, Hello, OperationResult, PROTOCOL_VERSION, ToReplicator};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -22,7 +22,7 @@ use crate::handle::{Command, Handle};
 use crate::peers::connect::Dialer;
 use crate::peers::connect::RECONNECTS;
 use crate::replicator::history::Connected;
-use crate::replicator::results::Results;
+use crate::replicator::results::{Outcome, Results};
 use crate::telemetry::lines::{Replicate, Stories};
 use crate::telemetry::metrics::Metrics;
 use raftlog_core::{Input, ReplicatorEvent, StreamEnd};
@@ -245,8 +245,13 @@ impl ReplicatorLink {
         let message = FromReplicator::decode(response).map_err(|error| error.to_string())?;
         match message {
             FromReplicator::Results(results) => {
-                for result in results {
-                    self.results.answer(result.index, result.result.as_ref());
+                for OperationResult {
+                    index,
+                    result,
+                    skipped,
+                } in results
+                {
+                    self.results.answer(index, &Outcome { result, skipped });
                 }
                 return Ok(None);
             }
@@ -256,7 +261,10 @@ impl ReplicatorLink {
                 });
                 self.results.executed(progress.executed_index);
             }
-            FromReplicator::Executor(_) => self.results.has_results(),
+            FromReplicator::Executor(ref status) => {
+                self.results.set_outcomes(status.outcomes.clone());
+                self.results.has_results();
+            }
             FromReplicator::Position(position) => {
                 self.executed.send_replace(position.executed.index);
             }

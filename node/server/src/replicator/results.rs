@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use raftlog_proto::v1::ExecutionOutcomes;
 use raftlog_raft::ids::OperationIndex;
 use tokio::sync::{Notify, oneshot};
 
@@ -21,7 +22,16 @@ const OUTSTANDING_MAX: usize = 1 << 16;
 /// Maximum number of results that a message requests.
 const REQUESTED_MAX: usize = 4_096;
 
-type Answer = oneshot::Sender<Option<Bytes>>;
+type Answer = oneshot::Sender<Outcome>;
+
+/// What became of an operation that the replicator is done with.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Outcome {
+    /// `None` without a known result.
+    pub(crate) result: Option<Bytes>,
+    /// Whether it was given up instead of executed; `None` if that is unknown.
+    pub(crate) skipped: Option<bool>,
+}
 
 /// The clients that wait for results. Clones share them.
 #[derive(Debug, Clone)]
@@ -44,6 +54,8 @@ struct Waiting {
     has_results: bool,
     /// The last operation that the replicator has reported as executed on the current stream.
     executed: OperationIndex,
+    /// The outcomes that the replicator has reported last on the current stream, which it does before it reports their operations as executed.
+    outcomes: Option<Arc<ExecutionOutcomes>>,
 }
 
 impl Waiting {
@@ -103,9 +115,8 @@ impl Results {
         self.count.set(waiting.count as u64);
     }
 
-    /// Waits for the result of a committed operation. The receiver yields `None` if the operation is executed without a known result.
-    /// Returns `None` if too many clients wait.
-    pub(crate) fn wait_for(&self, index: OperationIndex) -> Option<oneshot::Receiver<Option<Bytes>>> {
+    /// Waits for the result of a committed operation. Returns `None` if too many clients wait.
+    pub(crate) fn wait_for(&self, index: OperationIndex) -> Option<oneshot::Receiver<Outcome>> {
         let (answer, result) = oneshot::channel();
         let mut waiting = self.waiting();
         let accepted = waiting.add(index, answer);
@@ -116,7 +127,7 @@ impl Results {
             self.wanted.notify_one();
         } else if index <= executed {
             // The replicator has already reported this operation as executed, and will not report it again.
-            self.answer(index, None);
+            self.answer(index, &Outcome::default());
         }
         accepted.then_some(result)
     }
@@ -125,6 +136,7 @@ impl Results {
     pub(crate) fn begin(&self) {
         let mut waiting = self.waiting();
         (waiting.has_results, waiting.executed) = (false, OperationIndex(0));
+        waiting.outcomes = None;
         waiting.unrequested = waiting.answers.keys().copied().collect();
         waiting.remove_disconnected_clients();
         self.publish(&waiting);
@@ -134,6 +146,16 @@ impl Results {
     pub(crate) fn has_results(&self) {
         self.waiting().has_results = true;
         self.wanted.notify_one();
+    }
+
+    /// The replicator has reported its outcomes; `None` if it is of an old version.
+    pub(crate) fn set_outcomes(&self, outcomes: Option<ExecutionOutcomes>) {
+        self.waiting().outcomes = outcomes.map(Arc::new);
+    }
+
+    /// The outcomes of the operations that the replicator has reported as executed.
+    pub(crate) fn outcomes(&self) -> Option<Arc<ExecutionOutcomes>> {
+        self.waiting().outcomes.clone()
     }
 
     /// Waits until there may be results to request.
@@ -156,14 +178,14 @@ impl Results {
     }
 
     /// Passes the result of an operation to the clients that wait for it.
-    pub(crate) fn answer(&self, index: OperationIndex, result: Option<&Bytes>) {
+    pub(crate) fn answer(&self, index: OperationIndex, outcome: &Outcome) {
         let mut waiting = self.waiting();
         let answers = waiting.take(index);
         self.publish(&waiting);
         drop(waiting);
         for answer in answers {
             // The client may have given up.
-            let _ = answer.send(result.cloned());
+            let _ = answer.send(outcome.clone());
         }
     }
 
@@ -181,7 +203,7 @@ impl Results {
             .collect();
         drop(waiting);
         for index in executed {
-            self.answer(index, None);
+            self.answer(index, &Outcome::default());
         }
     }
 }
@@ -216,17 +238,21 @@ mod tests {
             Err(TryRecvError::Empty),
             "the result has not arrived yet"
         );
-        results.answer(OperationIndex(5), Some(&"done".into()));
-        results.answer(OperationIndex(4), None);
+        let done = Outcome {
+            result: Some("done".into()),
+            skipped: Some(false),
+        };
+        results.answer(OperationIndex(5), &done);
+        results.answer(OperationIndex(4), &Outcome::default());
         for result in [&mut first, &mut second] {
-            assert_eq!(result.try_recv(), Ok(Some("done".into())));
+            assert_eq!(result.try_recv(), Ok(done.clone()));
         }
         // Outstanding results are requested again on the next stream.
         results.begin();
         results.has_results();
         assert_eq!(results.take_unrequested(), [OperationIndex(3)]);
-        results.answer(OperationIndex(3), None);
-        assert_eq!(third.try_recv(), Ok(None));
+        results.answer(OperationIndex(3), &Outcome::default());
+        assert_eq!(third.try_recv(), Ok(Outcome::default()));
         assert_eq!(results.count.get(), 0);
     }
 
@@ -239,10 +265,13 @@ mod tests {
             results.wait_for(OperationIndex(6)).unwrap(),
         );
         results.executed(OperationIndex(5));
-        assert_eq!(first.try_recv(), Ok(None));
+        assert_eq!(first.try_recv(), Ok(Outcome::default()));
         assert_eq!(second.try_recv(), Err(TryRecvError::Empty));
         // A later client is answered at once, until a new stream opens and nothing is known to be executed.
-        assert_eq!(results.wait_for(OperationIndex(4)).unwrap().try_recv(), Ok(None));
+        assert_eq!(
+            results.wait_for(OperationIndex(4)).unwrap().try_recv(),
+            Ok(Outcome::default())
+        );
         results.begin();
         assert_eq!(
             results.wait_for(OperationIndex(4)).unwrap().try_recv(),
@@ -290,15 +319,15 @@ mod tests {
             "that result is already requested"
         );
         assert!(results.take_unrequested().is_empty());
-        results.answer(OperationIndex(1), None);
+        results.answer(OperationIndex(1), &Outcome::default());
         let mut waiting = results.wait_for(most + 1).unwrap();
         assert_eq!(results.take_unrequested(), [most + 1]);
         // A new stream requests only the results for which clients still wait.
         results.begin();
         results.has_results();
         assert_eq!(results.take_unrequested(), [most + 1]);
-        results.answer(most + 1, None);
-        assert_eq!(waiting.try_recv(), Ok(None));
+        results.answer(most + 1, &Outcome::default());
+        assert_eq!(waiting.try_recv(), Ok(Outcome::default()));
         assert_eq!(results.count.get(), 0);
     }
 }

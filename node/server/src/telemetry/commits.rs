@@ -9,6 +9,8 @@ use raftlog_trace::{Kind, Span, TraceContext, operations};
 
 use raftlog_core::{Node, Role, Status};
 
+use super::timings::CommitTimes;
+
 /// Observes uncommitted operations. The leader's limit for those also bounds the queues here.
 #[derive(Default)]
 pub(crate) struct Commits {
@@ -16,6 +18,7 @@ pub(crate) struct Commits {
     batches: VecDeque<(OperationIndex, Time)>,
     /// The last operation of each traced request, and its span.
     spans: VecDeque<(Term, OperationIndex, Span)>,
+    pub(crate) times: CommitTimes,
 }
 
 /// The index that the next operation in the log will have.
@@ -55,6 +58,8 @@ impl Commits {
             .pop_front_if(|(last, _)| *last <= status.commit_index)
         {
             seconds.observe((now - appended).as_secs_f64());
+            self.times.batches += 1;
+            self.times.total += now - appended;
         }
         let is_pending = |term, last| leads && term == status.term && last > status.commit_index;
         while let Some((term, last, span)) = self

@@ -1,10 +1,12 @@
 //! How a node reports its state: `lines` prints the log lines that trace operations, `metrics` counts, `readiness` decides whether
 //! the node is ready, `probe` answers HTTP requests for all of it, and `waiting` reports a node without a cluster. `commits` times
-//! and traces commits.
+//! and traces commits, `backlog` judges execution, and `timings` holds both for the status.
 
+mod backlog;
 pub(crate) mod commits;
 pub(crate) mod lines;
 pub(crate) mod metrics;
 pub(crate) mod probe;
 pub(crate) mod readiness;
+pub(crate) mod timings;
 pub(crate) mod waiting;

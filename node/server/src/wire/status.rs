@@ -1,24 +1,26 @@
 //! The status of a node, for clients and peers.
 
 use raftlog_access::Guard;
-use raftlog_process::volume::VolumeSpace;
+use raftlog_process::clock;
 use raftlog_proto::v1;
 use raftlog_raft::ids::{ClusterId, MemberId};
 
 use super::Malformed;
 use super::member::{configuration_from_wire, configuration_to_wire, leader_to_wire, members_from_wire};
 use crate::config::Config;
+use crate::handle::Handle;
 use crate::telemetry::readiness;
 use raftlog_core::{PeerReport, Role, Status};
 
-/// Converts a status, and adds the values that the core does not have: names, addresses, readiness and the space of the volume.
+/// Converts a status, and adds the values that the core does not have: names, addresses, readiness, timings and the space of the volume.
 pub(crate) fn status_to_wire(
     status: &Status,
-    space: VolumeSpace,
+    core: &Handle,
     config: &Config,
     stopping: bool,
     guard: &Guard,
 ) -> v1::NodeStatus {
+    let (space, (commits, backlog)) = (core.space(), core.timings().report(clock::now()));
     let security = guard.security();
     let ready = readiness::readiness(status, &config.replicator_name, stopping);
     let progress = status.progress.iter().map(|member| v1::MemberProgress {
@@ -46,6 +48,7 @@ pub(crate) fn status_to_wire(
         executed_index: status.replicator.progress.executed_index.0,
         executor: status.replicator.executor.as_deref().cloned(),
         client_address: config.replicator_address(status.replicator.client_port),
+        backlog,
     };
     let snapshot_failure = status
         .snapshot_failure
@@ -81,6 +84,9 @@ pub(crate) fn status_to_wire(
         bootstrap: status.bootstrap.as_deref().map(configuration_to_wire),
         elected_by: status.elected_by.map(|by| by.to_string()).unwrap_or_default(),
         disk_full: status.disks.full,
+        lacks_room: status.disks.lack_room,
+        committed_batches: commits.batches,
+        commit_microseconds: commits.total.as_micros().try_into().unwrap_or(u64::MAX),
         first_index: status.kept.first_index.0,
         snapshot_index: status.kept.snapshot_index.0,
         snapshot_bytes: status.kept.snapshot_bytes,

@@ -49,7 +49,7 @@ pub enum WaitFor {
     /// A majority of the voters holds the operation on disk.
     #[default]
     Committed,
-    /// The leader's replicator has executed the operation.
+    /// The leader's replicator has executed the operation, or has skipped it: [`Client::submit_with_receipt`] tells which.
     Executed,
 }
 
@@ -107,6 +107,9 @@ pub struct Receipt {
     /// The session had used the sequence before, and the cluster could not compare the two operations. If they differ, the log has the
     /// earlier one. Clusters of earlier versions never say so.
     pub not_compared: bool,
+    /// With [`WaitFor::Executed`]: whether the leader's replicator gave the operation up (`--on-failure skip`) instead of executing it.
+    /// `None` if the leader does not know, as for a repeated submission after a failover, or is of an earlier version.
+    pub skipped: Option<bool>,
 }
 
 /// The answer of an executor to a query.
@@ -233,7 +236,7 @@ impl Client {
         submission.check()?;
         let deadline = Instant::now() + self.options().timeout;
         if traced::has_context() {
-            return Box::pin(traced::submit(self.submit_until(submission, deadline))).await;
+            return Box::pin(traced::submit(self.submit_until(submission, deadline), |it| it)).await;
         }
         self.submit_until(submission, deadline).await
     }
@@ -242,7 +245,10 @@ impl Client {
     pub async fn submit_with_receipt(&self, submission: Submission) -> Result<Receipt, Error> {
         submission.check()?;
         let deadline = Instant::now() + self.options().timeout;
-        self.receipt(submission, deadline, false).await
+        traced::submit(self.receipt(submission, deadline, false), |receipt| {
+            &receipt.committed
+        })
+        .await
     }
 
     async fn submit_until(&self, submission: Submission, deadline: Instant) -> Result<Committed, Error> {
@@ -336,6 +342,7 @@ impl Client {
         Ok(Receipt {
             committed,
             not_compared: response.not_compared,
+            skipped: response.skipped,
         })
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use tokio::sync::Notify;
 
 use crate::{
-    client::{Client, Committed, Submission, WaitFor},
+    client::{Client, Committed, Receipt, Submission, WaitFor},
     error::Error,
     stream::{self, OperationReceiver, OperationSender},
 };
@@ -120,14 +120,21 @@ impl Session {
         wait_for: WaitFor,
     ) -> Result<Committed, Error> {
         let pending = self.begin().await;
-        let submission = Submission {
-            operation: operation.into(),
-            client_id: self.client_id.clone(),
-            sequence: pending.sequence,
-            acknowledged_through: self.sequences().acknowledged_through(),
-            wait_for,
-        };
-        self.client.submit(submission).await
+        self.client
+            .submit(pending.submission(operation.into(), wait_for))
+            .await
+    }
+
+    /// Submits an operation like [`Client::submit_with_receipt`], with the next sequence.
+    pub async fn submit_with_receipt(
+        &self,
+        operation: impl Into<Bytes>,
+        wait_for: WaitFor,
+    ) -> Result<Receipt, Error> {
+        let pending = self.begin().await;
+        self.client
+            .submit_with_receipt(pending.submission(operation.into(), wait_for))
+            .await
     }
 
     /// Converts the session to a pipelined stream. Operations are appended, and answered, in the order of sending.
@@ -165,6 +172,18 @@ impl Session {
 struct PendingSequence<'a> {
     session: &'a Session,
     sequence: u64,
+}
+
+impl PendingSequence<'_> {
+    fn submission(&self, operation: Bytes, wait_for: WaitFor) -> Submission {
+        Submission {
+            operation,
+            client_id: self.session.client_id.clone(),
+            sequence: self.sequence,
+            acknowledged_through: self.session.sequences().acknowledged_through(),
+            wait_for,
+        }
+    }
 }
 
 impl Drop for PendingSequence<'_> {

@@ -15,15 +15,17 @@ pub(crate) fn is_sampled() -> bool {
 }
 
 /// Runs a submission with all its attempts in a span. Without a tracer, it runs in the context of the caller.
-pub(crate) async fn submit(
-    submission: impl Future<Output = Result<Committed, Error>>,
-) -> Result<Committed, Error> {
+pub(crate) async fn submit<T>(
+    submission: impl Future<Output = Result<T, Error>>,
+    position: fn(&T) -> &Committed,
+) -> Result<T, Error> {
     let Some(mut span) = Span::start("submit", Kind::Client, TraceContext::current().as_ref()) else {
         return submission.await;
     };
     let result = raftlog_trace::scope(Some(span.context().clone()), submission).await;
     match &result {
-        Ok(committed) => {
+        Ok(answer) => {
+            let committed = position(answer);
             span.operation(committed.term, committed.index);
             span.succeed();
         }

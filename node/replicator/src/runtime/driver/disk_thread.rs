@@ -5,8 +5,8 @@ use std::sync::mpsc;
 use std::thread;
 
 use raftlog_process::volume::Volume;
-use raftlog_storage::{Disk, DiskError, FileDisk, Op, OpId, Outcome};
-use tokio::sync::mpsc as tokio_mpsc;
+use raftlog_storage::{Disk, DiskError, FileDisk, FilesLost, Op, OpId, Outcome};
+use tokio::sync::{mpsc as tokio_mpsc, oneshot};
 
 /// Maximum number of pending operations: the core allows one write, one preparation of a segment, one repair
 /// and a limited number of reads.
@@ -23,14 +23,22 @@ pub(in crate::runtime) struct DiskThread {
 
 impl DiskThread {
     /// Starts the thread; it ends when this is dropped. It measures the volume when the log takes more space.
+    /// Returns the completions, and a receiver that is told if files vanish from the data directory.
     pub(in crate::runtime) fn start(
         mut disk: FileDisk,
         volume: Volume,
-    ) -> io::Result<(Self, tokio_mpsc::Receiver<Completion>)> {
+    ) -> io::Result<(
+        Self,
+        tokio_mpsc::Receiver<Completion>,
+        oneshot::Receiver<FilesLost>,
+    )> {
         let (operations, queue) = mpsc::sync_channel::<(OpId, Op)>(OPERATIONS_MAX);
         let (completed, completions) = tokio_mpsc::channel(OPERATIONS_MAX);
+        let (report, lost) = oneshot::channel();
         thread::Builder::new().name("disk".into()).spawn(move || {
-            while let Ok((id, op)) = queue.recv() {
+            let mut report = Some(report);
+            let mut lost = |lost| drop(report.take().map(|report| report.send(lost)));
+            while let Some((id, op)) = disk.next_watching(&queue, &mut lost) {
                 let outcome = disk.execute(&op);
                 if matches!(op, Op::Create { .. } | Op::Fill { .. }) {
                     volume.measure();
@@ -40,7 +48,7 @@ impl DiskThread {
                 }
             }
         })?;
-        Ok((Self { operations }, completions))
+        Ok((Self { operations }, completions, lost))
     }
 
     /// Queues an operation without waiting: the queue holds as many operations as the core allows.

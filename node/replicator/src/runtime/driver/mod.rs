@@ -198,6 +198,7 @@ impl Driver {
     /// The executor has released the revoked operations. It has reported before which of them it executed.
     fn operations_released(&mut self) {
         self.take_executed();
+        self.executor.outcomes.released();
         self.core.handle(Event::Released);
         self.executor
             .spans
@@ -208,8 +209,9 @@ impl Driver {
         self.executor.spans.executed(through);
         let before = self.core.progress().executed_index;
         self.core.handle(Event::Executed { through });
-        self.metrics
-            .executed(self.core.progress().executed_index - before);
+        let executed = self.core.progress().executed_index;
+        self.executor.outcomes.completed(before, executed);
+        self.metrics.executed(executed - before);
     }
 
     fn take_from_machine(&mut self, message: FromMachine) {
@@ -258,9 +260,18 @@ impl Driver {
     }
 
     fn send_executor_status(&mut self) {
-        let status = self.executor.status.borrow_and_update().clone();
+        let mut status = self.executor.status.borrow_and_update().clone();
+        status.outcomes = Some(self.executor.outcomes.known().clone());
         for to_node in self.streams.values().filter(|stream| stream.knows_executors) {
             to_node.executor.send_replace(Some(status.clone()));
+        }
+    }
+
+    /// Brings the outcomes up to the executed index, and sends them if they have changed. A node must have them before that index.
+    fn send_outcomes(&mut self) {
+        self.executor.outcomes.passed(self.core.progress().executed_index);
+        if self.executor.outcomes.take_change() {
+            self.send_executor_status();
         }
     }
 
@@ -270,7 +281,12 @@ impl Driver {
         let mut failed = Vec::new();
         let mut waiting = 0;
         for (&stream, to_node) in &mut self.streams {
-            for results in self.executor.results.answers(&mut to_node.wanted, executed) {
+            let outcomes = self.executor.outcomes.known();
+            for results in self
+                .executor
+                .results
+                .answers(&mut to_node.wanted, executed, outcomes)
+            {
                 let message = FromReplicator::Results(results).encode();
                 if to_node.results.try_send(Ok(message)).is_err() {
                     failed.push(stream);
@@ -362,6 +378,7 @@ impl Driver {
     fn carry_out(&mut self) {
         loop {
             let effects = self.core.effects();
+            self.send_outcomes();
             if effects.is_empty() {
                 break;
             }

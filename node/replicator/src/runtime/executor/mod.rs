@@ -7,6 +7,7 @@ mod held_runs;
 pub(super) mod http;
 mod log;
 mod log_query;
+mod outcomes;
 mod results;
 mod state_machine;
 
@@ -22,6 +23,7 @@ pub(super) use calling::{CallMetrics, CallingSetup, DEAD_LETTERS_MIN, DeadLetter
 pub(super) use exec::{ByLines, CommandLine, PerOperation, guard};
 pub(super) use held_runs::{HeldRuns, Run};
 pub(super) use http::Http;
+pub(super) use outcomes::Outcomes;
 pub(super) use results::{Results, Wanted};
 pub(super) use state_machine::{FromMachine, Machine, Restore, Spool, StateMachine, ToMachine};
 
@@ -32,6 +34,7 @@ use super::telemetry::spans::RunSpans;
 use crate::core::ExecutorKind;
 use calling::{CallingExecutor, Endpoint};
 use log::LogExecutor;
+use outcomes::Skips;
 
 /// The driver's side of an executor.
 pub(super) struct Executor {
@@ -46,6 +49,7 @@ pub(super) struct Executor {
     pub(super) queries: mpsc::Sender<Query>,
     pub(super) status: watch::Receiver<ExecutorStatus>,
     pub(super) results: Results,
+    pub(super) outcomes: Outcomes,
     /// Filled by the executor `state-machine` only.
     pub(super) hashes: ResultHashes,
     /// Cancelled when the executor has stopped for a shutdown: operations that it has not executed may be
@@ -64,6 +68,7 @@ pub(super) struct Link {
     pub(super) status: watch::Sender<ExecutorStatus>,
     /// Filled before `executed` advances, so that an executed operation has its result.
     pub(super) results: Results,
+    skips: Skips,
     pub(super) hashes: ResultHashes,
     /// Cancelled by an executor that may take long for an operation, once it executes nothing more.
     pub(super) ended: CancellationToken,
@@ -77,6 +82,7 @@ pub(super) fn link(
     handle: &Handle,
     runs_max: usize,
     executed: OperationIndex,
+    outcomes: Outcomes,
 ) -> (Executor, Link) {
     // Every run has at least one operation, so the queue holds all runs that the core hands out.
     let (runs, queue) = mpsc::channel(runs_max + 1);
@@ -89,6 +95,7 @@ pub(super) fn link(
     });
     let (results, ended) = (Results::default(), CancellationToken::new());
     let hashes = ResultHashes::default();
+    let skips = outcomes.skips();
     let executor = Executor {
         runs,
         held_runs: HeldRuns::default(),
@@ -97,6 +104,7 @@ pub(super) fn link(
         queries,
         status,
         results: results.clone(),
+        outcomes,
         hashes: hashes.clone(),
         ended: ended.clone(),
         machine: None,
@@ -108,6 +116,7 @@ pub(super) fn link(
         queries: query_queue,
         status: status_sender,
         results,
+        skips,
         hashes,
         ended,
         cluster: handle.cluster(),

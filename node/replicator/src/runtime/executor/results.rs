@@ -10,6 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use raftlog_proto::RESULT_BYTES_MAX;
+use raftlog_proto::v1::ExecutionOutcomes;
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::OperationResult;
 
@@ -99,6 +100,7 @@ impl Results {
         &self,
         wanted: &mut Wanted,
         executed: OperationIndex,
+        outcomes: &ExecutionOutcomes,
     ) -> Vec<Vec<OperationResult>> {
         let due = wanted.take(executed);
         if due.is_empty() {
@@ -114,7 +116,12 @@ impl Results {
                 messages.push(std::mem::take(&mut message));
                 bytes = result_bytes + FIXED_BYTES;
             }
-            message.push(OperationResult { index, result });
+            let skipped = outcomes.is_skipped(index.0);
+            message.push(OperationResult {
+                index,
+                result,
+                skipped,
+            });
         }
         messages.push(message);
         messages

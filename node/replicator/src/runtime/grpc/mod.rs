@@ -5,6 +5,7 @@ mod encoded;
 pub(super) mod operation_log;
 mod outlet;
 pub(super) mod replicate_log;
+mod reports;
 mod result_log;
 mod resume_token;
 mod sending;

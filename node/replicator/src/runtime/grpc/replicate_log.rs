@@ -14,15 +14,16 @@ use raftlog_proto::v1::{
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::entry::data_hash;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use replicate_log::{FromReplicator, Hello, Progress, ToReplicator};
+use replicate_log::{Hello, Progress, ToReplicator};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
-use tokio_stream::wrappers::{ReceiverStream, WatchStream};
+use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::runtime::executor::Wanted;
+use crate::runtime::grpc::reports::Reports;
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{FromNode, Handle, Request as CoreRequest, ToNode};
 
@@ -85,10 +86,7 @@ impl Replicator for ReplicatorService {
             done: CancellationToken::new(),
         };
         tokio::spawn(listen(self.handle.clone(), request.into_inner(), to_node, permit));
-        let progresses = WatchStream::from_changes(progresses);
-        let progresses = progresses.map(|progress| Ok(FromReplicator::Progress(progress).encode()));
-        let executors = WatchStream::from_changes(executors);
-        let executors = executors.filter_map(|status| Some(Ok(FromReplicator::Executor(status?).encode())));
+        let reports = Reports::new(progresses, executors).map(|report| Ok(report.encode()));
         let messages = ReceiverStream::new(message_queue);
         let answers = ReceiverStream::new(answer_queue);
         let chunks = ReceiverStream::new(chunk_queue);
@@ -97,8 +95,7 @@ impl Replicator for ReplicatorService {
         Ok(Response::new(Box::pin(
             results
                 .merge(messages)
-                .merge(progresses)
-                .merge(executors)
+                .merge(reports)
                 .merge(answers)
                 .merge(chunks),
         )))

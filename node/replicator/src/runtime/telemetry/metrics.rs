@@ -3,12 +3,21 @@
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use raftlog_process::volume::VolumeSpace;
 use raftlog_raft::ids::OperationIndex;
 
-use crate::core::Status;
+use crate::core::{ExecuteOn, ExecutorKind, Status};
+
+/// The settings that all replicators of a cluster should share.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ExecutorSettings {
+    executor: &'static str,
+    execute_on: &'static str,
+}
 
 raftlog_metrics::declare! {
     pub(in crate::runtime) struct Metrics {
@@ -31,6 +40,8 @@ raftlog_metrics::declare! {
         executes_for_all: Gauge = "raft_replicator_executes_for_all",
         /// Last operation index on this replicator's disk
         persisted: Gauge = "raft_replicator_persisted_index",
+        /// 1, with the values of `--executor` and `--execute-on` as labels
+        settings: Family<ExecutorSettings, Gauge> = "raftlog_replicator_executor_info",
         /// Operations at the executor
         executing: Gauge = "raft_replicator_executing_operations",
         /// 1 while the replicator takes nothing from the node, because too many operations wait for the executor
@@ -73,6 +84,18 @@ raftlog_metrics::declare! {
 }
 
 impl Metrics {
+    /// Publishes the settings of the executor.
+    pub(in crate::runtime) fn configured(&self, executor: ExecutorKind, execute_on: ExecuteOn) {
+        let settings = ExecutorSettings {
+            executor: executor.name(),
+            execute_on: match execute_on {
+                ExecuteOn::EveryNode => "every-node",
+                ExecuteOn::Leader => "leader",
+            },
+        };
+        self.settings.get_or_create(&settings).set(1);
+    }
+
     /// Counts executed operations.
     pub(in crate::runtime) fn executed(&self, operations: u64) {
         self.operations_executed.inc_by(operations);

@@ -343,6 +343,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             operation.index
         );
         self.setup.metrics.skipped();
+        self.link.skips.add(operation.index);
         self.link.status.send_modify(|status| {
             status.failure = None;
             status.skipped_operations = status.skipped_operations.saturating_add(1);

@@ -1,0 +1,200 @@
+//! What became of the operations up to the executed index, which also passes operations that are not executed here: those that are
+//! given up, that the leader's replicator executes, or that a snapshot covers.
+
+use std::collections::BTreeSet;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use raftlog_proto::v1::{ExecutionOutcome, ExecutionOutcomes, OutcomeRun};
+use raftlog_raft::ids::OperationIndex;
+
+use crate::core::{ExecuteOn, ExecutorKind};
+
+/// Operations that the executor has skipped, until the driver records them: at most those that the executor holds. Clones share them.
+#[derive(Debug, Clone, Default)]
+pub(in crate::runtime) struct Skips(Arc<Mutex<BTreeSet<OperationIndex>>>);
+
+impl Skips {
+    /// Call it before the operation is reported as executed.
+    pub(super) fn add(&self, index: OperationIndex) {
+        self.indexes().insert(index);
+    }
+
+    fn indexes(&self) -> MutexGuard<'_, BTreeSet<OperationIndex>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn take_first(&self, through: OperationIndex) -> Option<OperationIndex> {
+        let mut indexes = self.indexes();
+        indexes.first().filter(|first| **first <= through)?;
+        indexes.pop_first()
+    }
+}
+
+/// The latest outcomes. They change only where an operation has another outcome than the operation before it.
+#[derive(Debug)]
+pub(in crate::runtime) struct Outcomes {
+    known: ExecutionOutcomes,
+    /// The executed index that `known` accounts for.
+    through: OperationIndex,
+    /// The outcome of operations that the executed index passes without the executor.
+    of_passed: ExecutionOutcome,
+    skips: Skips,
+    has_changed: bool,
+}
+
+impl Outcomes {
+    /// Earlier processes have dealt with the operations up to `executed`.
+    pub(in crate::runtime) fn new(
+        (kind, execute_on): (ExecutorKind, ExecuteOn),
+        may_skip: bool,
+        executed: OperationIndex,
+    ) -> Self {
+        let has_state = kind == ExecutorKind::StateMachine;
+        let mut outcomes = Self {
+            known: ExecutionOutcomes {
+                runs: Vec::new(),
+                may_skip,
+            },
+            through: executed,
+            // A restored state contains the effects of all its operations.
+            of_passed: if has_state {
+                ExecutionOutcome::Executed
+            } else {
+                ExecutionOutcome::Elsewhere
+            },
+            skips: Skips::default(),
+            has_changed: false,
+        };
+        if execute_on == ExecuteOn::EveryNode && !may_skip {
+            outcomes.begin_run(OperationIndex(1), ExecutionOutcome::Executed);
+        }
+        outcomes
+    }
+
+    pub(super) fn skips(&self) -> Skips {
+        self.skips.clone()
+    }
+
+    pub(in crate::runtime) fn known(&self) -> &ExecutionOutcomes {
+        &self.known
+    }
+
+    /// Whether the outcomes have changed since the last call.
+    pub(in crate::runtime) fn take_change(&mut self) -> bool {
+        std::mem::take(&mut self.has_changed)
+    }
+
+    /// The executed index has moved without the executor, in either direction, or not at all.
+    pub(in crate::runtime) fn passed(&mut self, executed: OperationIndex) {
+        if executed > self.through {
+            self.begin_run(self.through + 1, self.of_passed);
+        }
+        self.through = executed;
+    }
+
+    /// The executor has moved the executed index from `before` to `executed`.
+    pub(in crate::runtime) fn completed(&mut self, before: OperationIndex, executed: OperationIndex) {
+        self.passed(before);
+        while let Some(skipped) = self.skips.take_first(executed) {
+            // An earlier operation was taken back from the executor.
+            if skipped > self.through {
+                self.extend(skipped - 1, ExecutionOutcome::Executed);
+                self.extend(skipped, ExecutionOutcome::Skipped);
+            }
+        }
+        self.extend(executed, ExecutionOutcome::Executed);
+    }
+
+    /// The executor holds no operations. Those that it skipped after they were taken back may be executed later.
+    pub(in crate::runtime) fn released(&self) {
+        self.skips.indexes().clear();
+    }
+
+    fn extend(&mut self, through: OperationIndex, outcome: ExecutionOutcome) {
+        if through > self.through {
+            self.begin_run(self.through + 1, outcome);
+            self.through = through;
+        }
+    }
+
+    /// Replaces the outcomes from `first` on.
+    fn begin_run(&mut self, first: OperationIndex, outcome: ExecutionOutcome) {
+        let runs = &mut self.known.runs;
+        let is_continued = |run: &OutcomeRun| run.first_index <= first.0 && run.outcome() == outcome;
+        if runs.last().is_some_and(is_continued) {
+            return;
+        }
+        runs.truncate(runs.partition_point(|run| run.first_index < first.0));
+        if !runs.last().is_some_and(is_continued) {
+            runs.push(OutcomeRun {
+                first_index: first.0,
+                outcome: outcome.into(),
+            });
+        }
+        runs.drain(..runs.len().saturating_sub(ExecutionOutcomes::RUNS_MAX));
+        self.has_changed = true;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn letters(outcomes: &Outcomes) -> String {
+        let letter = |index| match outcomes.known().of(index) {
+            ExecutionOutcome::Unspecified => '?',
+            ExecutionOutcome::Executed => 'x',
+            ExecutionOutcome::Skipped => 's',
+            ExecutionOutcome::Elsewhere => '-',
+        };
+        (1..=outcomes.through.0).map(letter).collect()
+    }
+
+    fn complete(outcomes: &mut Outcomes, (before, executed): (u64, u64), skipped: &[u64]) {
+        for index in skipped {
+            outcomes.skips().add(OperationIndex(*index));
+        }
+        outcomes.completed(OperationIndex(before), OperationIndex(executed));
+    }
+
+    #[test]
+    fn executed_skipped_and_passed_operations_are_told_apart() {
+        let mut outcomes = Outcomes::new((ExecutorKind::Http, ExecuteOn::Leader), true, OperationIndex(2));
+        complete(&mut outcomes, (2, 7), &[4, 5, 8]);
+        complete(&mut outcomes, (7, 8), &[]);
+        complete(&mut outcomes, (10, 11), &[]);
+        assert_eq!(letters(&outcomes), "??xssxxs--x");
+        assert!(outcomes.take_change());
+        complete(&mut outcomes, (11, 12), &[]);
+        assert!(!outcomes.take_change(), "the last run has no end");
+        let skipped = [1, 3, 4, 9].map(|index| outcomes.known().is_skipped(index));
+        assert_eq!(skipped, [None, Some(false), Some(true), None]);
+        // A new leader's replicator goes back to the mark.
+        complete(&mut outcomes, (7, 9), &[]);
+        assert_eq!(letters(&outcomes), "??xssxxxx");
+    }
+
+    #[test]
+    fn earlier_operations_count_as_executed_only_without_an_alternative() {
+        for (kind, execute_on, may_skip, expected) in [
+            (ExecutorKind::Log, ExecuteOn::EveryNode, false, "xx-"),
+            (ExecutorKind::StateMachine, ExecuteOn::EveryNode, false, "xxx"),
+            (ExecutorKind::Exec, ExecuteOn::EveryNode, true, "??-"),
+            (ExecutorKind::Exec, ExecuteOn::Leader, false, "??-"),
+        ] {
+            let mut outcomes = Outcomes::new((kind, execute_on), may_skip, OperationIndex(2));
+            outcomes.passed(OperationIndex(3));
+            assert_eq!(letters(&outcomes), expected, "{kind:?} {execute_on:?}");
+        }
+    }
+
+    #[test]
+    fn oldest_outcomes_become_unknown() {
+        let mut outcomes = Outcomes::new((ExecutorKind::Http, ExecuteOn::Leader), true, OperationIndex(0));
+        let odd: Vec<u64> = (1..2_000).step_by(2).collect();
+        complete(&mut outcomes, (0, 2_000), &odd);
+        assert_eq!(outcomes.known().runs.len(), ExecutionOutcomes::RUNS_MAX);
+        let skipped = [1, 2, 1_999, 2_000].map(|index| outcomes.known().is_skipped(index));
+        assert_eq!(skipped, [None, None, Some(true), Some(false)]);
+    }
+}

@@ -1,0 +1,42 @@
+//! How long commits and execution take: measured by the core's task, for the status.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use raftlog_core::Status;
+use raftlog_proto::v1::ExecutionBacklog;
+use raftlog_time::Time;
+
+use super::backlog::Backlog;
+
+/// Clones share the measurements.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Timings(Arc<Mutex<(CommitTimes, Backlog)>>);
+
+/// The batches of operations that this process has committed as leader.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct CommitTimes {
+    pub(crate) batches: u64,
+    /// The sum of their times from append to commit.
+    pub(crate) total: Duration,
+}
+
+impl Timings {
+    fn measured(&self) -> MutexGuard<'_, (CommitTimes, Backlog)> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes the status after a batch of inputs.
+    pub(crate) fn observe(&self, status: &Status, commits: CommitTimes, now: Time) {
+        let replicator = &status.replicator;
+        let executed = replicator.connected.then_some(replicator.progress.executed_index);
+        let (times, backlog) = &mut *self.measured();
+        *times = commits;
+        backlog.observe(status.commit_index, executed, now);
+    }
+
+    pub(crate) fn report(&self, now: Time) -> (CommitTimes, Option<ExecutionBacklog>) {
+        let (times, backlog) = &*self.measured();
+        (*times, backlog.report(now))
+    }
+}
