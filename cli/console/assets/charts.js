@@ -10,47 +10,61 @@ const SPAN_MIN_MS = 20_000;
 // A rate is the mean of this time: most samples of a slow cluster have no operation.
 const BUCKET_MS = 2_000;
 
-function rates(samples) {
+function rates(samples, counter) {
   const points = [];
   let start = samples[0];
   for (const sample of samples) {
     if (sample.at - start.at >= BUCKET_MS) {
-      points.push([sample.at, (1000 * (sample.committed - start.committed)) / (sample.at - start.at)]);
+      points.push([sample.at, (1000 * (sample[counter] - start[counter])) / (sample.at - start.at)]);
       start = sample;
     }
   }
   return points;
 }
 
+// The mean time from append to commit on the leader, for each sample with commits.
+const commits = (samples) => samples.filter((sample) => sample.commit !== null).map((sample) => [sample.at, sample.commit]);
+
 const CHARTS = [
   {
-    title: 'Operations per second',
-    values: rates,
+    title: 'Commits per second',
+    values: (samples) => rates(samples, 'committed'),
     format: decimal,
-    now: () => decimal(rate()),
+    now: () => decimal(rate('committed')),
   },
   {
-    title: 'Latency of a linearizable read',
-    values: (samples) => samples.filter((sample) => sample.read !== null).map((sample) => [sample.at, sample.read]),
+    title: 'Commit latency',
+    values: commits,
     format: duration,
-    now: (samples) => (samples.at(-1).read === null ? 'no answer' : duration(samples.at(-1).read)),
+    now: (samples) => (commits(samples).length && !samples.at(-1).isUnavailable ? duration(commits(samples).at(-1)[1]) : 'no commits'),
   },
   {
-    title: 'Execution lag, in operations',
+    title: 'Executions per second',
+    values: (samples) => rates(samples, 'executed'),
+    format: decimal,
+    now: () => decimal(rate('executed')),
+  },
+  {
+    title: 'Operations to execute',
     values: (samples) => samples.map((sample) => [sample.at, sample.waiting]),
     format: number,
     now: (samples) => number(samples.at(-1).waiting),
+  },
+  {
+    title: 'Linearizable read latency',
+    values: (samples) => samples.filter((sample) => sample.read !== null).map((sample) => [sample.at, sample.read]),
+    format: duration,
+    now: (samples) => (samples.at(-1).read === null ? 'no answer' : duration(samples.at(-1).read)),
   },
 ];
 
 function build(title) {
   const chart = make('figure');
   const caption = make('figcaption');
-  caption.append(make('span', 'quiet', title), make('strong'));
+  caption.append(make('span', '', title), make('span', 'most'), make('strong'));
   const picture = draw('svg', { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: 'none', 'aria-hidden': 'true' });
   picture.append(draw('path', { class: 'area' }), draw('path', { class: 'line' }));
-  const most = make('span', 'most');
-  chart.append(caption, picture, most);
+  chart.append(caption, picture);
   return chart;
 }
 
@@ -72,7 +86,7 @@ export function showCharts() {
       (WIDTH * (1 - (end - at) / span)).toFixed(1),
       (HEIGHT - 1 - ((HEIGHT - 4) * value) / (most || 1)).toFixed(1),
     ]);
-    const line = places.length ? `M${places.map((place) => place.join()).join('L')}` : '';
+    const line = places.length ? `M${places.map((place) => place.join()).join('L')}h0` : '';
     chart.querySelector('.line').setAttribute('d', line);
     chart.querySelector('.area').setAttribute('d', line && `${line}L${places.at(-1)[0]},${HEIGHT}L${places[0][0]},${HEIGHT}Z`);
   });

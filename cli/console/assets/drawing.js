@@ -62,7 +62,7 @@ function build(members) {
 
 function classOf(cluster, member) {
   if (member.error !== null) return 'away';
-  const executes = member.executed === null ? ' idle' : '';
+  const executes = member.executed === null || !member.executes ? ' idle' : '';
   if (isLeading(cluster, member)) return `leader${executes}`;
   return (isElecting(member) ? 'electing' : 'following') + executes;
 }

@@ -19,7 +19,10 @@ function describe(member, committed) {
   if (member.last > member.committed) log.push(`${number(member.last - member.committed)} uncommitted`);
   const rest = [];
   if (member.executed === null) rest.push('no replicator');
-  else rest.push(member.executed >= committed ? 'all executed' : `${number(committed - member.executed)} to execute`);
+  else if (!member.executes) rest.push('the leader executes');
+  else if (member.executed < committed) rest.push(`${number(committed - member.executed)} to execute`);
+  else rest.push('none to execute');
+  if (member.skipped > 0) log.push(`${number(member.skipped)} skipped`);
   if (member.disk_bytes > 0) rest.push(`${bytes(member.disk_free_bytes)} of disk free`);
   // Always two lines, so that the page does not jump when the numbers change.
   return `${log.join(' · ')}\n${rest.join(' · ')}`;

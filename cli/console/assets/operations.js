@@ -18,17 +18,19 @@ export function showOperations({ operations, unreadable, members }) {
     const item = make('li');
     const button = make('button');
     button.type = 'button';
-    button.append(make('span', 'index'), make('bdi', 'text'), make('span', 'quiet'));
+    button.append(make('span', 'index'), make('bdi', 'text'), make('span'), make('span', 'quiet'));
     button.addEventListener('click', () => open(Number(button.value)));
     item.append(button);
     list.append(item);
   }
   operations.forEach((operation, position) => {
     const button = list.children[position].firstElementChild;
-    const [index, text, size] = button.children;
+    const [index, text, state, size] = button.children;
     button.value = operation.index;
     write(index, number(operation.index));
     write(text, operation.text);
+    write(state, operation.state.replace('-', ' '));
+    state.className = operation.state === 'skipped' ? 'bad' : 'quiet';
     write(size, bytes(operation.bytes));
   });
 }
@@ -41,7 +43,10 @@ function show(details) {
   write(find('explanation'), details.explanation);
   const facts = [];
   if (details.term !== null) facts.push(...fact('Term', number(details.term)), ...fact('Size', bytes(details.bytes)));
-  facts.push(...fact('On the disks of', nodes(details.persisted_on)), ...fact('Executed by', nodes(details.executed_on)));
+  facts.push(...fact('On the disks of', nodes(details.persisted_on)));
+  for (const [name, numbers] of [['Executed by', details.executed_on], ['Skipped by', details.skipped_on], ['Unknown to', details.unknown_on]]) {
+    if (numbers.length) facts.push(...fact(name, nodes(numbers)));
+  }
   find('facts').replaceChildren(...facts);
   find('content').hidden = details.content === null;
   write(find('content'), details.content ?? '');

@@ -13,16 +13,23 @@ import { count } from './words.js';
 const INTERVAL_MS = 500;
 
 const numbers = new Map();
+let id = null;
 let isPaused = false;
 
 function showSummary(cluster) {
   const leader = cluster.leader === null ? 'No leader' : `Node ${cluster.leader} leads`;
   const title = `${leader} · term ${cluster.term}`;
   const problems = cluster.findings.length;
+  // The ID stays while no member answers.
+  id = cluster.id ?? id;
+  const name = cluster.name ?? (id === null ? 'Raft cluster' : `Cluster ${id}`);
+  write(find('name'), name);
+  write(find('id'), cluster.name === null ? '' : id ?? '');
   write(find('leader'), title);
-  write(find('health'), problems === 0 ? 'Nothing is wrong' : count(problems, 'problem'));
+  const verdict = `${cluster.unavailable ? 'Unavailable: ' : ''}${count(problems, 'problem')}`;
+  write(find('health'), problems === 0 ? 'Nothing is wrong' : verdict);
   find('health').className = problems === 0 ? '' : 'bad';
-  document.title = problems === 0 ? title : `(${problems}) ${title}`;
+  document.title = `${problems === 0 ? '' : `(${problems}) `}${name} · ${title}`;
 }
 
 // A paragraph in which the text between backticks is code.

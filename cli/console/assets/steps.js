@@ -33,7 +33,7 @@ export const OPERATION = [
     };
   },
   ({ last }, cluster) => {
-    const members = cluster.members.filter((member) => member.error === null);
+    const members = cluster.members.filter((member) => member.error === null && member.executes);
     const done = members.filter((member) => member.executed !== null && member.executed >= last);
     const late = members.filter((member) => !done.includes(member));
     return {

@@ -5,6 +5,12 @@ use serde::Serialize;
 /// The state of a cluster at a moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Cluster {
+    /// The name by which the user knows the cluster, if any.
+    pub name: Option<String>,
+    /// The cluster's ID; `None` if no member answers.
+    pub id: Option<String>,
+    /// Submissions wait or are refused, or no majority of the voters is ready.
+    pub unavailable: bool,
     /// Node number; `None` without a leader.
     pub leader: Option<u32>,
     /// The latest term that a member knows.
@@ -50,6 +56,14 @@ pub struct Member {
     pub committed: u64,
     /// The last operation that its replicator has executed; `None` while the replicator is not connected.
     pub executed: Option<u64>,
+    /// False while its replicator leaves execution to that of the leader: then `executed` is the progress of that replicator.
+    pub executes: bool,
+    /// Operations that its replicator has given up since it started. `executed` passes them.
+    pub skipped: u64,
+    /// The batches of operations that its process has committed as leader.
+    pub committed_batches: u64,
+    /// The sum of their times from append to commit.
+    pub commit_microseconds: u64,
     /// Size of the volume with its data, and the free bytes on it; 0 if they are not known.
     pub disk_bytes: u64,
     /// Free bytes on that volume.
@@ -69,6 +83,8 @@ pub struct Operation {
     pub bytes: usize,
     /// The beginning of its content.
     pub text: String,
+    /// As in [`Details::state`].
+    pub state: String,
 }
 
 /// All that is known about an operation.
@@ -84,6 +100,10 @@ pub struct Details {
     pub persisted_on: Vec<u32>,
     /// Numbers of the nodes whose replicators have executed it.
     pub executed_on: Vec<u32>,
+    /// Numbers of the nodes whose replicators have given it up.
+    pub skipped_on: Vec<u32>,
+    /// Numbers of the nodes whose replicators do not know what became of it.
+    pub unknown_on: Vec<u32>,
     /// The term in which it was appended; `None` if no replicator has the operation, as for all later fields.
     pub term: Option<u64>,
     /// Its size.

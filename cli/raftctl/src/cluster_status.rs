@@ -9,7 +9,9 @@ use raftlog_client::{
     Client, Endpoint,
     probe::{Cause, ProbeError},
 };
-use raftlog_proto::v1::{Member, NodeStatus, NotReadyKind, NotReadyReason, Role};
+use raftlog_proto::v1::{
+    ExecutionBacklog, ExecutionOutcome, Member, NodeStatus, NotReadyKind, NotReadyReason, Role,
+};
 use serde::Serialize;
 
 use crate::common::Origin;
@@ -110,6 +112,9 @@ pub(crate) struct View {
     /// `None` while the replicator is not connected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) executor: Option<ExecutorView>,
+    /// `None` while no operation waits for its replicator, and for old versions.
+    #[serde(skip)]
+    pub(crate) backlog: Option<ExecutionBacklog>,
     /// Voters in its configuration.
     pub(crate) voters: usize,
     /// All members in its configuration.
@@ -122,6 +127,11 @@ pub(crate) struct View {
     /// Members that the node fails to reach.
     pub(crate) unreachable_members: Vec<UnreachableMember>,
     pub(crate) disk_full: bool,
+    /// It leads, and refuses submissions because disks or logs are full.
+    pub(crate) lacks_room: bool,
+    /// The batches that it has committed as leader, and the sum of their times from append to commit.
+    pub(crate) committed_batches: u64,
+    pub(crate) commit_microseconds: u64,
     /// First operation index in the log; a snapshot covers the operations before it.
     pub(crate) first_index: u64,
     /// Last operation index in the newest snapshot; 0 without a snapshot.
@@ -166,6 +176,34 @@ pub(crate) struct View {
 impl View {
     pub(crate) fn has_reason(&self, kind: NotReadyKind) -> bool {
         self.not_ready_reasons.iter().any(|reason| reason.kind() == kind)
+    }
+
+    /// Whether its replicator leaves execution to that of the leader.
+    pub(crate) fn leaves_execution(&self) -> bool {
+        self.role != "leader" && self.executor.as_ref().is_some_and(|executor| executor.on_leader)
+    }
+
+    /// What its replicator has done with an operation; `None` until the executed index has reached it.
+    pub(crate) fn outcome(&self, index: u64) -> Option<ExecutionOutcome> {
+        self.executed_index.filter(|executed| *executed >= index)?;
+        let executor = self.executor.as_ref();
+        Some(match executor.and_then(|executor| executor.outcomes.as_ref()) {
+            Some(outcomes) => outcomes.of(index),
+            None if self.may_skip() || executor.is_some_and(|executor| executor.on_leader) => {
+                ExecutionOutcome::Unspecified
+            }
+            None => ExecutionOutcome::Executed,
+        })
+    }
+
+    /// Whether its replicator may have skipped operations. Old versions do not tell, but only two executors can.
+    pub(crate) fn may_skip(&self) -> bool {
+        self.executor
+            .as_ref()
+            .is_some_and(|executor| match &executor.outcomes {
+                Some(outcomes) => outcomes.may_skip,
+                None => ["http", "exec"].contains(&executor.kind.as_str()),
+            })
     }
 }
 
@@ -361,6 +399,7 @@ fn view(mut status: NodeStatus) -> View {
     let progress = status.progress.iter();
     let last_contacts = progress.map(|member| (member.member_id, member.last_contact_milliseconds));
     let executed_index = replicator.as_ref().map(|replicator| replicator.executed_index);
+    let backlog = replicator.as_ref().and_then(|replicator| replicator.backlog);
     let executor = replicator.and_then(|replicator| replicator.executor);
     let snapshot_failure = status.snapshot_failure.map(|failure| SnapshotFailureView {
         message: failure.message,
@@ -384,6 +423,7 @@ fn view(mut status: NodeStatus) -> View {
         persisted_index: status.persisted_index,
         executed_index,
         executor: executor.map(ExecutorView::from),
+        backlog,
         voters: members.iter().filter(|member| member.voter).count(),
         members,
         ready: status.ready,
@@ -391,6 +431,9 @@ fn view(mut status: NodeStatus) -> View {
         not_ready_reasons: status.not_ready_reasons,
         unreachable_members: unreachable.collect(),
         disk_full: status.disk_full,
+        lacks_room: status.lacks_room,
+        committed_batches: status.committed_batches,
+        commit_microseconds: status.commit_microseconds,
         first_index: status.first_index,
         snapshot_index: status.snapshot_index,
         snapshot_bytes: status.snapshot_bytes,
@@ -448,6 +491,7 @@ pub(crate) mod tests {
             persisted_index: 10,
             executed_index: Some(9),
             executor: None,
+            backlog: None,
             voters: 5,
             members: Vec::new(),
             ready: true,
@@ -455,6 +499,9 @@ pub(crate) mod tests {
             not_ready_reasons: Vec::new(),
             unreachable_members: Vec::new(),
             disk_full: false,
+            lacks_room: false,
+            committed_batches: 0,
+            commit_microseconds: 0,
             first_index: 1,
             snapshot_index: 0,
             snapshot_bytes: 0,

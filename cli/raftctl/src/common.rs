@@ -30,6 +30,8 @@ pub(crate) struct Common {
     pub(crate) replicators: Option<Endpoints>,
     pub(crate) credentials: Credentials,
     pub(crate) output: Format,
+    /// The name under which the cluster is saved, if any.
+    pub(crate) name: Option<String>,
 }
 
 impl Common {
@@ -41,6 +43,7 @@ impl Common {
             replicators: None,
             credentials: Credentials::default(),
             output,
+            name: None,
         })
     }
 

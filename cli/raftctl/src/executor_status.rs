@@ -1,6 +1,8 @@
 //! The status of the executor of a node.
 
-use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, RestoreProgress};
+use raftlog_proto::v1::{
+    ExecutionOutcomes, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, RestoreProgress,
+};
 use serde::Serialize;
 
 use crate::text;
@@ -22,6 +24,9 @@ pub(crate) struct ExecutorView {
     /// `Some` while it receives a snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) restore: Option<RestoreView>,
+    /// `None` for old versions.
+    #[serde(skip)]
+    pub(crate) outcomes: Option<ExecutionOutcomes>,
 }
 
 /// The failure that keeps it from executing.
@@ -63,6 +68,7 @@ impl From<ExecutorStatus> for ExecutorView {
             on_leader: status.on_leader,
             failure: status.failure.map(failure),
             restore: status.restore.map(restore),
+            outcomes: status.outcomes,
         }
     }
 }

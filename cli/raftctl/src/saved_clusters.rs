@@ -89,6 +89,7 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
             replicators,
             credentials: credentials.credentials()?,
             output,
+            name: None,
         });
     }
     let place = ContextFile::find();
@@ -125,6 +126,7 @@ pub(crate) fn resolve(flags: CommonFlags, chosen: Chosen) -> Result<Common, Fail
         },
         credentials: given.or(context.tls.clone()).credentials()?,
         output,
+        name: Some(name.clone()),
     })
 }
 

@@ -1,7 +1,6 @@
-//! `health`: a pure evaluation of the status of all nodes.
+//! `health`: the verdict that follows from the findings of `explain`.
 
 use std::{
-    collections::BTreeSet,
     net::IpAddr,
     time::{Duration, Instant},
 };
@@ -13,6 +12,7 @@ use serde::Serialize;
 use crate::{
     cluster_status::{self, NodeView, View},
     common::{Common, Origin},
+    diagnosis::{self, Finding, Impact, Situation},
     failure::Failure,
     flags::duration,
     output::Output,
@@ -24,9 +24,6 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Default time limit for `--wait`.
 const WAIT_TIMEOUT: Duration = Duration::from_mins(1);
 
-/// A member that has answered the leader within this time responds, even if it cannot be reached from here.
-const CONTACT_MAX: Duration = Duration::from_secs(5);
-
 /// Interval between the checks of `--wait`.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -35,7 +32,7 @@ pub(crate) struct HealthArgs {
     /// Wait until the cluster is healthy
     #[arg(long)]
     wait: bool,
-    /// Accept a degraded cluster that has a leader and a majority of ready voters
+    /// Accept a degraded cluster that accepts submissions and has a majority of ready voters
     #[arg(long)]
     available: bool,
     /// Time limit for --wait [default: 1m]; without --wait, for the answer of each node [default: 2s]
@@ -52,9 +49,9 @@ impl HealthArgs {
 
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 struct Health {
-    /// All members that could be asked are ready and follow the same leader.
+    /// There are no `problems`.
     healthy: bool,
-    /// There is a leader, and a majority of the voters is ready.
+    /// The leader accepts submissions, and a majority of the voters is ready.
     available: bool,
     leader: Option<u32>,
     term: u64,
@@ -62,11 +59,13 @@ struct Health {
     asked: usize,
     /// One line each.
     problems: Vec<String>,
-    /// Remarks on other members, which do not make the result unhealthy; one line each.
+    /// Findings that do not make the result unhealthy; one line each.
     remarks: Vec<String>,
     /// Members that ready nodes fail to reach, one line each. Nodes that are not ready list them in their reason. A member may be
     /// none of the endpoints, so this does not affect the health.
     unreachable_members: Vec<String>,
+    /// The problems and remarks, as `explain` reports them.
+    findings: Vec<Finding>,
 }
 
 /// Prints the health of the cluster, and fails unless it is sufficient.
@@ -80,7 +79,7 @@ pub(crate) async fn run(common: &Common, arguments: &HealthArgs) -> Result<(), F
     };
     let deadline = Instant::now() + wait;
     let health = loop {
-        let nodes = cluster_status::fetch(&client, answer_timeout, common.origin).await;
+        let nodes = cluster_status::fetch_distinct(&client, answer_timeout, common.origin).await;
         let health = if common.origin == Origin::Chosen && is_local_check(&nodes) {
             evaluate_locally(&nodes)
         } else {
@@ -105,7 +104,7 @@ pub(crate) async fn run(common: &Common, arguments: &HealthArgs) -> Result<(), F
         problems => format!(" (and {} more)", problems - 1),
     };
     Err(Failure::failed(format!(
-        "the cluster is {state}: {first}{others}; see raftctl status"
+        "the cluster is {state}: {first}{others}; see raftctl explain"
     )))
 }
 
@@ -156,80 +155,53 @@ fn is_loopback(address: &str) -> bool {
     host == "localhost" || bare.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
 
-/// Judges only the nodes at the endpoints: a healthy node must not be restarted because another member is down.
+/// Judges only the nodes at the endpoints: a node must not be restarted because another member is down, or an executor fails.
 fn evaluate_locally(nodes: &[NodeView]) -> Health {
-    let given: Vec<NodeView> = nodes.iter().filter(|node| !node.is_found).cloned().collect();
-    let (own, all) = (evaluate(&given), evaluate(nodes));
-    let others = all
-        .problems
-        .into_iter()
-        .filter(|problem| !own.problems.contains(problem));
-    Health {
-        healthy: own.healthy,
-        remarks: others.chain(all.remarks).collect(),
-        problems: own.problems,
-        ..all
-    }
+    let given = nodes.iter().filter(|node| !node.is_found);
+    let own: Vec<u32> = given
+        .filter_map(|node| {
+            node.status
+                .as_ref()
+                .map(|view| view.node)
+                .or(node.unreachable_node)
+        })
+        .collect();
+    judge(nodes, |finding| match finding.impact {
+        Impact::Unavailable => true,
+        Impact::Degraded => finding.nodes.is_empty() || finding.nodes.iter().any(|node| own.contains(node)),
+        Impact::Execution | Impact::Notice => false,
+    })
 }
 
 /// Evaluates the responses of all members.
 fn evaluate(nodes: &[NodeView]) -> Health {
+    judge(nodes, |finding| finding.impact != Impact::Notice)
+}
+
+fn judge(nodes: &[NodeView], is_problem: impl Fn(&Finding) -> bool) -> Health {
     let views: Vec<&View> = nodes.iter().filter_map(|node| node.status.as_ref()).collect();
-    // A deposed leader that does not know about its successor yet has an older term.
-    let leader = views
-        .iter()
-        .filter(|view| view.role == "leader")
-        .max_by_key(|view| view.term);
-    // If the leader is not among the endpoints, a follower reports it.
-    let follower = views
-        .iter()
-        .filter(|view| view.leader.is_some())
-        .max_by_key(|view| view.term);
-    let (leader_node, term, voters, cluster) = match leader.or(follower) {
-        Some(view) => (view.leader, view.term, view.voters, view.cluster_id.as_str()),
-        None => (None, 0, 0, ""),
+    let situation = Situation::new(nodes);
+    let findings = diagnosis::findings(&situation);
+    let lines = |are_problems: bool| -> Vec<String> {
+        let chosen = findings
+            .iter()
+            .filter(|finding| is_problem(finding) == are_problems);
+        chosen
+            .map(|finding| diagnosis::continued(&finding.cause))
+            .collect()
     };
-    let ready = views.iter().filter(|view| view.ready).count();
-    let mut problems = problems(nodes, &views, leader_node, term);
-    let (mut remarks, mut responding_voters) = (Vec::new(), 0);
-    for node in nodes {
-        let Some(member) = &node.unreachable_member else {
-            continue;
-        };
-        let name = format!("node {} at {}", member.node, node.endpoint);
-        match leader.map(|leader| leader.last_contacts.get(&member.member_id)) {
-            Some(Some(&milliseconds)) if Duration::from_millis(milliseconds) <= CONTACT_MAX => {
-                responding_voters += usize::from(member.voter);
-            }
-            Some(Some(milliseconds)) => {
-                problems.push(format!(
-                    "{name}: has not answered the leader for {} s",
-                    milliseconds / 1000
-                ));
-            }
-            // The leader knows a later configuration.
-            Some(None) => {}
-            None => {
-                let error = node.error();
-                remarks.push(format!("{name}: cannot be reached from here: {error}"));
-            }
-        }
-    }
-    // Learners and nodes of other clusters may be ready too, but do not vote in this cluster.
-    let ready_voters = views
-        .iter()
-        .filter(|view| view.ready && view.role != "learner" && view.cluster_id == cluster);
-    let available = leader_node.is_some() && ready_voters.count() + responding_voters > voters / 2;
+    let problems = lines(true);
     Health {
         healthy: problems.is_empty(),
-        available,
-        leader: leader_node,
-        term,
-        ready,
+        available: situation.is_available(),
+        leader: situation.leader,
+        term: situation.term,
+        ready: views.iter().filter(|view| view.ready).count(),
         asked: nodes.len(),
         problems,
-        remarks,
+        remarks: lines(false),
         unreachable_members: unreachable_members(&views),
+        findings,
     }
 }
 
@@ -247,243 +219,133 @@ fn unreachable_members(views: &[&View]) -> Vec<String> {
     lines.collect()
 }
 
-fn problems(nodes: &[NodeView], views: &[&View], leader: Option<u32>, term: u64) -> Vec<String> {
-    let mut problems = Vec::new();
-    if leader.is_none() {
-        problems.push("no node knows a leader".to_owned());
-    }
-    let clusters: BTreeSet<&str> = views
-        .iter()
-        .map(|view| view.cluster_id.as_str())
-        .filter(|id| !id.is_empty())
-        .collect();
-    if clusters.len() > 1 {
-        let clusters: Vec<&str> = clusters.into_iter().collect();
-        problems.push(format!(
-            "the endpoints belong to different clusters: {}",
-            clusters.join(", ")
-        ));
-    }
-    for node in nodes {
-        match &node.status {
-            None if node.unreachable_member.is_some() => {}
-            None => {
-                let error = node.error();
-                problems.push(format!("{}: unreachable: {error}", node.endpoint));
-            }
-            Some(view) if !view.ready => {
-                // The reason starts with "not ready".
-                problems.push(format!(
-                    "node {} at {}: {}",
-                    view.node, node.endpoint, view.reason
-                ));
-            }
-            Some(view) if view.disk_full => problems.push(format!(
-                "node {} at {}: its disk is full",
-                view.node, node.endpoint
-            )),
-            Some(view) if view.disk_stalled => problems.push(format!(
-                "node {} at {}: its disk completes nothing",
-                view.node, node.endpoint
-            )),
-            Some(view) if view.log_full => problems.push(format!(
-                "node {} at {}: its log is full{}",
-                view.node,
-                node.endpoint,
-                snapshot_problem(view)
-            )),
-            Some(view) if (view.leader, view.term) != (leader, term) => {
-                problems.push(format!(
-                    "node {} at {}: does not follow the leader of term {term} yet",
-                    view.node, node.endpoint
-                ));
-            }
-            Some(_) => {}
-        }
-    }
-    problems
-}
-
-/// The end of the line for a full log.
-fn snapshot_problem(view: &View) -> String {
-    view.snapshot_failure.as_ref().map_or_else(
-        || ", as its replicator does not execute".to_owned(),
-        |failure| format!(", as its snapshots fail: {}", failure.message),
-    )
-}
-
 #[cfg(test)]
 mod tests {
-    use raftlog_proto::v1::Member;
+    use raftlog_proto::v1::NotReadyKind;
 
     use super::*;
     use crate::cluster_status::tests::{healthy, unreachable};
-    use crate::cluster_status::{SnapshotFailureView, UnreachableMember};
+    use crate::cluster_status::{Silence, UnreachableMember};
+    use crate::diagnosis::tests::{
+        changed, executor, failure, found, leaderless, not_ready, out_of_reach, with,
+    };
 
-    fn changed(node: u32, change: impl FnOnce(&mut View)) -> NodeView {
-        let mut view = healthy(node);
-        change(view.status.as_mut().unwrap());
-        view
-    }
-
-    fn with(changed: Vec<NodeView>) -> Vec<NodeView> {
-        let mut nodes: Vec<NodeView> = (1..=5).map(healthy).collect();
-        for view in changed {
-            let place = nodes
-                .iter()
-                .position(|node| node.endpoint == view.endpoint)
-                .unwrap();
-            nodes[place] = view;
-        }
-        nodes
+    fn recovering(node: u32) -> NodeView {
+        not_ready(node, NotReadyKind::Recovering, "waits for a snapshot")
     }
 
     #[test]
-    fn health_depends_on_leader_and_ready_voters() {
-        let not_ready = |node| changed(node, |view| view.ready = false);
-        let leaderless = |node| {
-            changed(node, |view| {
-                view.leader = None;
-                view.role = "follower";
-                view.ready = false;
-            })
-        };
-        for (case, nodes, expected_state, leader, problems) in [
-            ("all healthy", with(vec![]), "healthy", Some(1), 0),
-            ("one down", with(vec![unreachable(5)]), "degraded", Some(1), 1),
+    fn health_agrees_with_what_a_client_would_get() {
+        let full = |node| changed(node, |view| view.disk_full = true);
+        let stalled = |node| changed(node, |view| view.disk_stalled = true);
+        let deposed = changed(2, |view| {
+            (view.role, view.leader, view.term) = ("leader", Some(2), 2);
+        });
+        let foreign = changed(5, |view| view.cluster_id = "0d".to_owned());
+        let failing = executor(5, |view| view.failure = Some(failure(7)));
+        let removed = not_ready(5, NotReadyKind::Removed, "was removed");
+        let (led, none) = (Some(1), None);
+        for (case, nodes, expected, leader) in [
+            ("all healthy", with([]), "healthy", led),
+            ("one down", with([unreachable(5)]), "degraded", led),
+            ("two down", with([4, 5].map(unreachable)), "degraded", led),
             (
-                "two down",
-                with(vec![unreachable(4), unreachable(5)]),
-                "degraded",
-                Some(1),
-                2,
+                "three just killed",
+                with([3, 4, 5].map(unreachable)),
+                "unavailable",
+                led,
             ),
             (
-                "two not ready",
-                with(vec![not_ready(4), not_ready(5)]),
-                "degraded",
-                Some(1),
-                2,
+                "the leader just killed",
+                with([unreachable(1)]),
+                "unavailable",
+                none,
             ),
+            ("two not ready", with([4, 5].map(recovering)), "degraded", led),
             (
                 "three not ready",
-                with(vec![not_ready(3), not_ready(4), not_ready(5)]),
+                with([3, 4, 5].map(recovering)),
                 "unavailable",
-                Some(1),
-                3,
+                led,
             ),
+            ("no leader", with((1..=5).map(leaderless)), "unavailable", none),
             (
-                "no leader",
-                with((1..=5).map(leaderless).collect()),
+                "the word of a removed node",
+                with((1..=4).map(leaderless).chain([removed])),
                 "unavailable",
-                None,
-                6,
+                none,
             ),
             (
                 "all down",
                 (1..=5).map(unreachable).collect(),
                 "unavailable",
-                None,
-                6,
+                none,
             ),
-            ("no endpoints", vec![], "unavailable", None, 1),
+            ("no endpoints", vec![], "unavailable", none),
+            ("a deposed leader", with([deposed]), "degraded", led),
+            ("another cluster", with([foreign]), "degraded", led),
+            ("a stalled disk", with([stalled(5)]), "degraded", led),
+            ("stalled disks", with([3, 4, 5].map(stalled)), "unavailable", led),
+            ("a full disk", with([full(5)]), "degraded", led),
+            ("the leader's disk is full", with([full(1)]), "unavailable", led),
+            ("all disks are full", with((1..=5).map(full)), "unavailable", led),
             (
-                "a deposed leader",
-                with(vec![changed(2, |view| {
-                    (view.role, view.leader, view.term) = ("leader", Some(2), 2);
-                })]),
-                "degraded",
-                Some(1),
-                1,
-            ),
-            (
-                "another cluster",
-                with(vec![changed(5, |view| view.cluster_id = "0d".to_owned())]),
-                "degraded",
-                Some(1),
-                1,
-            ),
-            (
-                "a stalled disk",
-                with(vec![changed(5, |view| view.disk_stalled = true)]),
-                "degraded",
-                Some(1),
-                1,
-            ),
-            (
-                "a full disk",
-                with(vec![changed(5, |view| view.disk_full = true)]),
-                "degraded",
-                Some(1),
-                1,
+                "the leader refuses",
+                with([changed(1, |view| view.lacks_room = true)]),
+                "unavailable",
+                led,
             ),
             (
                 "a full log",
-                with(vec![changed(5, |view| view.log_full = true)]),
+                with([changed(5, |view| view.log_full = true)]),
                 "degraded",
-                Some(1),
-                1,
+                led,
+            ),
+            ("a failing executor", with([failing]), "degraded", led),
+            (
+                "a dead letter",
+                with([executor(5, |view| view.skipped_operations = 1)]),
+                "healthy",
+                led,
             ),
         ] {
             let health = evaluate(&nodes);
             assert_eq!(
-                (state(&health), health.leader, health.problems.len()),
-                (expected_state, leader, problems),
+                (state(&health), health.leader),
+                (expected, leader),
+                "{case}: {health:?}"
+            );
+            let says_so = |finding: &Finding| finding.render().to_lowercase().contains("writes continue");
+            assert!(
+                health.available || !health.findings.iter().any(says_so),
                 "{case}: {health:?}"
             );
         }
     }
 
     #[test]
-    fn one_endpoint_names_the_leader_but_does_not_prove_a_ready_majority() {
-        let health = evaluate(&[healthy(2)]);
-        assert_eq!(
-            (health.healthy, health.available, health.leader),
-            (true, false, Some(1))
-        );
-    }
-
-    #[test]
     fn leader_reports_of_members_that_cannot_be_reached_from_here() {
-        let found = |node: u32| {
-            let member = Member {
-                member_id: node.into(),
-                node,
-                voter: true,
-                ..Member::default()
-            };
-            NodeView {
-                unreachable_node: Some(node),
-                unreachable_member: Some(member),
-                is_found: true,
-                ..unreachable(node)
-            }
+        let hidden = |node| found(node, Silence::Failed, "its name cannot be resolved");
+        let led = |contacts: [u64; 4], failing: &[u32]| {
+            let leader = changed(1, |view| {
+                view.last_contacts = (2..).zip(contacts).collect();
+                view.unreachable_members = failing.iter().copied().map(out_of_reach).collect();
+            });
+            [leader].into_iter().chain((2..=5).map(hidden)).collect()
         };
-        let leader = |contacts: &[(u64, u64)]| {
-            changed(1, |view| view.last_contacts = contacts.iter().copied().collect())
-        };
-        let all_respond = leader(&[(2, 10), (3, 5_000), (4, 20), (5, 30)]);
-        let silent = leader(&[(2, 10), (3, 61_000), (4, 5_001), (5, 30)]);
-        for (nodes, expected, problems, unknown) in [
-            (
-                vec![all_respond, found(2), found(3), found(4), found(5)],
-                (true, true),
-                0,
-                0,
-            ),
-            (
-                vec![silent, found(2), found(3), found(4), found(5)],
-                (false, true),
-                2,
-                0,
-            ),
-            (vec![healthy(2), found(1), found(3)], (true, false), 0, 2),
+        let killed = found(1, Silence::Refused, "refused");
+        for (nodes, expected) in [
+            (led([10, 5_000, 20, 30], &[]), (true, true, Some(1))),
+            (led([10, 61_000, 5_001, 30], &[]), (false, true, Some(1))),
+            (led([10, 10, 10, 10], &[2, 3, 4]), (false, false, Some(1))),
+            // A follower names the leader, but does not prove a ready majority.
+            (vec![healthy(2), hidden(1), hidden(3)], (true, false, Some(1))),
+            (vec![healthy(2), killed, hidden(3)], (false, false, None)),
         ] {
             let health = evaluate(&nodes);
-            assert_eq!((health.healthy, health.available), expected, "{health:?}");
             assert_eq!(
-                (health.problems.len(), health.remarks.len()),
-                (problems, unknown),
+                (health.healthy, health.available, health.leader),
+                expected,
                 "{health:?}"
             );
         }
@@ -491,19 +353,18 @@ mod tests {
 
     #[test]
     fn check_within_a_container_judges_its_own_node() {
-        let at = |node, address: &str, is_found| NodeView {
-            is_found,
-            ..changed(node, |view| view.client_address = address.to_owned())
-        };
-        let mut dead = at(2, "node2:5001", true);
-        dead.status.as_mut().unwrap().ready = false;
-        let nodes = [at(1, "node1:5001", false), dead.clone()];
-        assert!(is_local_check(&nodes));
-        let health = evaluate_locally(&nodes);
-        assert_eq!((health.healthy, health.remarks.len()), (true, 1), "{health:?}");
-        let nodes = [at(1, "127.0.0.1:5001", false), dead];
+        let mut nodes = with([executor(1, |view| view.failure = Some(failure(7))), recovering(2)]);
+        for node in nodes.iter_mut().skip(1) {
+            node.is_found = true;
+        }
         assert!(!is_local_check(&nodes));
         assert!(!evaluate(&nodes).healthy);
+        nodes[0].status.as_mut().unwrap().client_address = "node1:5001".to_owned();
+        assert!(is_local_check(&nodes));
+        let health = evaluate_locally(&nodes);
+        assert_eq!((health.healthy, health.remarks.len()), (true, 2), "{health:?}");
+        nodes[0] = recovering(1);
+        assert!(!evaluate_locally(&nodes).healthy);
     }
 
     #[test]
@@ -518,15 +379,6 @@ mod tests {
         let foreign = |node| changed(node, |view| view.cluster_id = "0d".to_owned());
         let nodes = [healthy(1), healthy(2), foreign(3), foreign(4), unreachable(5)];
         assert!(!evaluate(&nodes).available, "two of five voters");
-    }
-
-    #[test]
-    fn reason_of_an_unready_node_is_reported_verbatim() {
-        let reason = "not ready: has no leader";
-        let health = evaluate(&with(vec![changed(5, |view| {
-            (view.ready, view.reason) = (false, reason.to_owned());
-        })]));
-        assert_eq!(health.problems, [format!("node 5 at 127.0.0.1:5005: {reason}")]);
     }
 
     #[test]
@@ -548,42 +400,12 @@ mod tests {
     #[test]
     fn report_lists_problems() {
         assert_eq!(
-            render(&evaluate(&with(vec![]))),
+            render(&evaluate(&with([]))),
             "healthy: node 1 leads term 3, 5 of 5 nodes ready"
         );
-        for (view, problem) in [
-            (
-                changed(5, |view| view.disk_stalled = true),
-                "its disk completes nothing",
-            ),
-            (
-                changed(5, |view| view.leader = Some(2)),
-                "does not follow the leader of term 3 yet",
-            ),
-            (
-                changed(5, |view| view.log_full = true),
-                "its log is full, as its replicator does not execute",
-            ),
-            (
-                changed(5, |view| {
-                    view.log_full = true;
-                    view.snapshot_failure = Some(SnapshotFailureView {
-                        message: "not implemented".to_owned(),
-                        attempts: 3,
-                    });
-                }),
-                "its log is full, as its snapshots fail: not implemented",
-            ),
-        ] {
-            assert_eq!(
-                evaluate(&with(vec![view])).problems,
-                [format!("node 5 at 127.0.0.1:5005: {problem}")]
-            );
-        }
-        let text = render(&evaluate(&with(vec![unreachable(5)])));
         assert_eq!(
-            text,
-            "degraded: node 1 leads term 3, 4 of 5 nodes ready\n  127.0.0.1:5005: unreachable: cannot connect: Connection refused (os error 111)"
+            render(&evaluate(&with([recovering(5)]))),
+            "degraded: node 1 leads term 3, 4 of 5 nodes ready\n  node 5 is not ready: waits for a snapshot"
         );
     }
 }

@@ -73,8 +73,8 @@ pub(crate) enum Command {
     Ui(ui::UiArgs),
     /// Check the health of the cluster
     ///
-    /// The cluster is healthy if all members are ready and follow the same leader. The endpoints name the members. Exits with 0 if
-    /// it is healthy, otherwise with 1.
+    /// The cluster is healthy if it accepts submissions, all members are ready, and execution keeps up. The endpoints name the members.
+    /// Exits with 0 if it is healthy, otherwise with 1.
     Health(health::HealthArgs),
     /// Print committed operations
     ///

@@ -27,6 +27,9 @@ pub(crate) struct UiArgs {
     /// Host names by which browsers open the page, in addition to localhost; separated by commas
     #[arg(long, value_name = "NAME", env = "RAFTCTL_UI_HOSTS", value_delimiter = ',')]
     host: Vec<String>,
+    /// Name of the cluster on the page [default: that of the context, otherwise the cluster's ID]
+    #[arg(long, value_name = "NAME", env = "RAFTCTL_UI_NAME", overrides_with = "name")]
+    name: Option<String>,
 }
 
 /// Serves the page until the process is stopped.
@@ -35,7 +38,11 @@ pub(crate) async fn run(common: &Common, arguments: &UiArgs) -> Result<(), Failu
         Some(address) => ("--listen", address),
         None => ("--port", on_localhost(arguments.port)),
     };
-    let page = Page::open(common, flag, address, arguments.host.clone()).await?;
+    let common = Common {
+        name: arguments.name.clone().or_else(|| common.name.clone()),
+        ..common.clone()
+    };
+    let page = Page::open(&common, flag, address, arguments.host.clone()).await?;
     let mut output = Output::stdout();
     output.line(&format!("{} shows the cluster; Ctrl-C ends it", page.url()))?;
     output.flush()?;

@@ -9,7 +9,7 @@ use super::{operations::Operations, reads::Reads};
 use crate::{
     cluster_status::{self, NodeView, View},
     common::{Common, Origin},
-    diagnosis::{self, Situation},
+    diagnosis::{self, Impact, Situation, State},
     failure::Failure,
     text,
 };
@@ -22,6 +22,7 @@ const CONTENT_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Gatherer {
     client: Client,
+    name: Option<String>,
     origin: Origin,
     operations: Operations,
     reads: Reads,
@@ -31,6 +32,7 @@ impl Gatherer {
     pub(super) fn new(common: &Common) -> Result<Self, Failure> {
         Ok(Self {
             client: common.client(Options::default())?,
+            name: common.name.clone(),
             origin: common.origin,
             operations: Operations::new(common)?,
             reads: Reads::new(common),
@@ -48,21 +50,33 @@ impl Source for Gatherer {
         let places = self.operations.places(&nodes).await;
         let unreadable = places.as_ref().err().cloned();
         let places = places.unwrap_or_default();
-        let (operations, read) = tokio::join!(
+        let (mut operations, read) = tokio::join!(
             self.operations.latest(&places),
             self.reads.measure(&nodes, &places)
         );
         let situation = Situation::new(&nodes);
-        let findings = diagnosis::findings(&situation)
-            .into_iter()
-            .map(|finding| Finding {
-                problem: finding.problem.to_owned(),
-                cause: finding.cause,
-                consequence: finding.consequence,
-                next: finding.next,
-            });
+        for operation in &mut operations {
+            let state = match diagnosis::locate(operation.index, &situation, &[], None).state {
+                // The replicator has answered later than the nodes.
+                State::Unknown | State::NotAppended | State::Appended => State::Committed,
+                state => state,
+            };
+            state.name().clone_into(&mut operation.state);
+        }
+        let findings = diagnosis::findings(&situation);
+        let unavailable =
+            findings.iter().any(|finding| finding.impact != Impact::Notice) && !situation.is_available();
+        let findings = findings.into_iter().map(|finding| Finding {
+            problem: finding.problem.to_owned(),
+            cause: finding.cause,
+            consequence: finding.consequence,
+            next: finding.next,
+        });
         let contacts = contacts(&situation);
         Cluster {
+            name: self.name.clone(),
+            id: situation.clusters.first().map(|&id| id.to_owned()),
+            unavailable,
             leader: situation.leader,
             term: situation.term,
             voters: situation.voters,
@@ -85,6 +99,8 @@ impl Source for Gatherer {
             explanation: location.text,
             persisted_on: location.persisted_on,
             executed_on: location.executed_on,
+            skipped_on: location.skipped_on,
+            unknown_on: location.unknown_on,
             term: read.as_ref().map(|read| read.term),
             bytes: read.as_ref().map(|read| read.data.len()),
             content: read.map(|read| text::with_lines(&read.data, CONTENT_BYTES_MAX)),
@@ -94,9 +110,10 @@ impl Source for Gatherer {
 
 /// Milliseconds since each member has answered the leader, by member ID.
 fn contacts(situation: &Situation<'_>) -> BTreeMap<String, u64> {
-    let leads = |view: &&&View| view.role == "leader" && Some(view.node) == situation.leader;
-    let leader = situation.members.iter().find(leads);
-    let contacts = leader.into_iter().flat_map(|view| &view.last_contacts);
+    let contacts = situation
+        .leading()
+        .into_iter()
+        .flat_map(|view| &view.last_contacts);
     contacts
         .map(|(&member, &milliseconds)| (text::id(member), milliseconds))
         .collect()
@@ -132,6 +149,13 @@ fn answering(address: String, view: &View) -> Member {
         persisted: view.persisted_index,
         committed: view.commit_index,
         executed: view.executed_index,
+        executes: !view.leaves_execution(),
+        skipped: view
+            .executor
+            .as_ref()
+            .map_or(0, |executor| executor.skipped_operations),
+        committed_batches: view.committed_batches,
+        commit_microseconds: view.commit_microseconds,
         disk_bytes: view.disk_bytes,
         disk_free_bytes: view.disk_free_bytes,
         version: crate::text::version(&view.version, &view.git_commit),

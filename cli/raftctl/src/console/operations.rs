@@ -93,6 +93,7 @@ impl Operations {
                     term: read.term,
                     bytes: read.data.len(),
                     text: text::printable(&read.data),
+                    ..Operation::default()
                 }),
         );
         operations.sort_by_key(|operation| Reverse(operation.index));

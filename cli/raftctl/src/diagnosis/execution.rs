@@ -1,26 +1,32 @@
 //! Why committed operations are not executed.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use raftlog_proto::v1::ExecutorFailureKind;
+use raftlog_proto::v1::{ExecutionPace, ExecutorFailureKind, NotReadyKind};
 
 use crate::{
     cluster_status::View,
-    diagnosis::{finding::Finding, situation::Situation, words},
+    diagnosis::{
+        finding::{Finding, Impact},
+        situation::Situation,
+        words,
+    },
     executor_status::{ExecutorView, FailureView},
     text,
 };
 
-/// A replicator that is behind by more operations is too slow: this is the work of several seconds at full load.
+/// A replicator that is behind by more operations is too slow, whatever its node reports: this is the work of several seconds at full load.
 const LAG_MAX: u64 = 100_000;
 
 pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     let mut findings: Vec<Finding> = disconnected(situation).into_iter().collect();
+    findings.extend(differing(situation));
     findings.extend(failing(situation));
+    findings.extend(stalled(situation));
+    findings.extend(slow(situation));
     for view in &situation.members {
         let executor = view.executor.as_ref();
-        findings.extend(executor.and_then(|executor| unusual(view.node, executor)));
-        findings.extend(slow(view));
+        findings.extend(executor.and_then(|executor| unusual(view, executor)));
     }
     findings
 }
@@ -42,6 +48,7 @@ fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
     };
     Some(Finding {
         problem: "replicator-disconnected",
+        impact: Impact::Degraded,
         cause: format!(
             "The {} of {}{place} {} not connected to {}",
             words::either(nodes.len(), "replicator", "replicators"),
@@ -51,7 +58,8 @@ fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
         ),
         nodes,
         consequence: "The node is not ready and executes nothing; it still votes and stores entries".to_owned(),
-        next: "start `raft-replicator` again, at the address in --replicator of its node; its log shows any error"
+        next: "start `raft-replicator` again, at the address in --replicator of its node; its log shows any error. If \
+               `ps -C raft-replicator -o pid,stat,args` shows state T, it is paused, and `kill -CONT PID` continues it"
             .to_owned(),
     })
 }
@@ -97,6 +105,7 @@ fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &Fail
         } else {
             "executor-fails"
         },
+        impact: Impact::Execution,
         cause: format!(
             "The {} of {} {verb}{at} after {}: {}",
             words::either(nodes.len(), "executor", "executors"),
@@ -126,9 +135,11 @@ fn is_away(executor: &ExecutorView) -> bool {
 }
 
 /// States of an executor that is not failing.
-fn unusual(node: u32, executor: &ExecutorView) -> Option<Finding> {
-    let finding = |problem, cause, consequence: &str, next: &str| Finding {
+fn unusual(view: &View, executor: &ExecutorView) -> Option<Finding> {
+    let node = view.node;
+    let finding = |(problem, impact), cause, consequence: &str, next: &str| Finding {
         problem,
+        impact,
         nodes: vec![node],
         cause,
         consequence: consequence.to_owned(),
@@ -137,7 +148,7 @@ fn unusual(node: u32, executor: &ExecutorView) -> Option<Finding> {
     if let Some(restore) = &executor.restore {
         let progress = format!("{} of {} bytes", restore.received_bytes, restore.total_bytes);
         return Some(finding(
-            "restoring",
+            ("restoring", Impact::Notice),
             format!(
                 "The executor of node {node} restores a snapshot up to operation {}: {progress}",
                 restore.index
@@ -151,8 +162,14 @@ fn unusual(node: u32, executor: &ExecutorView) -> Option<Finding> {
             .failure
             .as_ref()
             .map(|failure| format!(": {}", failure.message));
+        // Scripts wait for a new cluster before they start its state machines.
+        let impact = if view.commit_index == 0 {
+            Impact::Notice
+        } else {
+            Impact::Execution
+        };
         return Some(finding(
-            "executor-away",
+            ("executor-away", impact),
             format!(
                 "The state machine of node {node} is not connected to its replicator{}",
                 error.unwrap_or_default()
@@ -163,35 +180,141 @@ fn unusual(node: u32, executor: &ExecutorView) -> Option<Finding> {
     }
     (executor.skipped_operations > 0).then(|| {
         finding(
-            "skipped",
+            ("skipped", Impact::Notice),
             format!(
                 "The replicator of node {node} has skipped {} since it started",
                 text::count(executor.skipped_operations, "operation")
             ),
-            "They count as executed, and had no effect there",
-            "read dead-letters.jsonl in the replicator's data directory; `raftctl explain INDEX --dead-letters DIRECTORY` looks for an operation",
+            "They are committed, and are not tried again there",
+            "read dead-letters.jsonl in the replicator's data directory; `raftctl explain INDEX` says whether an operation is among them",
         )
     })
 }
 
-/// A replicator that executes without failures, but too slowly.
-fn slow(view: &View) -> Option<Finding> {
-    let executor = view.executor.as_ref();
-    let waits = executor.is_some_and(|executor| {
-        let is_elsewhere = executor.on_leader && view.role != "leader";
-        executor.failure.is_some() || executor.restore.is_some() || is_elsewhere
-    });
-    let behind = view.commit_index.saturating_sub(view.executed_index?);
-    if waits || behind <= LAG_MAX {
+/// Replicators with different values of `--executor` or `--execute-on`.
+fn differing(situation: &Situation<'_>) -> Option<Finding> {
+    let mut groups: BTreeMap<(&str, bool), Vec<u32>> = BTreeMap::new();
+    let members = situation
+        .members
+        .iter()
+        .filter(|view| !view.has_reason(NotReadyKind::Removed));
+    for (node, executor) in members.filter_map(|view| Some((view.node, view.executor.as_ref()?))) {
+        groups
+            .entry((&executor.kind, executor.on_leader))
+            .or_default()
+            .push(node);
+    }
+    if groups.len() < 2 {
         return None;
     }
+    let has = |on_leader| groups.keys().any(|(_, found)| *found == on_leader);
+    let settings = groups.iter().map(|((kind, on_leader), nodes)| {
+        let place = if *on_leader { "leader" } else { "every-node" };
+        format!(
+            "--executor {kind} --execute-on {place} on {}",
+            words::nodes(nodes)
+        )
+    });
+    Some(Finding {
+        problem: "executors-differ",
+        impact: Impact::Execution,
+        nodes: groups.values().flatten().copied().collect::<BTreeSet<_>>().into_iter().collect(),
+        cause: format!("The replicators differ in their executor settings: {}", settings.collect::<Vec<_>>().join("; ")),
+        consequence: if has(true) && has(false) {
+            "Operations are delivered twice or more: by the leader's replicator, and by each replicator with every-node"
+        } else {
+            "What is done with an operation, and its result, depend on which node leads"
+        }
+        .to_owned(),
+        next: "restart the replicators with the same --executor and --execute-on, unless such a change is under way".to_owned(),
+    })
+}
+
+/// The members whose replicators should execute, and report no reason why they do not.
+fn executing<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a View> {
+    let has_reason = |executor: &ExecutorView| {
+        executor.failure.is_some() || executor.restore.is_some() || is_away(executor)
+    };
+    let members = situation.members.iter().copied();
+    members.filter(move |view| {
+        view.executed_index.is_some()
+            && !view.leaves_execution()
+            && !view.executor.as_ref().is_some_and(has_reason)
+    })
+}
+
+fn pace(view: &View) -> ExecutionPace {
+    view.backlog.unwrap_or_default().pace()
+}
+
+fn waiting(view: &View) -> u64 {
+    view.executed_index
+        .map_or(0, |executed| view.commit_index.saturating_sub(executed))
+}
+
+/// The subject of a sentence about the executors of these nodes.
+fn executors(nodes: &[u32]) -> String {
+    format!(
+        "The {} of {}",
+        words::either(nodes.len(), "executor", "executors"),
+        words::nodes(nodes)
+    )
+}
+
+/// Executors that neither complete an operation nor fail.
+fn stalled(situation: &Situation<'_>) -> Option<Finding> {
+    let views = || executing(situation).filter(|view| pace(view) == ExecutionPace::Stalled);
+    let nodes: Vec<u32> = views().map(|view| view.node).collect();
+    let last = views().max_by_key(|view| waiting(view))?;
+    let index = last.executed_index?.saturating_add(1);
+    Some(Finding {
+        problem: "execution-stalled",
+        impact: Impact::Execution,
+        cause: format!(
+            "{} {} completed nothing for {}: execution stands at operation {index}, with {} to go",
+            executors(&nodes),
+            words::either(nodes.len(), "has", "have"),
+            words::time(last.backlog?.stalled_milliseconds),
+            text::count(waiting(last), "operation"),
+        ),
+        nodes,
+        consequence: "Clients that wait for results keep waiting, and the log grows until it is full"
+            .to_owned(),
+        next: format!(
+            "find out why the endpoint, command or state machine hangs at the operation that `raftctl get {index}` shows, or why nothing \
+             reads the replicator's stdout; `kill -CONT PID` continues a paused process"
+        ),
+    })
+}
+
+/// Executors that work without failures, but too slowly.
+fn slow(situation: &Situation<'_>) -> Option<Finding> {
+    let is_slow = |view: &&View| match pace(view) {
+        ExecutionPace::Behind => true,
+        ExecutionPace::Stalled => false,
+        ExecutionPace::KeepsUp | ExecutionPace::Unspecified => waiting(view) > LAG_MAX,
+    };
+    let views = || executing(situation).filter(is_slow);
+    let nodes: Vec<u32> = views().map(|view| view.node).collect();
+    let last = views().max_by_key(|view| waiting(view))?;
+    let backlog = last.backlog.unwrap_or_default();
+    let time = |before: &str, milliseconds| match milliseconds {
+        0..1_000 => String::new(),
+        _ => format!("{before} {}", words::time(milliseconds)),
+    };
     Some(Finding {
         problem: "execution-lags",
-        nodes: vec![view.node],
+        impact: Impact::Execution,
         cause: format!(
-            "The executor of node {} is slower than the writes: {behind} operations wait",
-            view.node
+            "{} {} slower than the writes: {} {}{}{}",
+            executors(&nodes),
+            words::either(nodes.len(), "is", "are"),
+            text::count(waiting(last), "operation"),
+            if waiting(last) == 1 { "waits" } else { "wait" },
+            time(", the oldest for", backlog.waited_milliseconds),
+            time(", which is work for about", backlog.remaining_milliseconds),
         ),
+        nodes,
         consequence: "Results come late, and the log grows until it is full".to_owned(),
         next: "make the executor faster, or submit less; `raftctl status` shows whether it catches up"
             .to_owned(),

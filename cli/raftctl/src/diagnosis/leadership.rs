@@ -3,8 +3,8 @@
 use crate::{
     cluster_status::{Silence, View},
     diagnosis::{
-        finding::Finding,
-        situation::{Situation, reasons_except},
+        finding::{Finding, Impact},
+        situation::{Situation, Writes, reasons_except},
         words,
     },
 };
@@ -18,7 +18,11 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         };
         return vec![finding];
     }
-    let without_leader = situation.leader.is_none().then(|| no_leader(situation));
+    let without_leader = match situation.writes() {
+        Writes::NoLeader => Some(no_leader(situation)),
+        Writes::NoMajority => Some(no_majority(situation)),
+        Writes::Continue | Writes::Unknown | Writes::NoRoom | Writes::Stalled => None,
+    };
     different_clusters(situation)
         .into_iter()
         .chain(without_leader)
@@ -45,6 +49,7 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
     if silences.any(|silence| silence.kind == Silence::Untrusted) {
         return Finding {
             problem: "tls",
+            impact: Impact::Unavailable,
             nodes: Vec::new(),
             cause: format!(
                 "No connection to {} is accepted: {}",
@@ -59,6 +64,7 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
     }
     Finding {
         problem: "no-answer",
+        impact: Impact::Unavailable,
         nodes: Vec::new(),
         cause: format!(
             "No node answers at {}: {}",
@@ -80,6 +86,7 @@ fn not_formed(situation: &Situation<'_>) -> Finding {
         .map(|view| format!("node {} {}", view.node, reasons_except(view, &[])));
     Finding {
         problem: "not-formed",
+        impact: Impact::Unavailable,
         nodes: numbers(&situation.unformed),
         cause: format!(
             "There is no cluster yet: {}",
@@ -102,6 +109,7 @@ fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
         .collect();
     Some(Finding {
         problem: "different-clusters",
+        impact: Impact::Degraded,
         nodes: numbers(&others),
         cause: format!(
             "The addresses belong to different clusters: {}",
@@ -116,7 +124,7 @@ fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
     })
 }
 
-/// The members of a cluster answer, and none of them hears from a leader.
+/// The members of a cluster answer, and none of them leads.
 fn no_leader(situation: &Situation<'_>) -> Finding {
     let (working, majority) = (situation.working_voters(), situation.majority());
     let stalled: Vec<&View> = voters(situation).filter(|view| view.disk_stalled).collect();
@@ -128,6 +136,7 @@ fn no_leader(situation: &Situation<'_>) -> Finding {
     } else if working - stalled.len() < majority {
         Finding {
             problem: "no-leader-disks-stalled",
+            impact: Impact::Unavailable,
             nodes: numbers(&stalled),
             cause: format!(
                 "There is no leader, because the disks of {} complete nothing",
@@ -140,9 +149,19 @@ fn no_leader(situation: &Situation<'_>) -> Finding {
         }
     } else if working - isolated.len() < majority {
         no_connection(situation, &isolated)
+    } else if let Some(leader) = situation.silent_leader {
+        Finding {
+            problem: "leader-silent",
+            impact: Impact::Unavailable,
+            nodes: vec![leader],
+            cause: format!("No leader answers: node {leader}, which was elected in term {}, is silent", situation.term),
+            consequence: "Unless only this host is cut off from it, writes wait until the others have elected a new leader".to_owned(),
+            next: "wait with `raftctl health --wait --available`; if it does not end, check the network from here to that node".to_owned(),
+        }
     } else {
         Finding {
             problem: "election",
+            impact: Impact::Unavailable,
             nodes: Vec::new(),
             cause: format!(
                 "There is no leader in term {}: {working} of {} voters answer, and an election is under way",
@@ -161,9 +180,15 @@ fn no_majority(situation: &Situation<'_>) -> Finding {
     let missing = majority - working;
     Finding {
         problem: "no-majority",
+        impact: Impact::Unavailable,
         nodes: Vec::new(),
         cause: format!(
-            "There is no leader, because only {working} of {} voters {}, and a majority needs {majority}",
+            "{}, because only {working} of {} voters {}, and a majority needs {majority}",
+            if situation.leader.is_some() {
+                "The leader cannot commit"
+            } else {
+                "There is no leader"
+            },
             situation.voters,
             words::either(working, "answers", "answer"),
         ),
@@ -188,6 +213,7 @@ fn no_connection(situation: &Situation<'_>, isolated: &[&View]) -> Finding {
     let failures: Vec<String> = failures.take(3).collect();
     Finding {
         problem: "no-leader-disconnected",
+        impact: Impact::Unavailable,
         nodes: numbers(isolated),
         cause: format!(
             "There is no leader, because the nodes cannot reach each other: {}",

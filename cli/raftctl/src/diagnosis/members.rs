@@ -5,8 +5,8 @@ use raftlog_proto::v1::NotReadyKind;
 use crate::{
     cluster_status::{NodeView, Silence, UnreachableMember, View},
     diagnosis::{
-        finding::Finding,
-        situation::{Situation, hears_leader, reasons_except},
+        finding::{Finding, Impact},
+        situation::{Situation, Writes, hears_leader, reasons_except},
         words,
     },
 };
@@ -113,6 +113,7 @@ fn describe(
     if all_voters_answer && numbers.is_empty() {
         return Finding {
             problem: "wrong-endpoint",
+            impact: Impact::Degraded,
             nodes: numbers,
             cause,
             consequence: format!(
@@ -126,6 +127,11 @@ fn describe(
     }
     Finding {
         problem: problem(kind),
+        impact: if situation.writes() == Writes::Unknown {
+            Impact::Notice
+        } else {
+            Impact::Degraded
+        },
         nodes: numbers,
         cause,
         consequence: situation.reserve(),
@@ -163,6 +169,7 @@ fn not_ready(view: &View) -> Option<Finding> {
     };
     Some(Finding {
         problem: if was_removed { "removed" } else { "not-ready" },
+        impact: Impact::Degraded,
         nodes: vec![view.node],
         cause: format!("Node {} is not ready: {others}", view.node),
         consequence: "Until then, clients and load balancers should use the other nodes".to_owned(),
@@ -176,9 +183,21 @@ fn follows(view: &View, situation: &Situation<'_>) -> bool {
 
 /// A node without a cluster, while others have a cluster.
 fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
+    if let Some(member) = situation.working_namesake(view) {
+        return Finding {
+            problem: "duplicate-id",
+            impact: Impact::Degraded,
+            nodes: vec![view.node],
+            cause: format!("A second process uses --id {}, which belongs to the member at {}", view.node, member.client_address),
+            consequence: "That member works; the second process is not a member, and stores and executes nothing".to_owned(),
+            next: "stop the second process, or start it with another --id and an empty data directory, and add it with `raftctl member add ADDRESS`"
+                .to_owned(),
+        };
+    }
     if situation.has_lost_data(view.node) {
         return Finding {
             problem: "data-lost",
+            impact: Impact::Degraded,
             nodes: vec![view.node],
             cause: format!(
                 "Node {} has started without its data, so it is no longer the member that the others know",
@@ -194,6 +213,7 @@ fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
     let reason = reasons_except(view, &[]);
     Finding {
         problem: "not-added",
+        impact: Impact::Degraded,
         nodes: vec![view.node],
         cause: format!("Node {} is not a member of the cluster: it {reason}", view.node),
         consequence: "It stores and executes nothing".to_owned(),
@@ -215,6 +235,7 @@ fn deposed(situation: &Situation<'_>) -> Option<Finding> {
     let verb = words::either(behind.len(), "does", "do");
     Some(Finding {
         problem: "without-leader",
+        impact: Impact::Degraded,
         cause: format!(
             "{} {verb} not hear from node {leader}, which leads term {}",
             words::sentence(&words::nodes(&behind)),
@@ -241,6 +262,7 @@ fn out_of_reach(situation: &Situation<'_>) -> Vec<Finding> {
     });
     let finding = |failure: &UnreachableMember| Finding {
         problem: "disconnected",
+        impact: Impact::Degraded,
         nodes: vec![failure.node],
         cause: format!(
             "The leader cannot reach node {} at {}: {}",

@@ -1,6 +1,7 @@
 //! Finds what is wrong with a cluster, what follows from it, and what to do.
 //!
-//! [`Situation`] judges the status of all members, [`findings`] and [`locate`] are pure functions of it.
+//! [`Situation`] judges the status of all members, [`findings`] and [`locate`] are pure functions of it. `health`, `explain`
+//! and the live page show the same findings.
 
 pub(crate) mod dead_letters;
 mod execution;
@@ -12,12 +13,13 @@ mod security;
 mod situation;
 mod space;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod words;
 
-pub(crate) use finding::Finding;
-pub(crate) use operation::{Location, locate};
+pub(crate) use finding::{Finding, Impact};
+pub(crate) use operation::{Location, State, locate};
 pub(crate) use situation::Situation;
+pub(crate) use words::continued;
 
 /// All that is wrong, the most important first.
 pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
@@ -29,5 +31,6 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         findings.extend(execution::findings(situation));
         findings.extend(security::findings(situation));
     }
+    findings.sort_by_key(|finding| finding.impact != Impact::Unavailable);
     findings
 }

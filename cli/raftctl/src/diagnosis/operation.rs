@@ -1,6 +1,6 @@
 //! The place and state of an operation.
 
-use raftlog_proto::v1::GetLogStatusResponse;
+use raftlog_proto::v1::{ExecutionOutcome, GetLogStatusResponse};
 use serde::Serialize;
 
 use crate::{
@@ -23,17 +23,20 @@ pub(crate) enum State {
     Committed,
     /// Executed by some replicators.
     PartlyExecuted,
-    /// Executed by all replicators that answer.
+    /// Executed, and no replicator that answers has yet to execute it.
     Executed,
     /// Given up by a replicator.
     Skipped,
+    /// Executed or skipped, and no replicator that answers knows which.
+    #[serde(rename = "unknown")]
+    OutcomeUnknown,
 }
 
 impl State {
     /// The name in JSON.
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::Unknown => "unknown",
+            Self::Unknown | Self::OutcomeUnknown => "unknown",
             Self::NotAppended => "not-appended",
             Self::Appended => "appended",
             Self::Committed => "committed",
@@ -58,6 +61,12 @@ pub(crate) struct Location {
     pub(crate) persisted_on: Vec<u32>,
     /// Nodes whose replicators have executed it.
     pub(crate) executed_on: Vec<u32>,
+    /// Nodes whose replicators have given it up.
+    pub(crate) skipped_on: Vec<u32>,
+    /// Nodes whose replicators are past it, and do not know what became of it.
+    pub(crate) unknown_on: Vec<u32>,
+    /// Whether any replicator has given it up; `None` if that is unknown, or not decided yet.
+    pub(crate) skipped: Option<bool>,
     pub(crate) not_executed: Vec<Waiting>,
     /// Whether a replicator still has its content; `None` if none of them tells.
     pub(crate) kept: Option<bool>,
@@ -90,15 +99,26 @@ pub(crate) fn locate(
             .map(|view| view.node)
             .collect()
     };
-    let executed_on = numbers(&|view| view.executed_index.is_some_and(|executed| executed >= index));
-    let waiting = members.iter().filter(|view| !executed_on.contains(&view.node));
+    let with = |outcome| numbers(&|view| view.outcome(index) == Some(outcome));
+    let (executed_on, skipped_on) = (with(ExecutionOutcome::Executed), with(ExecutionOutcome::Skipped));
+    let is_passed = members.iter().any(|view| view.outcome(index).is_some());
+    let is_uncertain = executed_on.is_empty() && members.iter().any(|view| view.may_skip());
+    // Where only the leader's replicator executes, the word of one replicator settles it.
+    let is_settled = |view: &View| {
+        view.executor.as_ref().is_some_and(|executor| executor.on_leader)
+            && !(executed_on.is_empty() && skipped_on.is_empty())
+    };
+    let unknown_on =
+        numbers(&|view| view.outcome(index) == Some(ExecutionOutcome::Unspecified) && !is_settled(view));
+    let waiting = members.iter().filter(|view| view.outcome(index).is_none());
     let not_executed: Vec<Waiting> = waiting.filter_map(|view| why_not_executed(index, view)).collect();
     let commits = members.iter().map(|view| view.commit_index);
     let commit = commits.chain(logs.iter().map(|log| log.commit_index)).max();
     let last = members.iter().map(|view| view.last_index).max().max(commit);
     let state = match (commit, last) {
-        _ if dead_letter.is_some() => State::Skipped,
-        (Some(commit), _) if commit >= index && executed_on.is_empty() => State::Committed,
+        _ if dead_letter.is_some() || !skipped_on.is_empty() => State::Skipped,
+        (Some(commit), _) if commit >= index && !is_passed => State::Committed,
+        (Some(commit), _) if commit >= index && is_uncertain => State::OutcomeUnknown,
         (Some(commit), _) if commit >= index && not_executed.is_empty() => State::Executed,
         (Some(commit), _) if commit >= index => State::PartlyExecuted,
         (_, Some(last)) if last >= index => State::Appended,
@@ -111,6 +131,19 @@ pub(crate) fn locate(
         state,
         persisted_on: numbers(&|view| view.persisted_index >= index),
         executed_on,
+        skipped_on,
+        skipped: match state {
+            State::Skipped => Some(true),
+            State::Executed
+                if !members
+                    .iter()
+                    .any(|view| view.may_skip() && unknown_on.contains(&view.node)) =>
+            {
+                Some(false)
+            }
+            _ => None,
+        },
+        unknown_on,
         not_executed,
         kept: kept.filter(|_| commit.is_some_and(|commit| commit >= index)),
         dead_letter,
@@ -129,7 +162,7 @@ fn is_of(log: &GetLogStatusResponse, situation: &Situation<'_>) -> bool {
 /// `None` if the replicator does not have to execute it.
 fn why_not_executed(index: u64, view: &View) -> Option<Waiting> {
     let executor = view.executor.as_ref();
-    if executor.is_some_and(|executor| executor.on_leader && view.role != "leader") {
+    if view.leaves_execution() {
         return None;
     }
     let remark = executor.map(ExecutorView::remark).unwrap_or_default();
@@ -164,11 +197,34 @@ fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String
             situation.majority()
         )),
         State::Committed => sentences.push(format!("Operation {index} is committed, and no replicator has executed it.")),
+        State::Executed | State::PartlyExecuted if location.executed_on.is_empty() => sentences.push(format!(
+            "Operation {index} is committed and executed, and it is unknown by which replicator."
+        )),
         State::Executed | State::PartlyExecuted => sentences.push(format!(
             "Operation {index} is committed, and executed on {}.",
             words::nodes(&location.executed_on)
         )),
-        State::Skipped => {}
+        State::OutcomeUnknown => sentences.push(format!(
+            "Operation {index} is committed, and it is unknown whether it was executed or skipped: replicators remember that only for a \
+             while, and not after a restart. --dead-letters DIRECTORY looks for it among the dead letters of a replicator."
+        )),
+        State::Skipped if location.skipped_on.is_empty() => {}
+        State::Skipped => sentences.push(format!(
+            "Operation {index} is committed, but was skipped on {}, where the dead letters have the error.",
+            words::nodes(&location.skipped_on)
+        )),
+    }
+    if location.state == State::Skipped && !location.executed_on.is_empty() {
+        sentences.push(format!(
+            "It was executed only on {}.",
+            words::nodes(&location.executed_on)
+        ));
+    }
+    if !location.unknown_on.is_empty() && !location.executed_on.is_empty() {
+        sentences.push(format!(
+            "Its outcome on {} is unknown.",
+            words::nodes(&location.unknown_on)
+        ));
     }
     if let Some(letter) = &location.dead_letter {
         sentences.push(format!(
@@ -177,7 +233,10 @@ fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String
             letter.error.trim_end_matches('.')
         ));
     }
-    if matches!(location.state, State::Committed | State::PartlyExecuted) {
+    if matches!(
+        location.state,
+        State::Committed | State::PartlyExecuted | State::OutcomeUnknown
+    ) {
         let waiting = location.not_executed.iter();
         sentences.extend(waiting.map(|waiting| format!("Node {} waits: {}.", waiting.node, waiting.reason)));
     }

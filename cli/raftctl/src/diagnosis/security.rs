@@ -1,6 +1,10 @@
 //! Certificates and access rules that are not in force.
 
-use crate::diagnosis::{finding::Finding, situation::Situation, words};
+use crate::diagnosis::{
+    finding::{Finding, Impact},
+    situation::Situation,
+    words,
+};
 
 pub(crate) fn findings(situation: &Situation<'_>) -> Option<Finding> {
     let affected = || {
@@ -13,6 +17,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Option<Finding> {
     let nodes: Vec<u32> = affected().map(|view| view.node).collect();
     Some(Finding {
         problem: "security-files",
+        impact: Impact::Degraded,
         cause: format!(
             "Certificates or access rules of {} are not in force: {problem}",
             words::nodes(&nodes)

@@ -2,16 +2,31 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raftlog_proto::v1::NotReadyKind;
+use raftlog_proto::v1::{Member, NotReadyKind};
 
 use crate::{
-    cluster_status::{NodeView, View},
+    cluster_status::{NodeView, Silence, View},
     diagnosis::words,
     text,
 };
 
 /// A member that has answered the leader within this time works, even if it cannot be reached from here.
 const CONTACT_MAX: Duration = Duration::from_secs(5);
+
+/// What becomes of a submission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Writes {
+    Continue,
+    /// A member hears from the leader, and too few can be reached from here to know more.
+    Unknown,
+    NoLeader,
+    /// The leader has not noticed yet that it has lost its majority.
+    NoMajority,
+    /// Too many disks or logs are full.
+    NoRoom,
+    /// Too many disks complete nothing.
+    Stalled,
+}
 
 /// The gathered status of a cluster.
 pub(crate) struct Situation<'a> {
@@ -22,8 +37,10 @@ pub(crate) struct Situation<'a> {
     pub(crate) unformed: Vec<&'a View>,
     /// The IDs of all clusters that were found, that with most members first.
     pub(crate) clusters: Vec<&'a str>,
-    /// Number of the leader that the members hear from.
+    /// Number of the leader. The word of followers is not enough while it is silent: they notice its end only after an election timeout.
     pub(crate) leader: Option<u32>,
+    /// Number of a node that followers still take for the leader, and that does not answer.
+    pub(crate) silent_leader: Option<u32>,
     pub(crate) term: u64,
     /// Number of voters in the configuration.
     pub(crate) voters: usize,
@@ -49,21 +66,68 @@ impl<'a> Situation<'a> {
             })
             .collect();
         members.sort_by_key(|view| view.node);
+        // A removed node remembers its last leader and configuration for ever.
+        let current = || {
+            members
+                .iter()
+                .copied()
+                .filter(|view| !view.has_reason(NotReadyKind::Removed))
+        };
         // A deposed leader that has not heard of its successor has an older term.
-        let latest = members
-            .iter()
-            .max_by_key(|view| (view.term, view.role == "leader"));
-        let hearing = members.iter().filter(|view| hears_leader(view));
-        let hearing = hearing.max_by_key(|view| (view.term, view.role == "leader"));
+        let recency = |view: &&View| (view.term, view.role == "leader");
+        let latest = current().max_by_key(recency).or(members.first().copied());
+        let hearing = current().filter(|view| hears_leader(view)).max_by_key(recency);
+        let is_confirmed = |view: &&View| view.role == "leader" || is_out_of_sight(nodes);
+        let is_absent = |leader: &u32| !members.iter().any(|view| view.node == *leader);
         Self {
             nodes,
             unformed,
             clusters,
-            leader: hearing.and_then(|view| view.leader),
+            leader: hearing.filter(is_confirmed).and_then(|view| view.leader),
+            silent_leader: hearing
+                .filter(|view| !is_confirmed(view))
+                .and_then(|view| view.leader)
+                .filter(is_absent),
             term: latest.map_or(0, |view| view.term),
             voters: hearing.or(latest).map_or(0, |view| view.voters),
             members,
         }
+    }
+
+    /// The status of the leader, if it answers here.
+    pub(crate) fn leading(&self) -> Option<&'a View> {
+        let leads = |view: &&View| view.role == "leader" && Some(view.node) == self.leader;
+        self.members.iter().copied().find(leads)
+    }
+
+    pub(crate) fn writes(&self) -> Writes {
+        let Some(leader) = self.leading() else {
+            return if self.leader.is_some() {
+                Writes::Unknown
+            } else {
+                Writes::NoLeader
+            };
+        };
+        let lacks_room = |view: &View| view.disk_full || view.log_full;
+        let is_too_many = |fails: &dyn Fn(&View) -> bool| {
+            let failing = self.voters_here().filter(|view| fails(view));
+            self.working_voters() - failing.count() < self.majority()
+        };
+        if self.working_voters() < self.majority() {
+            Writes::NoMajority
+        } else if leader.lacks_room || lacks_room(leader) || is_too_many(&lacks_room) {
+            Writes::NoRoom
+        } else if is_too_many(&|view| view.disk_stalled || lacks_room(view)) {
+            Writes::Stalled
+        } else {
+            Writes::Continue
+        }
+    }
+
+    /// Whether writes continue, and a majority of the voters is ready for clients.
+    pub(crate) fn is_available(&self) -> bool {
+        let unready = self.voters_here().filter(|view| !view.ready);
+        self.writes() == Writes::Continue && self.working_voters() - unready.count() >= self.majority()
     }
 
     pub(crate) fn has_members(&self) -> bool {
@@ -77,38 +141,80 @@ impl<'a> Situation<'a> {
 
     /// The number of voters that answer, here or to the leader, without those that are cut off from an existing leader.
     pub(crate) fn working_voters(&self) -> usize {
-        let here = self.members.iter().filter(|view| view.role != "learner");
-        let here = here.filter(|view| self.leader.is_none() || hears_leader(view));
         let elsewhere = self.nodes.iter().filter(|node| {
             let member = node.unreachable_member.as_ref();
             member.is_some_and(|member| member.voter) && self.answers_leader(node)
         });
-        here.count() + elsewhere.count()
+        self.voters_here().count() + elsewhere.count()
     }
 
-    /// Whether a member that cannot be reached from here has answered the leader.
+    /// The working voters that answer here.
+    fn voters_here(&self) -> impl Iterator<Item = &'a View> {
+        let voters = self.members.iter().copied();
+        let voters = voters.filter(|view| view.role != "learner" && !view.has_reason(NotReadyKind::Removed));
+        voters.filter(|view| self.leader.is_none() || hears_leader(view))
+    }
+
+    /// Whether a member that cannot be reached from here answers the leader.
     pub(crate) fn answers_leader(&self, node: &NodeView) -> bool {
-        let leader = self.members.iter().find(|view| view.role == "leader");
-        let contact = leader.zip(node.unreachable_member.as_ref());
-        let contact = contact.and_then(|(leader, member)| leader.last_contacts.get(&member.member_id));
-        contact.is_some_and(|&milliseconds| Duration::from_millis(milliseconds) <= CONTACT_MAX)
+        let member = node.unreachable_member.as_ref();
+        member.is_some_and(|member| self.has_contact(member))
     }
 
-    /// Whether a node without a cluster answers at the address of a member, with another member ID.
+    fn has_contact(&self, member: &Member) -> bool {
+        self.leading().is_some_and(|leader| {
+            let contact = leader.last_contacts.get(&member.member_id);
+            contact.is_some_and(|&milliseconds| Duration::from_millis(milliseconds) <= CONTACT_MAX)
+                && !fails_to_reach(leader, member)
+        })
+    }
+
+    /// The member whose number a node without a cluster has.
+    fn namesake(&self, unformed: &View) -> Option<&'a Member> {
+        let latest = self.leading().or(self.members.first().copied())?;
+        let mut members = latest.members.iter();
+        members
+            .find(|member| member.node == unformed.node && text::id(member.member_id) != unformed.member_id)
+    }
+
+    /// The working member whose number a node without a cluster has.
+    pub(crate) fn working_namesake(&self, unformed: &View) -> Option<&'a Member> {
+        self.namesake(unformed).filter(|member| {
+            let answers_here = self
+                .members
+                .iter()
+                .any(|view| view.member_id == text::id(member.member_id));
+            let is_displaced = self
+                .nodes
+                .iter()
+                .any(|node| node.endpoint == member.client_address && node.status.as_ref() == Some(unformed));
+            answers_here || (!is_displaced && self.has_contact(member))
+        })
+    }
+
+    /// Whether a node without a cluster has the number and the address of a member that is gone.
     pub(crate) fn has_lost_data(&self, node: u32) -> bool {
         self.unformed.iter().filter(|view| view.node == node).any(|view| {
-            let mut known = self.members.iter().flat_map(|member| &member.members);
-            known.any(|member| {
-                member.peer_address == view.peer_address && text::id(member.member_id) != view.member_id
-            })
+            let has_address = |member: &Member| member.peer_address == view.peer_address;
+            self.namesake(view).is_some_and(has_address) && self.working_namesake(view).is_none()
         })
     }
 
     /// Whether writes continue although some voters fail, as a sentence.
     pub(crate) fn reserve(&self) -> String {
         let (working, majority) = (self.working_voters(), self.majority());
-        if self.leader.is_none() {
-            return "There is no leader, so writes and linearizable reads wait".to_owned();
+        let obstacle = match self.writes() {
+            Writes::Continue => None,
+            Writes::Unknown => {
+                Some("It is unknown from here whether writes succeed, but a member hears from the leader")
+            }
+            Writes::NoLeader => Some("Without a leader, writes and linearizable reads wait"),
+            Writes::NoMajority => Some("Without a majority, writes and linearizable reads wait"),
+            Writes::NoRoom => Some("Too few of the other voters have room, so submissions are refused"),
+            Writes::Stalled => Some("Too few of the other voters have a working disk, so writes wait"),
+        };
+        if let Some(obstacle) = obstacle {
+            return obstacle.to_owned();
         }
         let spare = match working.saturating_sub(majority) {
             0 => "no other voter may fail".to_owned(),
@@ -132,6 +238,32 @@ impl<'a> Situation<'a> {
             words::nodes(&members)
         )
     }
+}
+
+/// Whether raftctl runs outside the network of the members, as through a single published port: all endpoints answer, no address that
+/// members advertise leads to them, and nothing shows that one of them is down.
+fn is_out_of_sight(nodes: &[NodeView]) -> bool {
+    let views = || nodes.iter().filter_map(|node| node.status.as_ref());
+    let is_hidden = |node: &NodeView| {
+        let (Some(member), Some(error)) = (&node.unreachable_member, &node.unreachable) else {
+            return false;
+        };
+        ![Silence::Refused, Silence::Pod].contains(&error.kind)
+            && !views().any(|view| fails_to_reach(view, member))
+    };
+    nodes.iter().any(|node| node.is_found)
+        && nodes.iter().all(|node| {
+            if node.is_found {
+                is_hidden(node)
+            } else {
+                node.status.is_some()
+            }
+        })
+}
+
+fn fails_to_reach(view: &View, member: &Member) -> bool {
+    let id = text::id(member.member_id);
+    view.unreachable_members.iter().any(|other| other.member_id == id)
 }
 
 /// Whether a node leads with a majority, or hears from the leader. Only the reason tells, as a node that has just lost its leader still

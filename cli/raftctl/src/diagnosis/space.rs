@@ -2,7 +2,11 @@
 
 use crate::{
     cluster_status::View,
-    diagnosis::{finding::Finding, situation::Situation, words},
+    diagnosis::{
+        finding::{Finding, Impact},
+        situation::{Situation, Writes},
+        words,
+    },
 };
 
 pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
@@ -17,7 +21,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         findings.push(disk_full(situation, full));
     }
     if !stalled.is_empty() && situation.leader.is_some() {
-        findings.push(disk_stalled(stalled));
+        findings.push(disk_stalled(situation, stalled));
     }
     findings.extend(
         situation
@@ -25,33 +29,62 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
             .iter()
             .filter_map(|view| log_growth(situation, view)),
     );
+    if situation.writes() == Writes::NoRoom
+        && !findings
+            .iter()
+            .any(|finding| finding.impact == Impact::Unavailable)
+    {
+        findings.push(no_room());
+    }
     findings
 }
 
-/// Whether writes are refused. A voter with a full disk or log takes no new entries.
-fn is_refused(situation: &Situation<'_>) -> bool {
-    let voters = situation.members.iter().filter(|view| view.role != "learner");
-    let lacking = voters.filter(|view| view.disk_full || view.log_full);
-    situation.working_voters().saturating_sub(lacking.count()) < situation.majority()
+/// The impact of a problem that is the cause if writes are in this state.
+fn impact(situation: &Situation<'_>, caused: Writes) -> Impact {
+    if situation.writes() == caused {
+        Impact::Unavailable
+    } else {
+        Impact::Degraded
+    }
+}
+
+/// The consequence of a full disk or log, which the leader refuses with `reason`.
+fn without_room(situation: &Situation<'_>, reason: &str) -> String {
+    match situation.writes() {
+        Writes::NoRoom => {
+            format!("Submissions are refused with {reason} until the leader and a majority have room")
+        }
+        Writes::Continue => "The other voters have room, so writes continue without it".to_owned(),
+        _ => "A node without room stores no new entries".to_owned(),
+    }
+}
+
+/// The members without room cannot be reached from here.
+fn no_room() -> Finding {
+    Finding {
+        problem: "no-room",
+        impact: Impact::Unavailable,
+        nodes: Vec::new(),
+        cause: "The leader reports that the disks or logs of too many members are full".to_owned(),
+        consequence: "Submissions are refused with DISK_FULL or BACKPRESSURE".to_owned(),
+        next: "run `raftctl explain` where it reaches all members".to_owned(),
+    }
 }
 
 fn disk_full(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
     let verb = words::either(nodes.len(), "The disk of {} is full", "The disks of {} are full");
     Finding {
         problem: "disk-full",
+        impact: impact(situation, Writes::NoRoom),
         cause: verb.replace("{}", &words::nodes(&nodes)),
         nodes,
-        consequence: if is_refused(situation) {
-            "No majority has room, so submissions are refused with DISK_FULL and nothing is appended".to_owned()
-        } else {
-            "The other voters have room, so writes continue without it".to_owned()
-        },
+        consequence: without_room(situation, "DISK_FULL"),
         next: "free space on the volume with the node's data, which `df -h DIRECTORY` shows; the node continues by itself"
             .to_owned(),
     }
 }
 
-fn disk_stalled(nodes: Vec<u32>) -> Finding {
+fn disk_stalled(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
     let disks = words::either(
         nodes.len(),
         "The disk of {} completes",
@@ -59,9 +92,15 @@ fn disk_stalled(nodes: Vec<u32>) -> Finding {
     );
     Finding {
         problem: "disk-stalled",
+        impact: impact(situation, Writes::Stalled),
         cause: format!("{} nothing", disks.replace("{}", &words::nodes(&nodes))),
         nodes,
-        consequence: "Entries do not get to that disk; if a majority stalls, all writes wait".to_owned(),
+        consequence: if situation.writes() == Writes::Stalled {
+            "No majority can store entries, so all writes wait"
+        } else {
+            "Entries do not get to that disk; if a majority stalls, all writes wait"
+        }
+        .to_owned(),
         next: "look for errors of the disk with `dmesg` on its host; the node continues by itself".to_owned(),
     }
 }
@@ -79,7 +118,10 @@ fn log_growth(situation: &Situation<'_>, view: &View) -> Option<Finding> {
     let (problem, cause) = if view.log_full {
         (
             "log-full",
-            format!("The log of node {} is full, as {why}", view.node),
+            format!(
+                "Node {} takes no new entries: its log is full, as {why}",
+                view.node
+            ),
         )
     } else {
         (
@@ -87,18 +129,23 @@ fn log_growth(situation: &Situation<'_>, view: &View) -> Option<Finding> {
             format!("Node {} cannot shorten its log, as {why}", view.node),
         )
     };
-    let consequence = match (view.log_full, is_refused(situation)) {
-        (true, true) => {
-            "No majority has room, so submissions are refused with BACKPRESSURE and nothing is appended"
-        }
-        (true, false) => "The other voters have room, so writes continue without it",
-        (false, _) => "Its log grows until it is full; then it takes no new entries",
+    let (impact, consequence) = if view.log_full {
+        (
+            impact(situation, Writes::NoRoom),
+            without_room(situation, "BACKPRESSURE"),
+        )
+    } else {
+        (
+            Impact::Degraded,
+            "Its log grows until it is full; then it takes no new entries".to_owned(),
+        )
     };
     Some(Finding {
         problem,
+        impact,
         nodes: vec![view.node],
         cause,
-        consequence: consequence.to_owned(),
+        consequence,
         next: "remove that reason; the node tries again by itself, and `raftctl status` shows the result"
             .to_owned(),
     })

@@ -1,6 +1,9 @@
-use raftlog_proto::v1::{ExecutorFailureKind, GetLogStatusResponse, Member, NotReadyKind, NotReadyReason};
+use raftlog_proto::v1::{
+    ExecutionBacklog, ExecutionOutcome, ExecutionOutcomes, ExecutionPace, ExecutorFailureKind,
+    GetLogStatusResponse, Member, NotReadyKind, NotReadyReason, OutcomeRun,
+};
 
-use super::{dead_letters::Letter, operation::State, *};
+use super::{dead_letters::Letter, *};
 use crate::{
     cluster_status::{
         NoStatus, NodeView, Silence, SnapshotFailureView, UnreachableMember, View,
@@ -9,14 +12,14 @@ use crate::{
     executor_status::{ExecutorView, FailureView, RestoreView},
 };
 
-fn changed(node: u32, change: impl FnOnce(&mut View)) -> NodeView {
+pub(crate) fn changed(node: u32, change: impl FnOnce(&mut View)) -> NodeView {
     let mut view = healthy(node);
     change(view.status.as_mut().unwrap());
     view
 }
 
 /// A healthy cluster of five nodes, except for these.
-fn with(changed: impl IntoIterator<Item = NodeView>) -> Vec<NodeView> {
+pub(crate) fn with(changed: impl IntoIterator<Item = NodeView>) -> Vec<NodeView> {
     let mut nodes: Vec<NodeView> = (1..=5).map(healthy).collect();
     for view in changed {
         let place = nodes.iter().position(|node| node.endpoint == view.endpoint);
@@ -40,11 +43,11 @@ fn set_reason(view: &mut View, kind: NotReadyKind, message: &str) {
     }];
 }
 
-fn not_ready(node: u32, kind: NotReadyKind, message: &str) -> NodeView {
+pub(crate) fn not_ready(node: u32, kind: NotReadyKind, message: &str) -> NodeView {
     changed(node, |view| set_reason(view, kind, message))
 }
 
-fn leaderless(node: u32) -> NodeView {
+pub(crate) fn leaderless(node: u32) -> NodeView {
     changed(node, |view| {
         (view.leader, view.role) = (None, "pre-candidate");
         set_reason(view, NotReadyKind::NoLeader, "in any words");
@@ -64,7 +67,7 @@ fn unformed(node: u32, reason: &str) -> NodeView {
     })
 }
 
-fn executor(node: u32, change: impl FnOnce(&mut ExecutorView)) -> NodeView {
+pub(crate) fn executor(node: u32, change: impl FnOnce(&mut ExecutorView)) -> NodeView {
     let mut executor = ExecutorView {
         kind: "http".to_owned(),
         connected: true,
@@ -73,12 +76,13 @@ fn executor(node: u32, change: impl FnOnce(&mut ExecutorView)) -> NodeView {
         on_leader: false,
         failure: None,
         restore: None,
+        outcomes: Some(ExecutionOutcomes::default()),
     };
     change(&mut executor);
     changed(node, |view| view.executor = Some(executor))
 }
 
-fn failure(index: u64) -> FailureView {
+pub(crate) fn failure(index: u64) -> FailureView {
     FailureView {
         index,
         message: "status 503".to_owned(),
@@ -87,7 +91,7 @@ fn failure(index: u64) -> FailureView {
     }
 }
 
-fn out_of_reach(node: u32) -> UnreachableMember {
+pub(crate) fn out_of_reach(node: u32) -> UnreachableMember {
     UnreachableMember {
         node,
         member_id: format!("{node:016x}"),
@@ -97,7 +101,7 @@ fn out_of_reach(node: u32) -> UnreachableMember {
 }
 
 /// A member that another member lists, and that does not answer here.
-fn found(node: u32, kind: Silence, error: &str) -> NodeView {
+pub(crate) fn found(node: u32, kind: Silence, error: &str) -> NodeView {
     let member = Member {
         member_id: node.into(),
         node,
@@ -205,6 +209,18 @@ fn reasons_for_no_leader_are_found() {
             ]),
             &["no-majority", "not-running"],
             &["only 2 of 5"],
+        ),
+        (
+            "a leader that was just killed",
+            with([unreachable(1)]),
+            &["leader-silent", "not-running"],
+            &["node 1, which was elected in term 3", "Without a leader"],
+        ),
+        (
+            "followers that were just killed",
+            with([3, 4, 5].map(unreachable)),
+            &["no-majority", "not-running"],
+            &["The leader cannot commit", "Without a majority"],
         ),
         (
             "an election",
@@ -360,7 +376,7 @@ fn reasons_for_waiting_writes_are_found() {
         (
             "a full disk without reserve",
             with([full(1), unreachable(4), unreachable(5)]),
-            &["not-running", "disk-full"],
+            &["disk-full", "not-running"],
             &["refused with DISK_FULL"],
         ),
         (
@@ -408,6 +424,7 @@ fn reasons_for_missing_execution_are_found() {
             &[
                 "The replicator of node 5 at 127.0.0.1:6005 is not connected to its node",
                 "raft-replicator",
+                "kill -CONT",
             ],
         ),
         (
@@ -577,4 +594,189 @@ fn healthy_cluster_is_summarized() {
         Situation::new(&nodes).summary(),
         "Nothing is wrong: node 1 leads term 3, and nodes 1, 2, 3, 4 and 5 are ready."
     );
+}
+
+#[test]
+fn slow_stalled_and_differing_executors_are_found() {
+    let paced = |node, pace: ExecutionPace| {
+        changed(node, |view| {
+            view.commit_index = 509;
+            view.backlog = Some(ExecutionBacklog {
+                pace: pace.into(),
+                waited_milliseconds: 200_000,
+                stalled_milliseconds: 12_000,
+                remaining_milliseconds: 3 * 3_600_000,
+            });
+        })
+    };
+    let on_leader = |node| executor(node, |view| view.on_leader = true);
+    check(vec![
+        (
+            "a moment behind",
+            with([paced(5, ExecutionPace::KeepsUp)]),
+            &[],
+            &[],
+        ),
+        (
+            "hours behind",
+            with([4, 5].map(|node| paced(node, ExecutionPace::Behind))),
+            &["execution-lags"],
+            &[
+                "nodes 4 and 5",
+                "500 operations wait, the oldest for 3 minutes",
+                "about 3 hours",
+            ],
+        ),
+        (
+            "a call that hangs",
+            with([paced(5, ExecutionPace::Stalled)]),
+            &["execution-stalled"],
+            &["nothing for 12 seconds", "raftctl get 10"],
+        ),
+        ("the same settings", with((1..=5).map(on_leader)), &[], &[]),
+        (
+            "a replicator without --execute-on leader",
+            with((1..=4).map(on_leader).chain([executor(5, |_| {})])),
+            &["executors-differ"],
+            &["--execute-on every-node on node 5", "twice"],
+        ),
+        (
+            "another executor",
+            with([
+                executor(4, |_| {}),
+                executor(5, |view| view.kind = "log".to_owned()),
+            ]),
+            &["executors-differ"],
+            &["--executor log"],
+        ),
+    ]);
+}
+
+#[test]
+fn data_is_lost_only_if_the_member_is_gone() {
+    let member = Member {
+        member_id: 5,
+        node: 5,
+        peer_address: "127.0.0.1:5005".to_owned(),
+        client_address: "127.0.0.1:5005".to_owned(),
+        voter: false,
+    };
+    let leader = changed(1, |view| {
+        (view.members, view.last_contacts) = (vec![member], [(5, 20)].into());
+    });
+    let mut empty = unformed(5, "waits");
+    empty.status.as_mut().unwrap().member_id = "0e".to_owned();
+    let second = NodeView {
+        endpoint: "127.0.0.1:5006".to_owned(),
+        ..empty.clone()
+    };
+    check(vec![
+        (
+            "an empty node in its place",
+            with([leader.clone(), empty]),
+            &["data-lost"],
+            &[],
+        ),
+        (
+            "a second process",
+            [with([leader]), vec![second]].concat(),
+            &["duplicate-id"],
+            &["--id 5", "member at 127.0.0.1:5005"],
+        ),
+    ]);
+}
+
+#[test]
+fn operation_is_executed_only_where_a_replicator_says_so() {
+    // A letter for each node: executed, skipped, elsewhere, unknown, or an old version.
+    for (letters, on_leader, may_skip, state, skipped, words) in [
+        (
+            "x----",
+            true,
+            true,
+            State::Executed,
+            Some(false),
+            "executed on node 1.",
+        ),
+        (
+            "?x---",
+            true,
+            true,
+            State::Executed,
+            Some(false),
+            "executed on node 2.",
+        ),
+        (
+            "-s---",
+            true,
+            true,
+            State::Skipped,
+            Some(true),
+            "skipped on node 2",
+        ),
+        (
+            "?----",
+            true,
+            true,
+            State::OutcomeUnknown,
+            None,
+            "unknown whether",
+        ),
+        (
+            "?----",
+            true,
+            false,
+            State::Executed,
+            Some(false),
+            "unknown by which",
+        ),
+        (
+            "xxxxs",
+            false,
+            true,
+            State::Skipped,
+            Some(true),
+            "only on nodes 1, 2, 3 and 4",
+        ),
+        (
+            "xxxx?",
+            false,
+            true,
+            State::Executed,
+            None,
+            "on node 5 is unknown",
+        ),
+        (
+            "ooooo",
+            false,
+            false,
+            State::OutcomeUnknown,
+            None,
+            "unknown whether",
+        ),
+    ] {
+        let nodes = with((1..).zip(letters.chars()).map(|(node, letter)| {
+            let outcome = match letter {
+                'x' => ExecutionOutcome::Executed,
+                's' => ExecutionOutcome::Skipped,
+                '-' => ExecutionOutcome::Elsewhere,
+                _ => ExecutionOutcome::Unspecified,
+            };
+            let runs = vec![OutcomeRun {
+                first_index: 1,
+                outcome: outcome.into(),
+            }];
+            let outcomes = (letter != 'o').then_some(ExecutionOutcomes { runs, may_skip });
+            executor(node, |view| {
+                (view.on_leader, view.outcomes) = (on_leader, outcomes);
+            })
+        }));
+        let location = locate(3, &Situation::new(&nodes), &[], None);
+        assert_eq!(
+            (location.state, location.skipped),
+            (state, skipped),
+            "{location:?}"
+        );
+        assert!(location.text.contains(words), "{location:?}");
+    }
 }

@@ -30,3 +30,22 @@ pub(crate) fn sentence(text: &str) -> String {
         .next()
         .map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }
+
+/// Makes the first letter a small letter, for a sentence that continues a line.
+pub(crate) fn continued(text: &str) -> String {
+    let mut letters = text.chars();
+    letters
+        .next()
+        .map_or_else(String::new, |first| first.to_lowercase().chain(letters).collect())
+}
+
+/// A time in its largest unit of which it has at least two.
+pub(crate) fn time(milliseconds: u64) -> String {
+    let seconds = milliseconds / 1_000;
+    let units = [(86_400, "day"), (3_600, "hour"), (60, "minute")];
+    let (length, unit) = units
+        .into_iter()
+        .find(|(length, _)| seconds >= 2 * length)
+        .unwrap_or((1, "second"));
+    crate::text::count(seconds / length, unit)
+}

@@ -76,6 +76,9 @@ fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Fail
     let certificates = Certificates::find(arguments, resource)?;
     call.extend(certificates.flags());
     call.push(arguments.command.clone().into());
+    if arguments.command == "ui" {
+        call.extend(["--name".into(), arguments.cluster.clone().into()]);
+    }
     call.extend(arguments.rest.iter().cloned());
     Ok(run::main(call.into_iter(), Some(Origin::Forwarded)))
 }

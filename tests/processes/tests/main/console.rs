@@ -115,7 +115,7 @@ const FAILURES: &str = "
     }";
 
 const DESKTOP: Screen = Screen {
-    width: 1200,
+    width: 1440,
     height: 900,
     is_dark: false,
     has_reduced_motion: false,
@@ -175,6 +175,27 @@ async fn expect_no_rate_after_a_stop(browser: &mut Browser) {
     wait_until(browser, "the rate 0", "window.rateAfterStop === 0").await;
 }
 
+const OPERATIONS_FIT: &str =
+    "operations.children.length === 8 && operations.getBoundingClientRect().bottom <= innerHeight";
+
+/// The name, the figures and the operations are visible without scrolling.
+async fn expect_overview(browser: &mut Browser) {
+    wait_until(
+        browser,
+        "the name",
+        "document.querySelector('h1').textContent.startsWith('orders')",
+    )
+    .await;
+    for title in ["Commit latency", "Executions per second"] {
+        let has_value = format!(
+            "[...charts.children].some((chart) => chart.textContent.includes('{title}') \
+             && parseFloat(chart.querySelector('strong').textContent) > 0)"
+        );
+        wait_until(browser, title, &has_value).await;
+    }
+    wait_until(browser, "the operations on the screen", OPERATIONS_FIT).await;
+}
+
 async fn expect_width_to_fit(browser: &mut Browser) {
     let width = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
     wait_until(browser, "the page to fit the screen", width).await;
@@ -184,7 +205,7 @@ async fn expect_width_to_fit(browser: &mut Browser) {
 async fn browser_shows_operations_and_the_death_of_a_leader() {
     let mut browser = Browser::start().await;
     let mut cluster = Cluster::start(Options::quick().of(5)).await;
-    let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0"]);
+    let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0", "--name", "orders"]);
     let address = address_of_page(&mut ui).await;
     browser.show_on(DESKTOP).await;
     browser.open(&format!("http://{address}/"), FAILURES).await;
@@ -218,6 +239,8 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
     let submit = ["submit"].into_iter().chain(more.iter().map(String::as_str));
     cluster.raftctl(&submit.collect::<Vec<_>>()).await.expect(0, &[]);
 
+    expect_overview(&mut browser).await;
+
     // The first tab stop is the link to the logs, the second is slow motion.
     for (key, code) in [("Tab", 9), ("Tab", 9), ("Enter", 13)] {
         browser.press(key, code).await;
@@ -240,7 +263,7 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
         wait_until(&mut browser, step, &is_shown).await;
         if step == "sends AppendEntries" {
             wait_until(&mut browser, "a moving message", "moved").await;
-            save_picture(&mut browser, "console.png", true).await;
+            save_picture(&mut browser, "console.png", false).await;
         }
     }
 
@@ -263,6 +286,7 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
          && /Node [^{killed}] leads term/.test(events.textContent) && !!document.querySelector('#nodes .away')"
     );
     wait_until(&mut browser, "the new leader", &is_elected).await;
+    wait_until(&mut browser, "operations below a problem", OPERATIONS_FIT).await;
     browser.show_on(PHONE).await;
     expect_width_to_fit(&mut browser).await;
     wait_until(

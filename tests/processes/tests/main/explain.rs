@@ -1,6 +1,6 @@
 //! `raftctl explain` reports the causes of real failures.
 
-use processes::cluster::{Cluster, Options};
+use processes::cluster::{Cluster, Options, Program};
 use processes::links::Losses;
 use processes::machines::{Kind, Machines};
 use processes::network::{self, Network};
@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::{failing_snapshots, situations};
 
 /// Runs `explain` until it reports exactly these problems. Returns what it says about them.
-async fn explained(cluster: &Cluster, arguments: &[&str], problems: &[&str]) -> Value {
+pub(crate) async fn explained(cluster: &Cluster, arguments: &[&str], problems: &[&str]) -> Value {
     let arguments = [&["explain", "-o", "json"], arguments].concat();
     eventually(&format!("the problems {problems:?}"), async || {
         let answer = cluster.raftctl(&arguments).await;
@@ -206,6 +206,7 @@ async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_membe
     );
     cluster.raftctl(&["member", "add", &address]).await.expect(0, &[]);
     explained(&cluster, &[], &[]).await;
+    check_second_process_with_the_id_of_a_learner(&mut cluster, new).await;
     cluster.node(new).kill().await;
     says(
         &explained(&cluster, &[], &["not-running"]).await,
@@ -215,6 +216,35 @@ async fn explain_follows_a_cluster_from_its_first_start_through_changes_of_membe
     explained(&cluster, &[], &[]).await;
     cluster.raftctl(&["member", "remove", "4"]).await.expect(0, &[]);
     says(&explained(&cluster, &[], &["removed"]).await, &["stop node 4"]);
+}
+
+async fn check_second_process_with_the_id_of_a_learner(cluster: &mut Cluster, learner: u32) {
+    let [address, http] = [0, 1].map(|number| format!("127.0.0.1:{}", cluster.spare_port(number)));
+    let directory = cluster.directory().join("second");
+    let arguments = [
+        "--id",
+        &learner.to_string(),
+        "--listen",
+        &address,
+        "--http-listen",
+        &http,
+    ];
+    let mut second = Program::new(
+        "second".to_owned(),
+        "raft-node",
+        directory,
+        arguments.map(str::to_owned).to_vec(),
+    );
+    second.start();
+    cluster
+        .raftctl(&["member", "add", &address])
+        .await
+        .expect(1, &["which runs at", "another --id"]);
+    let endpoints = format!("{},{address}", cluster.address(1));
+    let arguments = ["explain", "-o", "raw", "--endpoints", &endpoints];
+    let answer = processes::process::run(processes::binaries::path("raftctl"), &arguments, &[]).await;
+    assert_eq!(answer.text(), "duplicate-id\n");
+    second.kill().await;
 }
 
 #[test_support::test]
@@ -309,11 +339,16 @@ async fn explain_names_an_executor_that_has_stopped() {
 
 #[test_support::test]
 async fn explain_names_a_slow_executor() {
-    let cluster = situations::with_backlog(1, 101_000).await;
+    let cluster = situations::with_backlog(1, 900).await;
     says(
-        &explained(&cluster, &["101000"], &["execution-lags"]).await,
-        &["to execute before it"],
+        &explained(&cluster, &["900"], &["execution-lags"]).await,
+        &["to execute before it", "work for about"],
     );
+    cluster
+        .raftctl(&["health"])
+        .await
+        .expect(1, &["degraded", "slower"]);
+    cluster.raftctl(&["health", "--available"]).await.expect(0, &[]);
 }
 
 #[test_support::test]

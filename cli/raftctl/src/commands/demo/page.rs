@@ -32,6 +32,7 @@ async fn open(options: &plan::Options<'_>) -> Result<Page, Failure> {
         endpoints: Endpoints(nodes),
         credentials: certificates.map_or_else(Credentials::default, Certificates::of_client),
         origin: Origin::Chosen,
+        name: Some("demo".to_owned()),
         ..Common::on_localhost(Format::Table)?
     };
     let open = async |port| Page::open(&common, "--port", console::on_localhost(port), Vec::new()).await;

@@ -68,7 +68,7 @@ fn no_leader(endpoints: &str, statuses: &[NodeStatus]) -> String {
 fn newest_with_leader(statuses: &[NodeStatus]) -> Option<&NodeStatus> {
     statuses
         .iter()
-        .filter(|status| status.leader.is_some())
+        .filter(|status| status.leader.is_some() && !status.was_removed)
         .max_by_key(|status| status.term)
 }
 

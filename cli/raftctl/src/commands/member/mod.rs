@@ -216,10 +216,7 @@ impl<'a> MembershipUpdate<'a> {
             !member.voter && member.node == status.node && member.member_id != status.member_id
         };
         if let Some(learner) = self.members().iter().find(is_predecessor) {
-            return Err(Failure::failed(format!(
-                "node {} at {address} has lost the data of learner {:016x}: run `raftctl member remove {:016x}` first",
-                status.node, learner.member_id, learner.member_id
-            )));
+            return Err(Failure::failed(self.number_in_use(learner, address).await));
         }
         Ok(v1::Member {
             member_id: status.member_id,
@@ -228,6 +225,44 @@ impl<'a> MembershipUpdate<'a> {
             client_address: status.client_address,
             voter: false,
         })
+    }
+
+    /// Why the node at `address` cannot join, given that it has the number of a learner.
+    async fn number_in_use(&self, learner: &v1::Member, address: &Endpoint) -> String {
+        let v1::Member {
+            node,
+            member_id,
+            client_address,
+            ..
+        } = learner;
+        let found = match Endpoint::parse(client_address) {
+            Ok(own) => status_of(&self.client, &own).await.ok(),
+            Err(_) => None,
+        };
+        let answers_leader = self
+            .status
+            .progress
+            .iter()
+            .any(|member| member.member_id == *member_id && member.caught_up)
+            && !self
+                .status
+                .unreachable
+                .iter()
+                .any(|member| member.member_id == *member_id);
+        let remove = format!("run `raftctl member remove {member_id:016x}` first");
+        match found.map(|status| status.member_id == *member_id) {
+            Some(false) => {
+                format!("node {node} at {address} has lost the data of learner {member_id:016x}: {remove}")
+            }
+            None if !answers_leader => format!(
+                "node {node} at {address} has the --id of learner {member_id:016x} at {client_address}, which does not answer: start the \
+                 new node with another --id, or, if it replaces that learner, {remove}"
+            ),
+            Some(true) | None => format!(
+                "node {node} at {address} has the --id of learner {member_id:016x}, which runs at {client_address}: start the new node with \
+                 another --id and an empty data directory"
+            ),
+        }
     }
 
     /// Makes the changes in one step, and prints the configuration before and after.

@@ -60,7 +60,7 @@ pub(crate) struct SubmitArgs {
 enum WaitFor {
     /// A majority of the voters holds the operation on disk
     Committed,
-    /// The leader's replicator has executed the operation
+    /// The leader's replicator has executed the operation, or has skipped it
     Executed,
 }
 
