@@ -57,6 +57,7 @@ fn deployment(cluster: &RaftCluster, images: &Images, name: String) -> Resource 
             "env": [
                 variable("RAFTCTL_UI_HOSTS", &hosts(cluster, &name)),
                 variable("RAFTCTL_UI_LISTEN", &format!("[::]:{CONSOLE_PORT}")),
+                variable("RAFTCTL_UI_NAME", &format!("{}/{}", cluster.namespace().unwrap_or_default(), cluster.name_any())),
             ],
             "ports": [{"name": "http", "containerPort": CONSOLE_PORT, "protocol": "TCP"}],
             "readinessProbe": probe,

@@ -271,6 +271,41 @@ tests:
         eval_time: 17m
         exp_samples: [{labels: '{alertname="RaftExecutionBehind", pod="demo-0"}', value: 1}]
 
+  # 500 operations at 2 a minute are four hours of work.
+  - name: a replicator is hours behind with few operations
+    interval: 30s
+    input_series:
+      - {series: 'raftlog_replicator_commit_index{pod="demo-0"}', values: '500x40'}
+      - {series: 'raftlog_replicator_executed_index{pod="demo-0"}', values: '0+1x40'}
+    promql_expr_test:
+      - expr: count by (alertname, pod) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples: [{labels: '{alertname="RaftExecutionBehind", pod="demo-0"}', value: 1}]
+
+  - name: executors differ
+    interval: 30s
+    input_series:
+      - {series: 'raftlog_replicator_executor_info{raftcluster="a", pod="0", executor="http", execute_on="leader"}', values: '1x40'}
+      - {series: 'raftlog_replicator_executor_info{raftcluster="a", pod="1", executor="http", execute_on="every-node"}', values: '1x40'}
+      - {series: 'raftlog_replicator_executor_info{raftcluster="b", pod="0", executor="log", execute_on="leader"}', values: '1x40'}
+      - {series: 'raftlog_replicator_executor_info{raftcluster="b", pod="1", executor="log", execute_on="leader"}', values: '1x40'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: []}
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{alertname="RaftExecutorsDiffer", raftcluster="a"}', value: 1}]
+
+  - name: an operation is skipped
+    interval: 30s
+    input_series:
+      - {series: 'raftlog_replicator_operations_skipped_total{pod="demo-0"}', values: '0x4 1x60'}
+      - {series: 'raftlog_replicator_operations_skipped_total{pod="demo-1"}', values: '3x64'}
+    promql_expr_test:
+      - expr: count by (alertname, pod) (ALERTS{alertstate="firing"})
+        eval_time: 5m
+        exp_samples: [{labels: '{alertname="RaftOperationsSkipped", pod="demo-0"}', value: 1}]
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: []}
+
   # The test begins at time 0. 14 days are 1,209,600 seconds. Processes without certificates have the value 0.
   - name: certificates expire
     interval: 5m

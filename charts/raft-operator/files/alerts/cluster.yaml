@@ -203,13 +203,13 @@ groups:
             /status reports the operation and the error of the executor.
           runbook_url: docs/runbooks.md#raftexecutionstopped
 
-      # More than a minute behind, at the speed at which it executes.
+      # More than a minute behind, at the speed at which it executes. Without any speed, RaftExecutionStopped fires.
       - alert: RaftExecutionBehind
         expr: |
           max by (namespace, raftcluster, pod, instance) (
-            raftlog_replicator_commit_index - raftlog_replicator_executed_index > 1000
-            and raftlog_replicator_commit_index - raftlog_replicator_executed_index
+            raftlog_replicator_commit_index - raftlog_replicator_executed_index
               > 60 * rate(raftlog_replicator_executed_index[5m])
+            and rate(raftlog_replicator_executed_index[5m]) > 0
           )
         for: 15m
         labels:
@@ -222,6 +222,36 @@ groups:
             {{ $value | humanize }} committed operations, and needs more than a minute for them. Make its executor faster, or submit fewer
             operations.
           runbook_url: docs/runbooks.md#raftexecutionbehind
+
+      # A rolling change of the settings takes a while.
+      - alert: RaftExecutorsDiffer
+        expr: |
+          count by (namespace, raftcluster) (
+            count by (namespace, raftcluster, executor, execute_on) (raftlog_replicator_executor_info)
+          ) > 1
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: The replicators of cluster {{ $labels.raftcluster }} have different executors
+          description: >-
+            The replicators of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} differ in
+            --executor or --execute-on, so operations may be delivered twice or not at all. Run raftctl explain, which lists the settings.
+          runbook_url: docs/runbooks.md#raftexecutorsdiffer
+
+      - alert: RaftOperationsSkipped
+        expr: |
+          max by (namespace, raftcluster, pod, instance) (increase(raftlog_replicator_operations_skipped_total[15m])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The replicator of {{ or $labels.pod $labels.instance }} has skipped operations
+          description: >-
+            Replicator {{ or $labels.pod $labels.instance }} of cluster
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} has given up operations in the last 15
+            minutes, and does not try them again. Its dead letters have the operations and the errors.
+          runbook_url: docs/runbooks.md#raftoperationsskipped
 
       - alert: RaftCertificateExpiring
         expr: |

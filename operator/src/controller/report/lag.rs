@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Instant;
 
+use raftlog_proto::v1::ExecutionPace;
+
 use super::debounce::Debounce;
 use crate::controller::view::pod::PodView;
 
-/// A replicator lags if it is more operations behind than this.
+/// A replicator lags if it is more operations behind than this, or if its node finds it too slow.
 pub const LAG_OPERATIONS: u64 = 1_000;
 
 /// Lagging replicators by node number.
@@ -25,24 +27,45 @@ impl Lag {
 }
 
 fn is_behind(pod: &PodView) -> bool {
-    let status = pod.node.as_ref();
-    let executed = status.and_then(|status| {
-        let replicator = status.replicator.as_ref()?;
-        replicator.connected.then_some(replicator.executed_index)
-    });
-    status
-        .zip(executed)
-        .is_some_and(|(status, executed)| status.commit_index.saturating_sub(executed) > LAG_OPERATIONS)
+    let Some(status) = &pod.node else { return false };
+    let replicator = status
+        .replicator
+        .as_ref()
+        .filter(|replicator| replicator.connected);
+    replicator.is_some_and(|replicator| {
+        let pace = replicator.backlog.unwrap_or_default().pace();
+        matches!(pace, ExecutionPace::Behind | ExecutionPace::Stalled)
+            || status.commit_index.saturating_sub(replicator.executed_index) > LAG_OPERATIONS
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use std::time::Duration;
 
-    use raftlog_proto::v1::ReplicatorStatus;
+    use raftlog_proto::v1::{ExecutionBacklog, ReplicatorStatus};
 
     use super::*;
     use crate::controller::fixture::World;
+
+    #[test]
+    fn a_single_operation_that_hangs_is_lag() {
+        let mut world = World::formed(3);
+        for (pace, expected) in [(ExecutionPace::KeepsUp, false), (ExecutionPace::Stalled, true)] {
+            world.status(2, |status| {
+                status.commit_index = 1;
+                status.replicator = Some(ReplicatorStatus {
+                    connected: true,
+                    backlog: Some(ExecutionBacklog {
+                        pace: pace.into(),
+                        ..ExecutionBacklog::default()
+                    }),
+                    ..ReplicatorStatus::default()
+                });
+            });
+            assert_eq!(is_behind(&world.observed.pods[&2]), expected, "{pace:?}");
+        }
+    }
 
     #[test]
     fn only_lasting_lag_is_reported() {

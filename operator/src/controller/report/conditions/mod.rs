@@ -113,7 +113,7 @@ impl Context<'_> {
                 true,
                 "Behind",
                 format!(
-                    "the replicator of {pod} is more than {LAG_OPERATIONS} operations behind: check its executor"
+                    "the replicator of {pod} is more than {LAG_OPERATIONS} operations or 30 seconds behind, or completes nothing: check its executor"
                 ),
             ),
             None => ConditionState::new(
