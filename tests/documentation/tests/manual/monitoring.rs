@@ -53,20 +53,20 @@ fn queries() -> Vec<String> {
     let queries = of_panels
         .chain(annotations)
         .map(|query| query["expr"].as_str().unwrap());
-    queries
-        .map(|query| {
-            query
-                .replace("$__rate_interval", "1m")
-                .replace("$namespace", "shop")
-                .replace("$raftcluster", "demo")
-        })
-        .collect()
+    queries.map(with_values).collect()
+}
+
+fn with_values(query: &str) -> String {
+    query
+        .replace("$__rate_interval", "1m")
+        .replace("$namespace", "shop")
+        .replace("$raftcluster", "demo")
 }
 
 #[test_support::test]
 fn alerts_and_dashboard_use_documented_metrics() {
     let rows = Regex::new(r"(?m)^\| `([a-z_]+)` \|").unwrap();
-    let page = read("docs/reference/metrics.md");
+    let page = read("docs/reference/metrics.md") + &read("docs/reference/archiver.md");
     let documented: BTreeSet<&str> = rows
         .captures_iter(&page)
         .filter_map(|found| Some(found.get(1)?.as_str()))
@@ -81,7 +81,10 @@ fn alerts_and_dashboard_use_documented_metrics() {
                 continue;
             }
             used += 1;
-            let bare = name.strip_suffix("_bucket").unwrap_or(name);
+            let bare = ["_bucket", "_sum", "_count"]
+                .iter()
+                .find_map(|suffix| name.strip_suffix(suffix))
+                .unwrap_or(name);
             assert!(
                 documented.contains(bare),
                 "docs/reference/metrics.md lists no metric {name}: {expression}"
@@ -208,4 +211,40 @@ fn queries_of_the_dashboard_are_valid() {
     let rules = json!({"groups": [{"name": "dashboard", "rules": rules}]});
     fs::write(&file, rules.to_string()).unwrap();
     promtool(&["check", "rules", file.to_str().unwrap()]).unwrap_or_else(|said| panic!("{said}"));
+}
+
+#[test_support::test]
+fn the_dashboard_shows_commit_times_the_archive_and_no_rate_for_a_restore() {
+    requirements::binary("promtool");
+    let series = |name: &str, values: &str| json!({"series": format!("{name}{{namespace=\"shop\",raftcluster=\"demo\"}}"), "values": values});
+    // Two operations a second, which take 1/32 s each. After two minutes, operation 5,000 is restored.
+    let input = [
+        series("raftlog_node_commit_index", "9000+30x8 5000+30x8"),
+        series("raftlog_node_last_index", "9000+30x8 5000+30x8"),
+        series("raftlog_node_is_leader", "1x17"),
+        series("raftlog_node_commit_seconds_count", "0+32x17"),
+        series("raftlog_node_commit_seconds_sum", "0+1x17"),
+        series("raftlog_archive_index", "8990+30x8"),
+    ];
+    let expected = [
+        ("Operations per second", "2m", Some(2.0)),
+        ("Operations per second", "2m30s", None),
+        ("Operations per second", "4m", Some(2.0)),
+        ("Time until commit", "2m", Some(0.031_25)),
+        ("Operations to archive", "2m", Some(10.0)),
+    ];
+    let checks = expected.map(|(title, time, value)| {
+        let panel = panels()
+            .into_iter()
+            .find(|panel| panel["title"] == title)
+            .unwrap();
+        let query = with_values(panel["targets"][0]["expr"].as_str().unwrap());
+        let samples = Vec::from_iter(value.map(|value| json!({"labels": "{}", "value": value})));
+        json!({"expr": query, "eval_time": time, "exp_samples": samples})
+    });
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("test.yaml");
+    let tests = json!({"tests": [{"interval": "15s", "input_series": input, "promql_expr_test": checks}]});
+    fs::write(&file, tests.to_string()).unwrap();
+    promtool(&["test", "rules", file.to_str().unwrap()]).unwrap_or_else(|said| panic!("{said}"));
 }

@@ -320,10 +320,13 @@ async fn a_rolling_upgrade_raises_no_alert_and_fills_the_dashboard() {
         .expect_err("it is too large");
     eventually("data in all panels", async || {
         let empty = empty_panels(&prometheus).await;
-        // This cluster has no certificates, no executor that can fail, and no operator.
+        // This cluster has no certificates, no executor that can fail, no archive, and no operator.
         let expected = [
             "Certificates expire in",
             "Failures of executors per second",
+            "Operations to archive",
+            "Failures of the archiver",
+            "Size of the archive",
             "Conditions that are true",
             "Failed steps of the operator",
         ];
