@@ -2,7 +2,8 @@
 #
 #   docker compose -f deploy/compose.yaml up --build
 #
-# Nodes listen on ports 5001 to 5005 and replicators on 6001 to 6005, also on this host, so that raftctl works with its defaults.
+# Nodes listen on ports 5001 to 5005 and replicators on 6001 to 6005, also at 127.0.0.1 of this host, so that raftctl works with its
+# defaults. Other hosts cannot connect: this cluster has neither TLS nor access rules.
 name: raft
 
 x-node: &node
@@ -41,7 +42,7 @@ services:
       test: [CMD, /raftctl, --endpoints, "127.0.0.1:5001", health]
       interval: 5s
       start_period: 30s
-    ports: ["5001:5001", "8001:8001"]
+    ports: ["127.0.0.1:5001:5001", "127.0.0.1:8001:8001"]
     volumes: ["node1:/var/lib/raftlog"]
 
   node2:
@@ -56,7 +57,7 @@ services:
       test: [CMD, /raftctl, --endpoints, "127.0.0.1:5002", health]
       interval: 5s
       start_period: 30s
-    ports: ["5002:5002", "8002:8002"]
+    ports: ["127.0.0.1:5002:5002", "127.0.0.1:8002:8002"]
     volumes: ["node2:/var/lib/raftlog"]
 
   node3:
@@ -71,7 +72,7 @@ services:
       test: [CMD, /raftctl, --endpoints, "127.0.0.1:5003", health]
       interval: 5s
       start_period: 30s
-    ports: ["5003:5003", "8003:8003"]
+    ports: ["127.0.0.1:5003:5003", "127.0.0.1:8003:8003"]
     volumes: ["node3:/var/lib/raftlog"]
 
   node4:
@@ -86,7 +87,7 @@ services:
       test: [CMD, /raftctl, --endpoints, "127.0.0.1:5004", health]
       interval: 5s
       start_period: 30s
-    ports: ["5004:5004", "8004:8004"]
+    ports: ["127.0.0.1:5004:5004", "127.0.0.1:8004:8004"]
     volumes: ["node4:/var/lib/raftlog"]
 
   node5:
@@ -101,7 +102,7 @@ services:
       test: [CMD, /raftctl, --endpoints, "127.0.0.1:5005", health]
       interval: 5s
       start_period: 30s
-    ports: ["5005:5005", "8005:8005"]
+    ports: ["127.0.0.1:5005:5005", "127.0.0.1:8005:8005"]
     volumes: ["node5:/var/lib/raftlog"]
 
   q4node1:
@@ -111,7 +112,7 @@ services:
       RAFT_REPLICATOR_NAME: q4node1
       REPLICATOR_LISTEN: 0.0.0.0:6001
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9001
-    ports: ["6001:6001", "9001:9001"]
+    ports: ["127.0.0.1:6001:6001", "127.0.0.1:9001:9001"]
     volumes: ["q4node1:/var/lib/raftlog"]
 
   q4node2:
@@ -121,7 +122,7 @@ services:
       RAFT_REPLICATOR_NAME: q4node2
       REPLICATOR_LISTEN: 0.0.0.0:6002
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9002
-    ports: ["6002:6002", "9002:9002"]
+    ports: ["127.0.0.1:6002:6002", "127.0.0.1:9002:9002"]
     volumes: ["q4node2:/var/lib/raftlog"]
 
   q4node3:
@@ -131,7 +132,7 @@ services:
       RAFT_REPLICATOR_NAME: q4node3
       REPLICATOR_LISTEN: 0.0.0.0:6003
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9003
-    ports: ["6003:6003", "9003:9003"]
+    ports: ["127.0.0.1:6003:6003", "127.0.0.1:9003:9003"]
     volumes: ["q4node3:/var/lib/raftlog"]
 
   q4node4:
@@ -141,7 +142,7 @@ services:
       RAFT_REPLICATOR_NAME: q4node4
       REPLICATOR_LISTEN: 0.0.0.0:6004
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9004
-    ports: ["6004:6004", "9004:9004"]
+    ports: ["127.0.0.1:6004:6004", "127.0.0.1:9004:9004"]
     volumes: ["q4node4:/var/lib/raftlog"]
 
   q4node5:
@@ -151,7 +152,7 @@ services:
       RAFT_REPLICATOR_NAME: q4node5
       REPLICATOR_LISTEN: 0.0.0.0:6005
       REPLICATOR_HTTP_LISTEN: 0.0.0.0:9005
-    ports: ["6005:6005", "9005:9005"]
+    ports: ["127.0.0.1:6005:6005", "127.0.0.1:9005:9005"]
     volumes: ["q4node5:/var/lib/raftlog"]
 
   client:

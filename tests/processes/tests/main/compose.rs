@@ -33,7 +33,7 @@ fn services_have_the_documented_ports_and_network() {
     for n in 1..=5 {
         let node = &compose["services"][format!("node{n}")];
         assert!(
-            strings(&node["ports"]).contains(format!("500{n}:500{n}").as_str()),
+            strings(&node["ports"]).contains(format!("127.0.0.1:500{n}:500{n}").as_str()),
             "{node}"
         );
         assert_eq!(node["environment"]["RAFT_LISTEN"], format!("0.0.0.0:500{n}"));
@@ -46,7 +46,7 @@ fn services_have_the_documented_ports_and_network() {
         assert_eq!(node["build"]["target"], "raft-node");
         let replicator = &compose["services"][format!("q4node{n}")];
         assert!(
-            strings(&replicator["ports"]).contains(format!("600{n}:600{n}").as_str()),
+            strings(&replicator["ports"]).contains(format!("127.0.0.1:600{n}:600{n}").as_str()),
             "{replicator}"
         );
         assert_eq!(
@@ -57,6 +57,12 @@ fn services_have_the_documented_ports_and_network() {
         assert_eq!(replicator["build"]["target"], "raft-replicator");
     }
     for (name, service) in services {
+        for port in strings(&service["ports"]) {
+            assert!(
+                port.starts_with("127.0.0.1:"),
+                "{name} is open to other hosts: {port}"
+            );
+        }
         assert_eq!(
             strings(&service["networks"]),
             BTreeSet::from(["raft-net"]),
