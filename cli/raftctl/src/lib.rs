@@ -3,6 +3,7 @@
 //! The binary also contains `raft-node` and `raft-replicator`, and runs as either
 //! when it is called by that name. So `raftctl demo` starts a whole cluster of real processes from a single file.
 
+mod advice;
 mod binary;
 mod certificates;
 mod cluster_status;

@@ -69,8 +69,9 @@ impl Wait {
             .limit
             .map_or_else(String::new, |limit| format!(" for {} s", limit.as_secs()));
         format!(
-            "nothing listens at {} yet: trying{limit}; `raftctl demo` starts a cluster on this host",
-            endpoints.join(", ")
+            "nothing listens at {} yet: trying{limit}{}",
+            endpoints.join(", "),
+            crate::advice::demo(&endpoints)
         )
     }
 }

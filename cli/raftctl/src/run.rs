@@ -167,7 +167,7 @@ mod tests {
             ("raftctl watch", Some("127.0.0.1:5005 yet: trying for 15 s;")),
             (
                 "raftctl watch --replicators a",
-                Some("a:6001 yet: trying for 15 s;"),
+                Some("a:6001 yet: trying for 15 s"),
             ),
             ("raftctl health --wait", Some("trying for 60 s;")),
             ("raftctl member promote 6", Some("trying for 60 s;")),

@@ -48,6 +48,8 @@ struct Access {
     tokens: Option<TokenSettings>,
     /// The modes in the access file, for members and for clients.
     modes: [Option<Mode>; 2],
+    /// The hash of the file, by which an operator sees that a change is in force; `None` without a file.
+    sha256: Option<String>,
 }
 
 impl Access {
@@ -153,6 +155,7 @@ impl Guard {
             "trusted_authorities": settings.peer_authorities(),
             "certificate_expires": settings.expires(),
             "access_rules": self.has_rules(),
+            "access_sha256": self.shared.access.borrow().sha256,
             "problem": self.problem(),
         })
     }
@@ -184,11 +187,14 @@ impl Guard {
     /// Reads the access file.
     fn load_rules(&self) -> Result<(), String> {
         let Shared { files, access, .. } = &*self.shared;
+        let mut sha256 = None;
         let (file, rules) = match &files.rules {
             None => (AccessFile::default(), None),
             Some(path) => {
                 let wrong = |why| format!("the access rules in {} are invalid: {why}", path.display());
-                let file = AccessFile::parse(&read(path)?).map_err(wrong)?;
+                let text = read(path)?;
+                sha256 = Some(raftlog_tls::sha256(text.as_bytes()));
+                let file = AccessFile::parse(&text).map_err(wrong)?;
                 let rules = file.rules().map_err(wrong)?;
                 (file, rules)
             }
@@ -201,6 +207,7 @@ impl Guard {
             rules,
             tokens: file.tokens,
             modes: [file.peers.filter(|_| files.for_member), file.clients],
+            sha256,
         }));
         Ok(())
     }

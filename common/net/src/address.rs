@@ -51,6 +51,16 @@ pub fn loopback() -> IpAddr {
     if !exists(v4) && exists(v6) { v6 } else { v4 }
 }
 
+/// The name of the `RaftCluster`, if this is the address that the operator gives one of its pods, such as `demo-0.demo-peers.shop.svc:5001`.
+pub fn raft_cluster(address: &str) -> Option<&str> {
+    let (host, _) = address.rsplit_once(':')?;
+    let [pod, service, _, "svc"] = host.split('.').collect::<Vec<_>>()[..] else {
+        return None;
+    };
+    let (name, _) = pod.rsplit_once('-')?;
+    (service.strip_suffix("-peers") == Some(name)).then_some(name)
+}
+
 #[cfg(test)]
 mod tests {
     use tokio::net::TcpStream;
@@ -101,5 +111,17 @@ mod tests {
     #[test]
     fn loopback_address_exists() {
         assert!(UdpSocket::bind((loopback(), 0)).is_ok());
+    }
+
+    #[test]
+    fn pods_of_the_operator_are_recognized_by_their_addresses() {
+        for (address, expected) in [
+            ("my-log-2.my-log-peers.shop.svc:5001", Some("my-log")),
+            ("demo-0.headless.shop.svc:5001", None),
+            ("demo-0.other-peers.shop.svc:5001", None),
+            ("127.0.0.1:5001", None),
+        ] {
+            assert_eq!(raft_cluster(address), expected, "{address}");
+        }
     }
 }

@@ -184,8 +184,12 @@ pub(crate) fn has_p521_key(certificate: &CertificateDer<'_>) -> bool {
 
 /// The SHA-256 hash of a certificate, in lower-case hexadecimal digits.
 pub fn fingerprint(certificate: &CertificateDer<'_>) -> String {
-    let hash = ring::digest::digest(&ring::digest::SHA256, certificate);
-    hex::encode(hash)
+    sha256(certificate)
+}
+
+/// The SHA-256 hash of any bytes, as `sha256sum` prints it.
+pub fn sha256(bytes: &[u8]) -> String {
+    hex::encode(ring::digest::digest(&ring::digest::SHA256, bytes))
 }
 
 fn parse<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, String> {

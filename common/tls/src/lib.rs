@@ -31,7 +31,7 @@ mod verifier;
 mod version;
 pub mod web;
 
-pub use certificate::{Names, fingerprint};
+pub use certificate::{Names, fingerprint, sha256};
 pub use client::{Client, Connector, Stream};
 pub use files::{authorities, key_pair};
 pub use mode::{Audience, Mode, Modes};

@@ -185,9 +185,15 @@ fn report(directory: &Path, member: &OfflineMember) -> String {
 
 /// Tells the user how to rebuild the cluster after the recovery.
 fn next_steps(member: &OfflineMember, alone: MemberIdentity) -> String {
+    let own = member.members.node(member.node());
+    let steps = if own.is_some_and(|own| raftlog_net::address::raft_cluster(&own.client_address).is_some()) {
+        "Once it runs, the operator adds the other members."
+    } else {
+        "Start it as before; start the other nodes with empty data directories, and add them by 'raftctl member add HOST:PORT' and \
+         'raftctl member promote NODE'."
+    };
     format!(
-        "Node {} is the only voter of cluster {}, as member {}. Start it as before; start the other nodes with empty data directories, and \
-         add them by 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'.",
+        "Node {} is the only voter of cluster {}, as member {}. {steps}",
         member.node(),
         alone.cluster,
         alone.member

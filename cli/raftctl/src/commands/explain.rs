@@ -89,6 +89,8 @@ async fn logs(
     });
     let replicators = match &common.replicators {
         Some(given) => given.to_vec(),
+        // `kubectl raft` gives them if the user may read them.
+        None if common.origin == crate::common::Origin::Forwarded => Vec::new(),
         None => named.collect(),
     };
     if replicators.is_empty() {

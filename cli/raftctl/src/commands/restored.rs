@@ -3,6 +3,7 @@
 use serde::Serialize;
 
 use crate::{
+    advice,
     failure::Failure,
     output::{Format, Output},
 };
@@ -20,8 +21,8 @@ pub(super) struct RestoredView {
 }
 
 impl RestoredView {
-    /// Prints the next steps, followed by `more`, or the view itself.
-    pub(super) fn print(&self, format: Format, more: &str) -> Result<(), Failure> {
+    /// Prints the next steps for the node at `address`, or the view itself. `more` follows the steps by hand.
+    pub(super) fn print(&self, format: Format, address: &str, more: &str) -> Result<(), Failure> {
         let Self {
             data_dir,
             node,
@@ -30,10 +31,13 @@ impl RestoredView {
             ..
         } = self;
         let table = || {
+            let by_hand = format!(
+                "Start it with --id {node} --data-dir {data_dir}. Start the other nodes with empty data directories, and add them with \
+                 'raftctl member add HOST:PORT' and 'raftctl member promote NODE'.{more}"
+            );
+            let steps = advice::after_restore(address, by_hand);
             format!(
-                "Done. Node {node} is the only voter of cluster {cluster_id}, as member {member_id}. Start it with --id {node} --data-dir \
-                 {data_dir}. Start the other nodes with empty data directories, and add them with 'raftctl member add HOST:PORT' and \
-                 'raftctl member promote NODE'.{more}"
+                "Done. Node {node} is the only voter of cluster {cluster_id}, as member {member_id}. {steps}"
             )
         };
         Output::stdout().result(format, self, table, || cluster_id.clone())

@@ -49,9 +49,9 @@ pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), F
     } else {
         let endpoints: Vec<&str> = common.endpoints.iter().map(Endpoint::as_str).collect();
         Err(Failure::failed(format!(
-            "no node answered at {}: check --endpoints and that the nodes are running, or start a cluster on this host with \
-             `raftctl demo`",
-            endpoints.join(", ")
+            "no node answered at {}: check --endpoints and that the nodes are running{}",
+            endpoints.join(", "),
+            crate::advice::demo(&endpoints)
         )))
     }
 }

@@ -13,6 +13,8 @@ use tokio::task::JoinSet;
 use super::gatherer::ANSWER_TIMEOUT;
 use crate::{cluster_status::NodeView, common::Common, failure::Failure, text};
 
+/// The variable with the path of a file that says why the page may not read operations, or is empty. The operator maintains it.
+const REFUSAL_FILE: &str = "RAFTCTL_UI_REFUSAL_FILE";
 /// Number of operations that the page lists.
 const LATEST_MAX: u64 = 8;
 
@@ -39,6 +41,11 @@ impl Operations {
 
     /// Finds the replicators that answer. If there are none, returns the reason, such as a missing permission.
     pub(super) async fn places(&self, nodes: &[NodeView]) -> Result<Places, String> {
+        // Each refused call would be a line in the audit log.
+        let refusal = std::env::var_os(REFUSAL_FILE).and_then(|path| std::fs::read_to_string(path).ok());
+        if let Some(refusal) = refusal.filter(|refusal| !refusal.is_empty()) {
+            return Err(refusal);
+        }
         let mut requests = JoinSet::new();
         for replicator in self.given.clone().unwrap_or_else(|| named(nodes)) {
             let log = self.log.clone();

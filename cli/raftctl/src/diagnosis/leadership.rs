@@ -73,9 +73,10 @@ fn no_answer(situation: &Situation<'_>) -> Finding {
         ),
         consequence: "Either no node runs there, or the addresses are wrong; nothing else is known"
             .to_owned(),
-        next:
-            "check --endpoints and that the nodes are running; `raftctl demo` starts a cluster on this host"
-                .to_owned(),
+        next: format!(
+            "check --endpoints and that the nodes are running{}",
+            crate::advice::demo(&endpoints)
+        ),
     }
 }
 

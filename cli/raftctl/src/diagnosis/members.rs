@@ -157,10 +157,12 @@ fn not_ready(view: &View) -> Option<Finding> {
     }
     let was_removed = view.has_reason(NotReadyKind::Removed);
     let next = if was_removed {
-        format!(
-            "stop node {} permanently, or start it again and run `raftctl member add {}`",
-            view.node, view.client_address
-        )
+        crate::advice::of_the_operator(&view.client_address).unwrap_or_else(|| {
+            format!(
+                "stop node {} permanently, or start it again and run `raftctl member add {}`",
+                view.node, view.client_address
+            )
+        })
     } else {
         format!(
             "wait with `raftctl health --wait`; if it does not end, see the log of node {}",
@@ -217,7 +219,8 @@ fn not_added(view: &View, situation: &Situation<'_>) -> Finding {
         nodes: vec![view.node],
         cause: format!("Node {} is not a member of the cluster: it {reason}", view.node),
         consequence: "It stores and executes nothing".to_owned(),
-        next: format!("run `raftctl member add {}`", view.client_address),
+        next: crate::advice::of_the_operator(&view.client_address)
+            .unwrap_or_else(|| format!("run `raftctl member add {}`", view.client_address)),
     }
 }
 

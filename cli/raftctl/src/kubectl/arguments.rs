@@ -5,7 +5,9 @@ use std::{ffi::OsString, process::Command};
 pub(super) const USAGE: &str = "\
 Runs a command for a RaftCluster, through port-forwards to its pods.
 
-Usage: kubectl raft COMMAND NAME [ARGUMENTS] [-n NAMESPACE] [--context NAME] [--kubeconfig FILE]
+Usage: kubectl raft COMMAND NAME [ARGUMENTS] [FLAGS]
+
+NAME is that of the RaftCluster, as demo or raft/demo. FLAGS are those of `kubectl options`, such as -n and --context.
 
 Commands, with the arguments of raftctl:
   status   Show the status of each node
@@ -34,14 +36,44 @@ const IN_A_POD: [&str; 3] = ["member", "leader", "snapshot"];
 const SUBCOMMANDS: [&str; 7] = ["list", "add", "promote", "remove", "replace", "transfer", "save"];
 
 /// Flags of kubectl, which have a value.
-const KUBECTL_FLAGS: [&str; 6] = [
-    "-n",
-    "--namespace",
-    "--context",
-    "--kubeconfig",
+const KUBECTL_FLAGS: [&str; 25] = [
     "--as",
     "--as-group",
+    "--as-uid",
+    "--as-user-extra",
+    "--cache-dir",
+    "--certificate-authority",
+    "--client-certificate",
+    "--client-key",
+    "--cluster",
+    "--context",
+    "--kubeconfig",
+    "--kuberc",
+    "--log-flush-frequency",
+    "--namespace",
+    "--password",
+    "--profile",
+    "--profile-output",
+    "--request-timeout",
+    "--server",
+    "--tls-server-name",
+    "--token",
+    "--user",
+    "--username",
+    "--v",
+    "--vmodule",
 ];
+/// Their short forms, which the value may follow at once.
+const KUBECTL_LETTERS: [&str; 3] = ["-n", "-s", "-v"];
+/// Flags of kubectl that have a value only after `=`.
+const KUBECTL_SWITCHES: [&str; 4] = [
+    "--disable-compression",
+    "--insecure-skip-tls-verify",
+    "--match-server-version",
+    "--warnings-as-errors",
+];
+/// The names of the kind in kubectl.
+const KINDS: [&str; 3] = ["raft", "raftcluster", "raftclusters"];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Arguments {
@@ -65,10 +97,13 @@ impl Arguments {
             if text == "--" {
                 others.push(argument);
                 others.extend(arguments.by_ref());
-            } else if KUBECTL_FLAGS.contains(&text) {
+            } else if KUBECTL_FLAGS.contains(&text) || KUBECTL_LETTERS.contains(&text) {
                 let value = arguments.next().ok_or_else(|| format!("{text} needs a value"))?;
                 flags.extend([argument, value]);
-            } else if KUBECTL_FLAGS.contains(&name) || text.starts_with("-n") {
+            } else if KUBECTL_FLAGS.contains(&name)
+                || KUBECTL_SWITCHES.contains(&name)
+                || KUBECTL_LETTERS.iter().any(|letter| text.starts_with(letter))
+            {
                 flags.push(argument);
             } else {
                 others.push(argument);
@@ -97,11 +132,14 @@ impl Arguments {
             return Err(format!("there is no command {command:?}"));
         }
         let cluster = others.next().and_then(|name| name.into_string().ok());
-        let cluster = cluster.filter(|name| is_name(name));
+        let cluster = cluster
+            .as_deref()
+            .and_then(without_kind)
+            .filter(|name| is_name(name));
         let cluster = cluster.ok_or_else(|| format!("{command} needs the name of a RaftCluster next"))?;
         Ok(Some(Self {
             command,
-            cluster,
+            cluster: cluster.to_owned(),
             rest: others.collect(),
             flags,
         }))
@@ -135,10 +173,17 @@ impl Arguments {
     /// The permission that the command needs, by its name in access rules.
     pub(super) fn permission(&self) -> Option<&'static str> {
         match self.command.as_str() {
-            "status" | "health" | "explain" => None,
+            "status" | "health" => None,
+            "explain" if !self.has_index() => None,
             "submit" => Some("submit"),
             _ => Some("read"),
         }
+    }
+
+    /// Whether an argument is the index of an operation, for which `explain` asks the replicators.
+    fn has_index(&self) -> bool {
+        let mut words = self.rest.iter().filter_map(|argument| argument.to_str());
+        words.any(|word| word.parse::<u64>().is_ok())
     }
 
     /// Whether the user gives this flag of raftctl.
@@ -151,6 +196,19 @@ impl Arguments {
 
 fn is_among(word: &OsString, words: &[&str]) -> bool {
     words.iter().any(|known| word == known)
+}
+
+/// The name in `NAME` or `KIND/NAME`, unless that is another kind. `kubectl get -o name` prints the kind with its group.
+fn without_kind(text: &str) -> Option<&str> {
+    let Some((kind, name)) = text.split_once('/') else {
+        return Some(text);
+    };
+    let kind = kind.strip_suffix(".raftlog.io").unwrap_or(kind);
+    let kind = kind.strip_suffix(".v1alpha1").unwrap_or(kind);
+    KINDS
+        .iter()
+        .any(|known| known.eq_ignore_ascii_case(kind))
+        .then_some(name)
 }
 
 /// Whether it can be the name of a Kubernetes object, so that it is neither a flag nor a selector.
@@ -189,6 +247,26 @@ mod tests {
                 "--context=a --kubeconfig f",
             ),
             ("status demo -- -n shop", "-- -n shop", ""),
+            (
+                "status raft/demo --request-timeout 5s -v=6",
+                "",
+                "--request-timeout 5s -v=6",
+            ),
+            (
+                "status --insecure-skip-tls-verify raftcluster.raftlog.io/demo",
+                "",
+                "--insecure-skip-tls-verify",
+            ),
+            (
+                "status RaftCluster/demo -s https://a --user u --token t",
+                "",
+                "-s https://a --user u --token t",
+            ),
+            (
+                "status demo --server-name a --token-file f",
+                "--server-name a --token-file f",
+                "",
+            ),
         ] {
             let expected = Arguments {
                 command: "status".to_owned(),
@@ -216,6 +294,7 @@ mod tests {
             ("status", "name of a RaftCluster"),
             ("status --timeout 1s", "name of a RaftCluster"),
             ("status demo,b=c", "name of a RaftCluster"),
+            ("status pod/demo", "name of a RaftCluster"),
             ("status demo -n", "-n needs a value"),
         ] {
             let error = parse(line).unwrap_err();

@@ -17,13 +17,15 @@ pub(super) struct Certificates(Vec<(&'static str, File)>);
 impl Certificates {
     /// Reads the CA if the command needs TLS. Reads the members' certificate only if the command needs an identity, and the user
     /// gives none.
-    pub(super) fn find(arguments: &Arguments, resource: &Resource) -> Result<Self, Failure> {
+    pub(super) fn find(
+        arguments: &Arguments,
+        resource: &Resource,
+        permission: Option<&str>,
+    ) -> Result<Self, Failure> {
         let is_given = |flag, variable| arguments.has_flag(flag) || std::env::var_os(variable).is_some();
         let has_identity =
             is_given("--cert", "RAFTCTL_CERT") || is_given("--token-file", "RAFTCTL_TOKEN_FILE");
-        let lacking = arguments
-            .permission()
-            .filter(|permission| !has_identity && !resource.allows_anonymous(permission));
+        let lacking = permission.filter(|permission| !has_identity && !resource.allows_anonymous(permission));
         let needs_tls = has_identity || lacking.is_some() || resource.has_client_tls("Require");
         let mut found = Self::default();
         if !needs_tls || resource.has_client_tls("Off") {

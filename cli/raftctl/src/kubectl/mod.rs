@@ -70,10 +70,14 @@ fn run_here(arguments: &Arguments, resource: &Resource) -> Result<ExitCode, Fail
         )));
     }
     let mut call: Vec<OsString> = vec!["raftctl".into(), "--endpoints".into(), addresses(&nodes)];
+    let (certificates, replicators) = match Certificates::find(arguments, resource, arguments.permission()) {
+        // The nodes explain most of it. Replicators would refuse the call, and record that in the audit log.
+        Err(_) if arguments.command == "explain" => (Certificates::find(arguments, resource, None)?, None),
+        found => (found?, replicators),
+    };
     if let Some(replicators) = replicators {
         call.extend(["--replicators".into(), addresses(&ports(replicators)?)]);
     }
-    let certificates = Certificates::find(arguments, resource)?;
     call.extend(certificates.flags());
     call.push(arguments.command.clone().into());
     if arguments.command == "ui" {

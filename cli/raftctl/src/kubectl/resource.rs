@@ -28,11 +28,11 @@ impl Resource {
         numbers.into_iter().flatten().max().unwrap_or(0).min(PODS_MAX)
     }
 
-    /// Whether `spec.tls.clients` has this value.
+    /// Whether `spec.tls.clients` has this value. kubectl reads Off without quotes as false.
     pub(super) fn has_client_tls(&self, mode: &str) -> bool {
         self.0
             .pointer("/spec/tls/clients")
-            .is_some_and(|given| given == mode)
+            .is_some_and(|given| given == mode || (mode == "Off" && given == false))
     }
 
     /// Whether clients without an identity have this permission.

@@ -16,6 +16,9 @@ const DEFAULT_INTERVAL: Duration = Duration::from_millis(250);
 /// Time between two looks at a backlog, which gets older without any change of the node.
 const BACKLOG_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How often the status is compared while the core reports nothing: certificates and access rules change without it.
+const IDLE_INTERVAL: Duration = Duration::from_secs(1);
+
 /// Sends statuses to a watcher until it disconnects, or until the node drains.
 pub(crate) async fn run(
     service: ClusterService,
@@ -64,6 +67,7 @@ pub(crate) async fn run(
             () = tokio::time::sleep(BACKLOG_INTERVAL), if has_backlog => {}
             changed = watch.changed() => if changed.is_err() { return },
             () = sleep_until(due) => {}
+            () = tokio::time::sleep(IDLE_INTERVAL) => {}
             () = stopping.cancelled(), if !stopped => {}
             () = responses.closed() => return,
             () = service.lifecycle.drain.cancelled() => return,

@@ -12,7 +12,7 @@
 //! `snapshot_bytes`, `snapshot_failure` (`{message, attempts}`, or `null` while snapshots succeed), `log_bytes` (on disk, approximate), `sessions`, `session_bytes` (in memory, approximate), `ready`, `reason`,
 //! `disk_full`, `disk_stalled`, `disk_bytes` and `disk_free_bytes` (of the volume with the data directory), `log_full`, `feature_level`
 //! (of the cluster, `null` while unformed), `feature_level_min` and `feature_level_max` (the range that this node supports), `version`,
-//! `security` (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, problem}`).
+//! `security` (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, access_sha256, problem}`).
 
 use std::sync::Arc;
 

@@ -48,13 +48,13 @@ fn line(config: &Config, reason: &str) -> String {
     let Config {
         node, client_address, ..
     } = config;
-    let hint = if config.peers.is_empty() {
-        format!(
+    let hint = match raftlog_net::address::raft_cluster(client_address) {
+        _ if !config.peers.is_empty() => String::new(),
+        Some(name) => format!(". The operator adds it: `kubectl describe raft {name}` shows its progress"),
+        None => format!(
             ". Add it with `raftctl member add {client_address}`, or give --peer to form a cluster; `raftctl demo` starts a cluster on \
              this host"
-        )
-    } else {
-        String::new()
+        ),
     };
     format!("Node {node} {reason}{hint}")
 }

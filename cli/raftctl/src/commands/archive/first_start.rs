@@ -1,9 +1,10 @@
 //! The first start of a cluster on Kubernetes: its first pod restores the archive before its node starts.
 
-use std::{env, fs, path::Path};
+use std::{env, fs, io::Write as _, path::Path};
 
 use raftlog_process::hostname::{hostname, node_number};
 use raftlog_storage::{FileDisk, LOCK_FILE, identity::Identity};
+use serde_json::{Value, json};
 
 use super::args::RestoreArgs;
 use crate::failure::Failure;
@@ -11,13 +12,32 @@ use crate::failure::Failure;
 /// Set once the cluster is formed. A volume that is lost later must not be restored, because the other members have newer data.
 const FORMED: &str = "RAFTCTL_FORMED";
 
+/// Kubernetes puts the content of this file into the status of the pod, where the operator reads it.
+const TERMINATION_LOG: &str = "/dev/termination-log";
+
 /// Whether this is the first pod, at its first start. Removes the rest of an interrupted restore.
 pub(super) fn is_due(arguments: &RestoreArgs) -> Result<bool, Failure> {
     let is_formed = env::var_os(FORMED).is_some_and(|value| !value.is_empty());
-    if is_formed || node_number(&hostname()) != Ok(1) {
+    if node_number(&hostname()) != Ok(1) {
         return Ok(false);
     }
-    clear_incomplete(&arguments.data_dir)
+    let is_due = !is_formed && clear_incomplete(&arguments.data_dir)?;
+    if !is_due {
+        eprintln!("raftctl: the restore is skipped, because this cluster has data already");
+        report(&json!({"skipped": true}));
+    }
+    Ok(is_due)
+}
+
+/// Tells the operator the last restored operation.
+pub(super) fn report_restored(index: u64) {
+    report(&json!({"index": index}));
+}
+
+fn report(result: &Value) {
+    // The file exists only in a pod.
+    let file = fs::OpenOptions::new().write(true).open(TERMINATION_LOG);
+    let _ = file.and_then(|mut file| write!(file, "{result}"));
 }
 
 /// Returns false if the directory belongs to a node. A restore writes the identity last.

@@ -72,13 +72,17 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     if !arguments.yes {
         ask(common, directory)?;
     }
+    let address = node.client_address.clone();
     let restored = write(directory, &restore, node).await.map_err(|failure| {
         failure.with_note(&format!(
             "{} is incomplete: empty it before the next attempt",
             directory.display()
         ))
     })?;
-    print(common, arguments, &restore, restored)
+    if arguments.first_start {
+        super::first_start::report_restored(restore.target.index);
+    }
+    print(common, arguments, &restore, restored, &address)
 }
 
 async fn write(directory: &Path, restore: &Restore<'_>, node: Member) -> Result<Restored, Failure> {
@@ -201,6 +205,7 @@ fn print(
     arguments: &RestoreArgs,
     restore: &Restore<'_>,
     restored: Restored,
+    address: &str,
 ) -> Result<(), Failure> {
     let view = RestoredView {
         data_dir: arguments.data_dir.display().to_string(),
@@ -210,5 +215,5 @@ fn print(
         index: restore.target.index,
         running_hash: format!("{:016x}", restore.target.running_hash),
     };
-    view.print(common.output, "")
+    view.print(common.output, address, "")
 }

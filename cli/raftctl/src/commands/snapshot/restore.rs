@@ -67,13 +67,14 @@ pub(super) fn restore(common: &Common, arguments: &RestoreArgs) -> Result<(), Fa
     if !arguments.yes {
         ask(common, directory)?;
     }
+    let address = node.client_address.clone();
     let alone = write(directory, &saved, node).map_err(|why| {
         Failure::failed(format!(
             "{why}; {} is incomplete: empty it before the next attempt",
             directory.display()
         ))
     })?;
-    print(common, arguments, &saved, alone)
+    print(common, arguments, &saved, alone, &address)
 }
 
 fn write(directory: &Path, saved: &SavedSnapshot, node: Member) -> Result<MemberIdentity, String> {
@@ -190,6 +191,7 @@ fn print(
     arguments: &RestoreArgs,
     saved: &SavedSnapshot,
     alone: MemberIdentity,
+    address: &str,
 ) -> Result<(), Failure> {
     let view = RestoredView {
         data_dir: arguments.data_dir.display().to_string(),
@@ -201,6 +203,7 @@ fn print(
     };
     view.print(
         common.output,
+        address,
         " Replicators may keep their data directories; they discard operations after the snapshot.",
     )
 }
