@@ -1,5 +1,5 @@
 # The pod in which deploy/recover reads a volume, or turns it into a cluster with a single voter: see "Lost majority" in docs/operating/recovery.md.
-# The script sets the name, the PVC, the image and the user.
+# The script sets the name, the PVC, the image, the user and the resources.
 apiVersion: v1
 kind: Pod
 metadata:

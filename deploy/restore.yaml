@@ -1,5 +1,5 @@
 # The pod in which deploy/recover restores a backup: see "Restore a backup on Kubernetes" in docs/operating/backup.md.
-# The script sets the name, the PVC, the image and the user.
+# The script sets the name, the PVC, the image, the user and the resources.
 apiVersion: v1
 kind: Pod
 metadata:

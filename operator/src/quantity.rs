@@ -1,4 +1,12 @@
-//! Quantities of bytes as Kubernetes writes them.
+//! Quantities of bytes and of CPU as Kubernetes writes them.
+
+/// The cores of a quantity such as 500m or 1.5.
+pub(crate) fn cores(quantity: &str) -> Option<f64> {
+    match quantity.strip_suffix('m') {
+        Some(thousandths) => Some(thousandths.parse::<f64>().ok()? / 1_000.0),
+        None => quantity.parse().ok(),
+    }
+}
 
 /// The bytes of a quantity such as 1Gi or 500M, if it is a whole number.
 pub(crate) fn bytes(quantity: &str) -> Option<u128> {

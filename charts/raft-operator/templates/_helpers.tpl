@@ -42,6 +42,11 @@ app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 {{- if kindIs "string" .Values.runAsUser }}{{ .Values.runAsUser }}{{ else }}{{ .Values.runAsUser | default 65532 | int64 }}{{ end -}}
 {{- end -}}
 
+{{/* The value tls.enabled, which --reuse-values omits after a chart that did not have it. */}}
+{{- define "raft-operator.hasCertificates" -}}
+{{- if ne (toString (.Values.tls | default dict).enabled) "false" }}true{{ end -}}
+{{- end -}}
+
 {{/* Security contexts that the Pod Security standard restricted requires. */}}
 {{- define "raft-operator.podSecurity" -}}
 runAsNonRoot: true
@@ -83,8 +88,7 @@ Whether the test's pod connects with TLS and a token. The CA that it needs is in
 be in the same.
 */}}
 {{- define "raft-operator.testHasToken" -}}
-{{- $tls := .Values.tls | default dict }}
-{{- if and (ne (toString $tls.enabled) "false") (eq (include "raft-operator.testNamespace" .) .Release.Namespace) }}true{{ end -}}
+{{- if and (include "raft-operator.hasCertificates" .) (eq (include "raft-operator.testNamespace" .) .Release.Namespace) }}true{{ end -}}
 {{- end -}}
 
 {{/* Permissions of the operator in namespaces with RaftClusters. */}}
@@ -138,8 +142,7 @@ be in the same.
 - apiGroups: [events.k8s.io]
   resources: [events]
   verbs: [create, patch]
-{{- $tls := .Values.tls | default dict }}
-{{- if ne (toString $tls.enabled) "false" }}
+{{- if include "raft-operator.hasCertificates" . }}
 # Certificates of clusters. The operator reads its own Secrets by name, and lists none.
 - apiGroups: [""]
   resources: [secrets]

@@ -46,7 +46,7 @@ spec:
             - "--http-listen=[::]:8080"
             - --default-node-image={{ include "raft-operator.nodeImage" . }}
             - --default-replicator-image={{ include "raft-operator.replicatorImage" . }}
-            - --certificates={{ .Values.tls.enabled }}
+            - --certificates={{ not (empty (include "raft-operator.hasCertificates" .)) }}
             - --log-format={{ .Values.log.format }}
           env:
             # NetworkPolicies of RaftClusters allow connections from this namespace.

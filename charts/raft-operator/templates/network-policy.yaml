@@ -27,11 +27,25 @@ spec:
           protocol: UDP
         - port: 53
           protocol: TCP
-    # Nodes of RaftClusters, and their replicators, whose results are compared.
+    # Archivers, for their status.
+    - ports:
+        - port: 8080
+          protocol: TCP
+      to:
+        - namespaceSelector: {}
+          podSelector:
+            matchLabels:
+              app.kubernetes.io/name: raft-log-replicator
+              app.kubernetes.io/component: archive
+    # Nodes of RaftClusters, and their replicators, whose results are compared. Both report their access rules at the ports for HTTP.
     - ports:
         - port: 5002
           protocol: TCP
         - port: 6001
+          protocol: TCP
+        - port: 8001
+          protocol: TCP
+        - port: 9001
           protocol: TCP
       to:
         - namespaceSelector: {}

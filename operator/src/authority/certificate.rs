@@ -92,8 +92,7 @@ impl Certified {
 
     /// The time of its creation.
     pub fn issued(&self) -> Seconds {
-        let validity = Seconds::try_from(VALIDITY.as_secs()).unwrap_or_default();
-        self.expires.saturating_sub(validity)
+        created(self.expires)
     }
 
     /// Whether the CA with that certificate signed it, and it is valid now.
@@ -135,6 +134,17 @@ fn octets(address: IpAddr) -> Vec<u8> {
         IpAddr::V4(address) => address.octets().into(),
         IpAddr::V6(address) => address.octets().into(),
     }
+}
+
+fn created(expires: Seconds) -> Seconds {
+    expires.saturating_sub(Seconds::try_from(VALIDITY.as_secs()).unwrap_or_default())
+}
+
+/// When the operator created the certificate.
+pub fn issued(certificate: &str) -> Option<Seconds> {
+    let certificate = der(certificate).ok()?;
+    let (_, parsed) = X509Certificate::from_der(&certificate).ok()?;
+    Some(created(parsed.validity().not_after.timestamp()))
 }
 
 /// The certificate in binary form.

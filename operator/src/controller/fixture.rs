@@ -86,6 +86,7 @@ impl World {
             failed: None,
             ignored_restart: Some(String::new()),
             is_restored: false,
+            restore: None,
             peer_tls: None,
             pod_defaults: Some(PodDefaults::LATEST),
         };

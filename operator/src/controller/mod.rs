@@ -4,6 +4,7 @@
 //! step by pure functions, [`apply`] carries it out, and [`report`] writes status, Events and metrics.
 
 pub mod apply;
+mod ca_copies;
 pub mod observe;
 pub mod plan;
 pub mod report;
@@ -54,7 +55,8 @@ pub async fn run(client: Client, options: Options, metrics: Metrics, watches: Wa
     let rollout_lock = RolloutLock::new(Instant::now());
     let events = Events::new(client.clone());
     let comparisons = Comparisons::new(metrics.comparisons.clone());
-    for scope in scopes {
+    let mut caches = Vec::new();
+    for scope in &scopes {
         let supervisor = Arc::new(Supervisor::new(metrics.clusters.clone()));
         let listener: Arc<dyn Listener> = Arc::clone(&supervisor) as Arc<dyn Listener>;
         let cache = Cache::watch(&client, scope.as_deref(), &watches, &listener, &mut tasks);
@@ -68,12 +70,21 @@ pub async fn run(client: Client, options: Options, metrics: Metrics, watches: Wa
             rollout_lock: rollout_lock.clone(),
             comparisons: comparisons.clone(),
         };
+        caches.push(Arc::clone(&shared.cache));
         tasks.spawn(async move {
             // Decisions need a complete view.
             shared.cache.settle().await;
             supervisor.begin(shared);
             std::future::pending::<()>().await;
         });
+    }
+    for scope in scopes {
+        tasks.spawn(ca_copies::run(
+            client.clone(),
+            scope,
+            caches.clone(),
+            metrics.clone(),
+        ));
     }
     while tasks.join_next().await.is_some() {}
 }

@@ -16,6 +16,22 @@ pub struct ResourcesSpec {
     /// Those of the replicator.
     #[serde(default)]
     pub replicator: ComputeResources,
+    /// Those of the archiver. By default it has a memory limit, and a CPU limit if the node has one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "ComputeResources")]
+    pub archive: Option<ComputeResources>,
+    /// Those of the console, with defaults as for the archiver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "ComputeResources")]
+    pub console: Option<ComputeResources>,
+    /// Those of the test client, with defaults as for the archiver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "ComputeResources")]
+    pub test_client: Option<ComputeResources>,
+    /// Those of the container that restores bootstrap.archive. The default is those of the node, if that has limits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "ComputeResources")]
+    pub restore: Option<ComputeResources>,
 }
 
 /// Resource requests and limits of a container.

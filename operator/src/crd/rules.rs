@@ -309,6 +309,14 @@ fn invalid_specs_are_refused_with_advice() {
             "service: {annotations: {raftlog.io/applied: x}}",
             "service.annotations may not begin with raftlog.io/",
         ),
+        (
+            "serviceAccount: {annotations: {raftlog.io/applied: x}}",
+            "serviceAccount.annotations may not begin with raftlog.io/",
+        ),
+        (
+            &format!("serviceAccount: {{annotations: {{a: {long}, b: {long}, c: {long}, d: {long}}}}}"),
+            "serviceAccount.annotations have more than 256 KiB",
+        ),
     ] {
         let refusal = rules.refusal(spec);
         assert!(refusal.contains(part), "{spec}: {refusal}");
@@ -382,6 +390,36 @@ fn size_cannot_shrink_below_the_volumes_and_storage_class_cannot_change() {
         assert!(
             refusal.contains(part) && refusal.is_empty() == part.is_empty(),
             "{before} to {after}: {refusal}"
+        );
+    }
+}
+
+#[test]
+fn bootstrap_can_be_corrected_until_the_cluster_is_formed() {
+    let target =
+        |index: u32| format!("bootstrap: {{archive: {{url: 's3://backups', targetIndex: {index}}}}}");
+    let (wrong, right) = (target(99), target(3));
+    for (before, after, formed_with, part) in [
+        (&*wrong, &*right, None, ""),
+        (&wrong, "{}", None, ""),
+        ("{}", &right, None, "cannot be added"),
+        (&right, &right, Some("Restored"), ""),
+        (&wrong, &right, Some("Restored"), "cannot change"),
+        (&wrong, "{}", Some("Restored"), "cannot change"),
+        (&wrong, &right, Some("RestoreSkipped"), "cannot change"),
+        (&wrong, "{}", Some("RestoreSkipped"), ""),
+    ] {
+        let mut old = cluster(before);
+        old.status = formed_with.map(|reason| {
+            let time = "2026-01-31T12:00:00Z";
+            let condition =
+                json!({"type": "Restored", "status": "True", "reason": reason, "message": "", "lastTransitionTime": time});
+            serde_json::from_value(json!({"clusterId": "00000000000000c1", "conditions": [condition]})).unwrap()
+        });
+        let refusal = refusal(&cluster(after), Some(&old));
+        assert!(
+            refusal.contains(part) && refusal.is_empty() == part.is_empty(),
+            "{before} to {after}, {formed_with:?}: {refusal}"
         );
     }
 }

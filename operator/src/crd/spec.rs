@@ -53,8 +53,12 @@ use super::tls::TlsSpec;
     validation = Rule::new("!self.metadata.name.matches('-(leader|peers|client)$')").message(
         "metadata.name may not end in -leader, -peers or -client, as objects of other clusters have such names: choose another name"
     ),
-    validation = Rule::new("has(self.spec.bootstrap) == has(oldSelf.spec.bootstrap)").message(
-        "bootstrap can be neither added nor removed, as it is for the first start: restore it, or create a new RaftCluster"
+    validation = Rule::new("!has(self.spec.bootstrap) || has(oldSelf.spec.bootstrap)").message(
+        "bootstrap cannot be added, as it is for the first start: create a new RaftCluster"
+    ),
+    validation = Rule::new(BOOTSTRAP_STAYS).message(
+        "bootstrap cannot change once the cluster is formed, as it is for the first start: undo the change, or delete the RaftCluster and \
+         its PVCs and create it again"
     ),
     validation = Rule::new(SIZE_SUFFICES).message(
         "storage.size may not shrink below the size of the volumes (status.volumeSize), as volumes cannot: restore it, or \
@@ -101,20 +105,18 @@ pub struct RaftClusterSpec {
     #[schemars(with = "ArchiveSpec")]
     pub archive: Option<ArchiveSpec>,
 
-    /// The first data of the cluster. This has no effect on a cluster that is formed.
+    /// The first data of the cluster. It can be corrected until the cluster is formed. It is skipped if volumes have data: condition
+    /// Restored reports which happened.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "BootstrapSpec")]
-    #[x_kube(validation = Rule::new("self == oldSelf").message(
-        "bootstrap cannot change, as it is for the first start: restore it, or create a new RaftCluster"
-    ))]
     pub bootstrap: Option<BootstrapSpec>,
 
     /// Resource requests and limits of the containers.
     #[serde(default)]
     pub resources: ResourcesSpec,
 
-    /// Additional environment variables of nodes and replicators, such as `REPLICATOR_HTTP_PROXY`. Those of a state machine
-    /// are in replicator.executor.stateMachine.env.
+    /// Additional environment variables of nodes, replicators, the archiver and the restore. Those of a state machine are in
+    /// replicator.executor.stateMachine.env.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(
         length(max = 64),
@@ -176,7 +178,7 @@ pub struct RaftClusterSpec {
     #[schemars(length(max = 253))]
     pub priority_class_name: Option<String>,
 
-    /// Additional labels of pods. Labels of the operator cannot be replaced.
+    /// Additional labels of all pods, also of archiver, console and test client. Labels of the operator cannot be replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::label_values)]
     #[x_kube(validation = Rule::new(NOT_OF_THE_OPERATOR).message(
@@ -184,7 +186,7 @@ pub struct RaftClusterSpec {
     ))]
     pub pod_labels: BTreeMap<String, String>,
 
-    /// Additional annotations of pods.
+    /// Additional annotations of all pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::annotation_values)]
     #[x_kube(
@@ -196,6 +198,11 @@ pub struct RaftClusterSpec {
         )
     )]
     pub pod_annotations: BTreeMap<String, String>,
+
+    /// The `ServiceAccounts` of the cluster's pods and of the archiver.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "ServiceAccountSpec")]
+    pub service_account: Option<ServiceAccountSpec>,
 
     /// The Service for clients.
     #[serde(default)]
@@ -233,6 +240,11 @@ const SIZE_SUFFICES: &str = "!isQuantity(self.spec.storage.size) || !isQuantity(
                              quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || \
                              (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && \
                              quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)";
+
+/// A wrong target can be corrected until the cluster is formed. Later, only a restore that was skipped can be given up.
+const BOOTSTRAP_STAYS: &str = "!has(oldSelf.spec.bootstrap) || !has(oldSelf.status) || !has(oldSelf.status.clusterId) || \
+                               (has(self.spec.bootstrap) ? self.spec.bootstrap == oldSelf.spec.bootstrap : \
+                               has(oldSelf.status.conditions) && oldSelf.status.conditions.exists(c, c.reason == 'RestoreSkipped'))";
 
 /// A rule for the keys of labels and annotations.
 const NOT_OF_THE_OPERATOR: &str = "self.all(key, !key.startsWith('raftlog.io/'))";
@@ -555,6 +567,23 @@ pub struct ServiceSpec {
         ),
         validation = Rule::new(ANNOTATIONS_FIT).message(
             "service.annotations have more than 256 KiB with their keys, which Kubernetes does not accept: shorten them"
+        )
+    )]
+    pub annotations: BTreeMap<String, String>,
+}
+
+/// The `ServiceAccounts` of the cluster's pods and of the archiver.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+pub struct ServiceAccountSpec {
+    /// Additional annotations, such as the role of a cloud identity.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(extend("maxProperties" = 256), transform = bounds::annotation_values)]
+    #[x_kube(
+        validation = Rule::new(NOT_OF_THE_OPERATOR).message(
+            "serviceAccount.annotations may not begin with raftlog.io/, which is reserved for the operator: choose another prefix"
+        ),
+        validation = Rule::new(ANNOTATIONS_FIT).message(
+            "serviceAccount.annotations have more than 256 KiB with their keys, which Kubernetes does not accept: shorten them"
         )
     )]
     pub annotations: BTreeMap<String, String>,

@@ -89,6 +89,22 @@ pub fn needs_token(cluster: &RaftCluster, permissions: &[Permission]) -> bool {
     }
 }
 
+/// Why the console may not read operations, if it may not.
+pub fn console_refusal(cluster: &RaftCluster) -> Option<String> {
+    let reads = |may: &[Permission]| may.contains(&Permission::Read) || may.contains(&Permission::Admin);
+    let namespace = cluster.namespace().unwrap_or_default();
+    let account = format!("{namespace}/{}", names::console(&cluster.name_any()));
+    let mut rules = cluster.spec.access.iter().flat_map(|access| &access.rules);
+    let has_rule = rules.any(|rule| rule.who.service_account.as_ref() == Some(&account) && reads(&rule.may));
+    if reads(&anonymous(cluster)) || (has_rule && needs_token(cluster, &[Permission::Read])) {
+        return None;
+    }
+    Some(format!(
+        "this page may not read operations: that needs TLS for clients, and {{who: {{serviceAccount: {account}}}, may: [read]}} in \
+         spec.access.rules"
+    ))
+}
+
 /// Whether there is a test client that may do its work only with a token.
 pub fn test_client_needs_token(cluster: &RaftCluster) -> bool {
     cluster.spec.test_client.enabled && needs_token(cluster, &TEST_CLIENT)
@@ -191,5 +207,23 @@ mod tests {
     fn the_file_of_replicators_has_no_mode_between_nodes() {
         let file: Value = serde_saphyr::from_str(&file(&cluster("replicas: 3"), None)).unwrap();
         assert_eq!(file, json!({"clients": "allow"}));
+    }
+
+    #[test]
+    fn the_console_is_told_if_it_may_not_read() {
+        let rule =
+            "access: {anonymous: [], rules: [{who: {serviceAccount: shop/demo-console}, may: [read]}]}";
+        for (spec, is_refused) in [
+            ("replicas: 3", false),
+            ("tls: {clients: Require}", true),
+            ("access: {anonymous: [read]}", false),
+            ("access: {anonymous: [submit]}", true),
+            (rule, false),
+            (&rule.replace("read", "submit"), true),
+            (&rule.replace("demo-console", "other"), true),
+            (&format!("{rule}\ntls: {{clients: false}}"), true),
+        ] {
+            assert_eq!(console_refusal(&cluster(spec)).is_some(), is_refused, "{spec}");
+        }
     }
 }

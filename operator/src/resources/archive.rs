@@ -4,22 +4,34 @@ use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::client_pod::Client;
-use super::meta::{Component, metadata, selector};
+use super::meta::{ACCOUNT, Component, digest, metadata, selector};
 use super::names::{self, ARCHIVE_PORT};
-use super::{Kind, Resource, access, service_account};
+use super::requests::Defaults;
+use super::{Kind, Resource, access, bootstrap, extras, service_account};
 use crate::crd::RaftCluster;
 use crate::crd::clients::ArchiveSpec;
 use crate::crd::status::Images;
 
-/// All objects of the archiver, which must not exist without `spec.archive`.
+const RESOURCES: Defaults = Defaults {
+    memory_request: "64Mi",
+    memory_limit: "512Mi",
+    cpu_limit: "500m",
+};
+
+/// All objects of the archiver, which must not exist without `spec.archive`. A restore needs its ServiceAccount, too.
 pub fn all(cluster: &RaftCluster, images: &Images) -> [Resource; 3] {
     let name = names::archive(&cluster.name_any());
+    let absent = |kind| Resource::new(kind, name.clone(), None);
+    let account = if cluster.spec.archive.is_some() || bootstrap::origin(cluster).is_some() {
+        service_account::annotated(cluster, Component::Archive, &name)
+    } else {
+        absent(Kind::ServiceAccount)
+    };
     let Some(archive) = &cluster.spec.archive else {
-        let kinds = [Kind::ServiceAccount, Kind::Service, Kind::Deployment];
-        return kinds.map(|kind| Resource::new(kind, name.clone(), None));
+        return [account, absent(Kind::Service), absent(Kind::Deployment)];
     };
     [
-        service_account::for_component(cluster, Component::Archive, &name),
+        account,
         service(cluster, &name),
         deployment(cluster, archive, images, name),
     ]
@@ -63,7 +75,9 @@ fn deployment(cluster: &RaftCluster, archive: &ArchiveSpec, images: &Images, nam
         component: Component::Archive,
         account: name.clone(),
         has_token: access::needs_token(cluster, &access::ARCHIVER),
-        has_volumes: true,
+        // They may have the CA of an S3 store.
+        volumes: extras::volumes(cluster).zip(extras::mounts(cluster)).collect(),
+        variables: extras::for_store(cluster, &archive.secret_name),
         container: json!({
             "name": "archive",
             "args": arguments,
@@ -71,11 +85,20 @@ fn deployment(cluster: &RaftCluster, archive: &ArchiveSpec, images: &Images, nam
             "ports": [{"name": "archive-http", "containerPort": ARCHIVE_PORT, "protocol": "TCP"}],
             "livenessProbe": probe("/livez", 6),
             "readinessProbe": probe("/readyz", 1),
-            "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}, "limits": {"memory": "512Mi"}},
+            "resources": RESOURCES.unless(cluster.spec.resources.archive.as_ref(), cluster),
         }),
         name,
     };
-    client.deployment(cluster, images)
+    let mut deployment = client.deployment(cluster, images);
+    // Kubernetes gives a pod its cloud identity when it creates the pod.
+    if let Some((body, account)) = deployment
+        .body
+        .as_mut()
+        .zip(cluster.spec.service_account.as_ref())
+    {
+        body["spec"]["template"]["metadata"]["annotations"][ACCOUNT] = json!(digest(&json!(account)));
+    }
+    deployment
 }
 
 /// The variables in a Secret.
@@ -110,5 +133,53 @@ mod tests {
         let file: Value = serde_saphyr::from_str(&access::file(&cluster, None)).unwrap();
         assert_eq!(file["rules"][0]["who"]["serviceAccount"], "shop/demo-archive");
         assert_eq!(file["rules"][0]["may"], json!(["read", "backup"]));
+    }
+
+    #[test]
+    fn variables_labels_and_annotations_reach_the_archiver() {
+        let spec = "archive: {url: 's3://backups', secretName: key}\npodLabels: {team: a, app.kubernetes.io/component: b}\n\
+                    podAnnotations: {mesh: 'on'}\nserviceAccount: {annotations: {role: archive}}\n\
+                    env: [{name: PROXY, value: p}, {name: AWS_ACCESS_KEY_ID, value: executor}, {name: A, value: $(PROXY)}]";
+        let objects = |spec: &str| all(&cluster(spec), &images()).map(|resource| resource.body.unwrap());
+        let [account, _, deployment] = objects(spec);
+        assert_eq!(account["metadata"]["annotations"]["role"], "archive");
+        let pod = &deployment["spec"]["template"];
+        assert_eq!(pod["metadata"]["labels"]["team"], "a");
+        assert_eq!(
+            pod["metadata"]["labels"]["app.kubernetes.io/component"],
+            "archive"
+        );
+        assert_eq!(deployment["spec"]["selector"]["matchLabels"].get("team"), None);
+        assert_eq!(pod["metadata"]["annotations"]["mesh"], "on");
+        let variables = pod["spec"]["containers"][0]["env"].as_array().unwrap();
+        let names: Vec<&Value> = variables
+            .iter()
+            .skip(3)
+            .map(|variable| &variable["name"])
+            .collect();
+        assert_eq!(names, ["PROXY", "A"], "in their order, and without another key");
+        let [_, _, other] = objects(&spec.replace("role: archive", "role: other"));
+        assert_ne!(other["spec"]["template"], *pod, "a new identity needs a new pod");
+    }
+
+    #[test]
+    fn the_archiver_has_a_cpu_limit_if_nodes_have_one() {
+        for (resources, expected) in [
+            ("{}", json!({"memory": "512Mi"})),
+            (
+                "{node: {limits: {cpu: '2'}}}",
+                json!({"cpu": "500m", "memory": "512Mi"}),
+            ),
+            (
+                "{node: {limits: {cpu: 200m}}}",
+                json!({"cpu": "200m", "memory": "512Mi"}),
+            ),
+            ("{archive: {limits: {memory: 1Gi}}}", json!({"memory": "1Gi"})),
+        ] {
+            let spec = format!("archive: {{url: 's3://backups'}}\nresources: {resources}");
+            let [_, _, deployment] = all(&cluster(&spec), &images());
+            let container = &deployment.body.unwrap()["spec"]["template"]["spec"]["containers"][0];
+            assert_eq!(container["resources"]["limits"], expected, "{resources}");
+        }
     }
 }

@@ -5,21 +5,57 @@ use serde_json::{Value, json};
 
 use super::container::container_security;
 use super::names::{self, CLIENT_PORT, PEER_PORT};
-use super::record;
+use super::{extras, record};
 use crate::crd::RaftCluster;
+use crate::crd::clients::BootstrapArchiveSpec;
 use crate::crd::status::Images;
 
 /// Its name.
 pub const NAME: &str = "restore";
 
+const REQUESTS: [(&str, &str); 2] = [("cpu", "10m"), ("memory", "64Mi")];
+
+/// The part of a pod template in a restore.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Stage {
+    /// The restore is due: pods have the container, and the ServiceAccount of the archiver, whose cloud identity reaches the archive.
+    Due,
+    /// Pods have the container as released operators made it. It does nothing any more, but its removal would restart them.
+    Leftover,
+    /// Pods have no such container.
+    Over,
+}
+
+/// The archive that the cluster begins with, if any.
+pub fn origin(cluster: &RaftCluster) -> Option<&BootstrapArchiveSpec> {
+    cluster.spec.bootstrap.as_ref()?.origin()
+}
+
+/// The ServiceAccount of the cluster's pods.
+pub(super) fn account(cluster: &RaftCluster, stage: Stage) -> String {
+    match origin(cluster) {
+        Some(_) if stage == Stage::Due => names::archive(&cluster.name_any()),
+        _ => cluster.name_any(),
+    }
+}
+
+/// The limits of the node satisfy a quota and take no more of it, as the node runs only afterwards.
+fn resources(cluster: &RaftCluster) -> Value {
+    let all = &cluster.spec.resources;
+    let of_node = Some(&all.node).filter(|node| !node.limits.is_empty());
+    let given = all.restore.as_ref().or(of_node);
+    json!(given.cloned().unwrap_or_default().or_request(&REQUESTS))
+}
+
 /// All pods have it, as they share a template. It does nothing but in the first pod, while that has no data and the cluster is not formed.
 pub(super) fn container(
     cluster: &RaftCluster,
     images: &Images,
+    stage: Stage,
     directory: &str,
     mounts: &[Value],
 ) -> Option<Value> {
-    let archive = cluster.spec.bootstrap.as_ref()?.origin()?;
+    let archive = origin(cluster).filter(|_| stage != Stage::Over)?;
     let host = names::host(cluster, &names::pod(&cluster.name_any(), 1));
     let mut arguments = vec!["archive".to_owned(), "restore".to_owned()];
     let mut flag = |flag: &str, value: &str| {
@@ -46,15 +82,22 @@ pub(super) fn container(
         json!([{"secretRef": {"name": archive.secret_name, "optional": true}}])
     };
     let formed = json!({"name": names::record(&cluster.name_any()), "key": record::FORMED, "optional": true});
+    let mut variables = vec![json!({"name": "RAFTCTL_FORMED", "valueFrom": {"configMapKeyRef": formed}})];
+    let resources = if stage == Stage::Due {
+        variables = extras::with_variables(variables, &extras::for_store(cluster, &archive.secret_name));
+        resources(cluster)
+    } else {
+        json!({"requests": {"cpu": "10m", "memory": "64Mi"}})
+    };
     Some(json!({
         "name": NAME,
         "image": images.node,
         "imagePullPolicy": cluster.spec.image.pull_policy.name(),
         "command": ["/raftctl"],
         "args": arguments,
-        "env": [{"name": "RAFTCTL_FORMED", "valueFrom": {"configMapKeyRef": formed}}],
+        "env": variables,
         "envFrom": credentials,
-        "resources": {"requests": {"cpu": "10m", "memory": "64Mi"}},
+        "resources": resources,
         "volumeMounts": mounts,
         "securityContext": container_security(),
         // The operator reports the last line.
@@ -79,5 +122,21 @@ mod tests {
              demo-0.demo-peers.shop.svc:5002 --client-address demo-0.demo-peers.shop.svc:5001 --yes --first-start"
         );
         assert_eq!(container["volumeMounts"][0]["subPath"], "node");
+    }
+
+    #[test]
+    fn the_restore_has_the_account_of_the_archiver_and_the_limits_and_variables_of_nodes() {
+        let cluster = cluster(
+            "bootstrap: {archive: {url: 's3://backups'}}\nresources: {node: {limits: {cpu: '1', memory: 1Gi}}}\nenv: [{name: A, value: b}]",
+        );
+        let pod = &template(&cluster, &images())["spec"];
+        let [account, ..] = super::super::archive::all(&cluster, &images());
+        assert_eq!(
+            pod["serviceAccountName"],
+            account.body.unwrap()["metadata"]["name"]
+        );
+        let container = &pod["initContainers"][0];
+        assert_eq!(container["resources"], pod["containers"][0]["resources"]);
+        assert_eq!(container["env"][1]["name"], "A");
     }
 }

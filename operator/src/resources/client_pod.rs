@@ -1,10 +1,11 @@
 //! Deployments of workloads that are clients of their cluster: the test client and the console.
 
+use k8s_openapi::api::core::v1::EnvVar;
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
 use super::container::{container_security, variable};
-use super::meta::{Component, metadata, selector};
+use super::meta::{Component, metadata, pod_metadata, selector};
 use super::names::{self, CLIENT_PORT, PODS_MAX, REPLICATOR_PORT};
 use super::placement::placement;
 use super::pod::{pod_security, pull_secrets};
@@ -28,8 +29,10 @@ pub(super) struct Client {
     pub(super) account: String,
     /// Whether it authenticates by a token. Without, it connects in plaintext.
     pub(super) has_token: bool,
-    /// Whether it has the additional volumes of the spec, for example with the CA of an S3 store.
-    pub(super) has_volumes: bool,
+    /// Further volumes, each with its mount.
+    pub(super) volumes: Vec<(Value, Value)>,
+    /// Its variables from the spec.
+    pub(super) variables: Vec<EnvVar>,
     /// Its arguments, variables, ports and so on. The client's container has this name, image, and the addresses of the cluster.
     pub(super) container: Value,
 }
@@ -50,7 +53,7 @@ impl Client {
                 "strategy": {"type": "Recreate"},
                 "selector": {"matchLabels": labels},
                 "template": {
-                    "metadata": {"labels": labels},
+                    "metadata": pod_metadata(cluster, self.component),
                     "spec": self.pod(cluster, images),
                 },
             },
@@ -74,9 +77,7 @@ impl Client {
             let sources = json!([{"serviceAccountToken": token}, {"configMap": authority}]);
             volumes.push(json!({"name": VOLUME, "projected": {"sources": sources}}));
         }
-        if self.has_volumes {
-            volumes.extend(extras::volumes(cluster));
-        }
+        volumes.extend(self.volumes.iter().map(|(volume, _)| volume.clone()));
         if !volumes.is_empty() {
             put("volumes", json!(volumes));
         }
@@ -100,9 +101,7 @@ impl Client {
             variables.push(variable("RAFTCTL_TOKEN_FILE", &format!("{DIRECTORY}/{TOKEN}")));
             mounts.push(json!({"name": VOLUME, "mountPath": DIRECTORY, "readOnly": true}));
         }
-        if self.has_volumes {
-            mounts.extend(extras::mounts(cluster));
-        }
+        mounts.extend(self.volumes.into_iter().map(|(_, mount)| mount));
         if !mounts.is_empty() {
             container["volumeMounts"] = json!(mounts);
         }
@@ -111,7 +110,7 @@ impl Client {
         }
         // By name, as the API server returns them.
         variables.sort_by_key(|variable| variable["name"].as_str().map(str::to_owned));
-        container["env"] = json!(variables);
+        container["env"] = json!(extras::with_variables(variables, &self.variables));
         container["image"] = json!(images.node);
         container["imagePullPolicy"] = json!(cluster.spec.image.pull_policy.name());
         container["command"] = json!(["/raftctl"]);

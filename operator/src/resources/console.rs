@@ -1,16 +1,25 @@
 //! The web page that shows a cluster: ServiceAccount, Deployment and Service `demo-console`.
 
 use kube::ResourceExt as _;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::client_pod::Client;
 use super::container::variable;
 use super::meta::{Component, metadata, selector};
 use super::names::{self, CONSOLE_PORT};
-use super::{Kind, Resource, access, service_account};
+use super::requests::Defaults;
+use super::{Kind, Resource, access, service_account, tls};
 use crate::crd::RaftCluster;
 use crate::crd::access::Permission;
 use crate::crd::status::Images;
+
+const RESOURCES: Defaults = Defaults {
+    memory_request: "16Mi",
+    memory_limit: "128Mi",
+    cpu_limit: "200m",
+};
+/// The directory of the file [`tls::CONSOLE_REFUSAL`].
+const DIRECTORY: &str = "/etc/raftlog/console";
 
 /// The page has a ServiceAccount of its own without permissions, because all visitors read it with the permissions of that account.
 pub fn all(cluster: &RaftCluster, images: &Images) -> [Resource; 3] {
@@ -50,7 +59,8 @@ fn deployment(cluster: &RaftCluster, images: &Images, name: String) -> Resource 
         component: Component::Console,
         account: name.clone(),
         has_token: access::needs_token(cluster, &[Permission::Read]),
-        has_volumes: false,
+        volumes: refusal(cluster).into_iter().collect(),
+        variables: Vec::new(),
         container: json!({
             "name": "console",
             "args": ["ui"],
@@ -58,14 +68,24 @@ fn deployment(cluster: &RaftCluster, images: &Images, name: String) -> Resource 
                 variable("RAFTCTL_UI_HOSTS", &hosts(cluster, &name)),
                 variable("RAFTCTL_UI_LISTEN", &format!("[::]:{CONSOLE_PORT}")),
                 variable("RAFTCTL_UI_NAME", &format!("{}/{}", cluster.namespace().unwrap_or_default(), cluster.name_any())),
+                variable("RAFTCTL_UI_REFUSAL_FILE", &format!("{DIRECTORY}/{}", tls::CONSOLE_REFUSAL)),
             ],
             "ports": [{"name": "http", "containerPort": CONSOLE_PORT, "protocol": "TCP"}],
             "readinessProbe": probe,
-            "resources": {"requests": {"cpu": "10m", "memory": "16Mi"}, "limits": {"memory": "128Mi"}},
+            "resources": RESOURCES.unless(cluster.spec.resources.console.as_ref(), cluster),
         }),
         name,
     };
     client.deployment(cluster, images)
+}
+
+/// The volume with a file that says whether the page may read operations. If not, it does not try, which would fill the audit log.
+fn refusal(cluster: &RaftCluster) -> Option<(Value, Value)> {
+    const VOLUME: &str = "raftlog-console";
+    let item = json!({"key": tls::CONSOLE_REFUSAL, "path": tls::CONSOLE_REFUSAL});
+    let source = json!({"name": names::access(&cluster.name_any()), "optional": true, "items": [item]});
+    let mount = json!({"name": VOLUME, "mountPath": DIRECTORY, "readOnly": true});
+    tls::is_wanted(cluster).then(|| (json!({"name": VOLUME, "configMap": source}), mount))
 }
 
 /// The names of the Service, from the shortest to the longest, and those of the spec.
@@ -83,8 +103,6 @@ fn hosts(cluster: &RaftCluster, name: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::Value;
-
     use super::super::tests::{cluster, images};
     use super::*;
 

@@ -1,17 +1,30 @@
 //! The spec's additional variables and volumes.
 
+use k8s_openapi::api::core::v1::EnvVar;
 use serde_json::{Value, json};
 
 use crate::crd::RaftCluster;
 
 /// The operator's variables of a container, and those of the spec. Kubernetes refuses a name twice, and the operator's come first: a later
 /// version may set a variable that the spec has already.
-pub(super) fn with_variables(mut environment: Vec<Value>, cluster: &RaftCluster) -> Vec<Value> {
+pub(super) fn with_variables(mut environment: Vec<Value>, extra: &[EnvVar]) -> Vec<Value> {
     let is_new = |name: &str| environment.iter().all(|own| own["name"] != name);
-    let extra = cluster.spec.env.iter().filter(|extra| is_new(&extra.name));
+    let extra = extra.iter().filter(|extra| is_new(&extra.name));
     let extra: Vec<Value> = extra.map(|extra| json!(extra)).collect();
     environment.extend(extra);
     environment
+}
+
+/// The variables of the spec for a container that uses an archive. A key in them may be that of an executor: it must not replace the key
+/// in the Secret. And the archiver's pod has none of the containers whose resources they may refer to.
+pub(super) fn for_store(cluster: &RaftCluster, secret_name: &str) -> Vec<EnvVar> {
+    const KEY: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+    let fits = |variable: &&EnvVar| {
+        let source = variable.value_from.as_ref();
+        let container = source.and_then(|source| source.resource_field_ref.as_ref()?.container_name.as_ref());
+        container.is_none() && (secret_name.is_empty() || !KEY.contains(&variable.name.as_str()))
+    };
+    cluster.spec.env.iter().filter(fits).cloned().collect()
 }
 
 /// The additional volumes of a pod.

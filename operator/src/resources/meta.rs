@@ -37,6 +37,12 @@ pub const KEPT: &str = "raftlog.io/kept";
 pub const CLUSTER_ID: &str = "raftlog.io/cluster-id";
 /// Annotation of a RaftCluster: certificates from before this time are renewed, such as 2027-01-31T12:00:00Z.
 pub const RENEW: &str = "raftlog.io/renew-certificates";
+/// Annotation of a RaftCluster: like [`RENEW`], but clients get no time to learn the new CA, and the old CA is withdrawn at once.
+pub const REVOKE: &str = "raftlog.io/revoke-certificates";
+/// Annotation of a pod: the version of the certificates and access rules that its kubelet was made to fetch.
+pub const FILES: &str = "raftlog.io/files";
+/// Annotation of the archiver's pod: the digest of the settings of its ServiceAccount.
+pub const ACCOUNT: &str = "raftlog.io/service-account";
 
 /// The component that an object belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,7 +81,14 @@ pub fn selector(cluster: &RaftCluster, component: Component) -> BTreeMap<String,
     .collect()
 }
 
-/// The same labels in the form of `kubectl --selector`.
+/// Metadata of a pod template: the labels and annotations of the spec, and the labels that select it.
+pub fn pod_metadata(cluster: &RaftCluster, component: Component) -> Value {
+    let mut labels = cluster.spec.pod_labels.clone();
+    labels.extend(selector(cluster, component));
+    json!({"labels": labels, "annotations": cluster.spec.pod_annotations})
+}
+
+/// The labels that select nodes, in the form of `kubectl --selector`.
 pub fn selector_text(cluster: &RaftCluster) -> String {
     let pairs: Vec<String> = selector(cluster, Component::Node)
         .into_iter()

@@ -1,11 +1,10 @@
 //! The template of a pod: a node, its replicator and, if the spec has one, a state machine.
 
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use kube::ResourceExt as _;
 use serde_json::{Map, Value, json};
 
 use super::container::{RUN, container_security, flag_bytes, variable};
-use super::meta::{Component, REVISION, digest, selector};
+use super::meta::{Component, REVISION, digest, pod_metadata, selector};
 use super::names::{
     self, CLIENT_PORT, NODE_HTTP_PORT, PEER_PORT, REPLICATOR_HTTP_PORT, REPLICATOR_PORT, VOLUME,
 };
@@ -32,6 +31,8 @@ pub struct PinnedSettings {
     pub defaults: PodDefaults,
     /// Whether its pods read certificates.
     pub certificates: bool,
+    /// Their part in a restore.
+    pub restore: bootstrap::Stage,
 }
 
 impl PinnedSettings {
@@ -58,18 +59,15 @@ fn default_template(cluster: &RaftCluster, images: &Images, defaults: PodDefault
     let kept = PinnedSettings {
         defaults,
         certificates: tls::is_wanted(cluster),
+        restore: bootstrap::Stage::Due,
     };
     template_with(cluster, images, kept)
 }
 
 /// The template with these properties.
 pub fn template_with(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
-    let mut labels = selector(cluster, Component::Node);
-    for (key, value) in &cluster.spec.pod_labels {
-        labels.entry(key.clone()).or_insert_with(|| value.clone());
-    }
     let mut template = json!({
-        "metadata": {"labels": labels, "annotations": cluster.spec.pod_annotations},
+        "metadata": pod_metadata(cluster, Component::Node),
         "spec": pod(cluster, images, kept),
     });
     let revision = digest(&template);
@@ -97,7 +95,10 @@ fn pod(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
     };
     let mut pod = Map::new();
     let mut put = |key: &str, value: Value| pod.insert(key.to_owned(), value);
-    put("serviceAccountName", json!(cluster.name_any()));
+    put(
+        "serviceAccountName",
+        json!(bootstrap::account(cluster, kept.restore)),
+    );
     put("automountServiceAccountToken", json!(false));
     put("enableServiceLinks", json!(false));
     put("securityContext", pod_security(cluster));
@@ -123,7 +124,8 @@ fn pod(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
     }
     volumes.extend(extras::volumes(cluster));
     put("terminationGracePeriodSeconds", json!(grace));
-    if let Some(restore) = bootstrap::container(cluster, images, DATA, &mounts(cluster, "node")) {
+    if let Some(restore) = bootstrap::container(cluster, images, kept.restore, DATA, &mounts(cluster, "node"))
+    {
         put("initContainers", json!([restore]));
     }
     put("containers", json!(containers));
@@ -198,7 +200,7 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Pinned
         "image": images.node,
         "imagePullPolicy": spec.image.pull_policy.name(),
         "args": ["--id-from-hostname"],
-        "env": extras::with_variables(environment, cluster),
+        "env": extras::with_variables(environment, &spec.env),
         "ports": [port("client", CLIENT_PORT), port("peer", PEER_PORT), port("node-http", NODE_HTTP_PORT)],
         "resources": spec.resources.node.or_request(requests),
         "volumeMounts": volume_mounts,
@@ -239,7 +241,7 @@ fn replicator(cluster: &RaftCluster, images: &Images, requests: Requests, kept: 
         "image": images.replicator,
         "imagePullPolicy": spec.image.pull_policy.name(),
         "args": arguments,
-        "env": extras::with_variables(environment, cluster),
+        "env": extras::with_variables(environment, &spec.env),
         "ports": [port("replicator", REPLICATOR_PORT), port("replicator-http", REPLICATOR_HTTP_PORT)],
         "resources": spec.resources.replicator.or_request(requests),
         "volumeMounts": volume_mounts,

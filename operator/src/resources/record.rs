@@ -54,12 +54,30 @@ pub struct Record {
     /// Whether a cluster is formed that began with an archive: its first pod must not restore that again.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restored: bool,
+    /// What became of `spec.bootstrap`; none without it, or if that was not recorded.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<Restore>,
     /// The TLS mode between nodes; none for a cluster without certificates.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer_tls: Option<Mode>,
     /// The defaults of pods, for times without a StatefulSet; none in records of released operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_defaults: Option<PodDefaults>,
+}
+
+/// What became of the archive that a cluster was to begin with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "camelCase")]
+pub enum Restore {
+    /// The first pod has yet to restore it.
+    Due,
+    /// The cluster began with it.
+    Done {
+        /// The last restored operation; none if the image does not report it.
+        index: Option<u64>,
+    },
+    /// Volumes had data already.
+    Skipped,
 }
 
 /// A failed rollout.
@@ -119,6 +137,7 @@ mod tests {
             failed: None,
             ignored_restart: Some("2026-01-01T00:00:00Z".into()),
             is_restored: true,
+            restore: Some(Restore::Done { index: Some(3) }),
             peer_tls: Some(Mode::Prefer),
             pod_defaults: Some(PodDefaults::FIRST),
         };

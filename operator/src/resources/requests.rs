@@ -1,6 +1,12 @@
 //! CPU and memory that containers request if `spec.resources` does not say. Pods without requests are the first that a Kubernetes node
 //! without memory ends, and a namespace with a quota refuses them.
 
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+
+use crate::crd::RaftCluster;
+use crate::crd::resources::ComputeResources;
+use crate::quantity::cores;
+
 /// Resources with their amounts.
 pub(super) type Requests = &'static [(&'static str, &'static str)];
 
@@ -10,6 +16,34 @@ pub(super) const NODE: Requests = &[("cpu", "20m"), ("memory", "32Mi")];
 pub(super) const OTHERS: Requests = &[("cpu", "10m"), ("memory", "32Mi")];
 /// Those of all containers in clusters that the first release created.
 pub(super) const NONE: Requests = &[];
+
+/// The default resources of a workload next to the cluster.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Defaults {
+    pub(super) memory_request: &'static str,
+    pub(super) memory_limit: &'static str,
+    pub(super) cpu_limit: &'static str,
+}
+
+impl Defaults {
+    /// The resources of the spec, or else these. A quota of limits needs a CPU limit of every container, so there is one if nodes have one.
+    /// It is not above theirs, which a `LimitRange` is known to accept.
+    pub(super) fn unless(self, given: Option<&ComputeResources>, cluster: &RaftCluster) -> ComputeResources {
+        let requests = [("cpu", "10m"), ("memory", self.memory_request)];
+        if let Some(given) = given {
+            return given.or_request(&requests);
+        }
+        let mut resources = ComputeResources::default().or_request(&requests);
+        let mut limit =
+            |name: &str, amount: &str| resources.limits.insert(name.into(), Quantity(amount.into()));
+        limit("memory", self.memory_limit);
+        if let Some(Quantity(of_node)) = cluster.spec.resources.node.limits.get("cpu") {
+            let is_lower = cores(of_node) < cores(self.cpu_limit);
+            limit("cpu", if is_lower { of_node } else { self.cpu_limit });
+        }
+        resources
+    }
+}
 
 #[cfg(test)]
 mod tests {

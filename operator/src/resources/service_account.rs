@@ -9,7 +9,16 @@ use crate::crd::RaftCluster;
 
 /// ServiceAccount `demo`. Pods get no token.
 pub fn build(cluster: &RaftCluster) -> Resource {
-    for_component(cluster, Component::Node, &cluster.name_any())
+    annotated(cluster, Component::Node, &cluster.name_any())
+}
+
+/// A ServiceAccount with the annotations of the spec, which may give it a cloud identity.
+pub fn annotated(cluster: &RaftCluster, component: Component, name: &str) -> Resource {
+    let mut account = for_component(cluster, component, name);
+    if let Some((body, spec)) = account.body.as_mut().zip(cluster.spec.service_account.as_ref()) {
+        body["metadata"]["annotations"] = json!(spec.annotations);
+    }
+    account
 }
 
 /// A ServiceAccount without permissions. Access rules may name it.

@@ -6,9 +6,16 @@ use serde_json::json;
 use super::client_pod::Client;
 use super::container::variable;
 use super::meta::Component;
+use super::requests::Defaults;
 use super::{Kind, Resource, access, names};
 use crate::crd::RaftCluster;
 use crate::crd::status::Images;
+
+const RESOURCES: Defaults = Defaults {
+    memory_request: "16Mi",
+    memory_limit: "64Mi",
+    cpu_limit: "100m",
+};
 
 /// Deployment `demo-client`: one pod with `raftctl client`.
 pub fn build(cluster: &RaftCluster, images: &Images) -> Resource {
@@ -21,12 +28,13 @@ pub fn build(cluster: &RaftCluster, images: &Images) -> Resource {
         name,
         account: cluster.name_any(),
         has_token: access::test_client_needs_token(cluster),
-        has_volumes: false,
+        volumes: Vec::new(),
+        variables: Vec::new(),
         container: json!({
             "name": "client",
             "args": ["client"],
             "env": [variable("RAFTCTL_INTERVAL", cluster.spec.test_client.interval.as_str())],
-            "resources": {"requests": {"cpu": "10m", "memory": "16Mi"}, "limits": {"memory": "64Mi"}},
+            "resources": RESOURCES.unless(cluster.spec.resources.test_client.as_ref(), cluster),
         }),
     };
     client.deployment(cluster, images)

@@ -19,6 +19,8 @@ const PEER_CA: &str = "peers/ca.crt";
 const CLIENT_CA: &str = "clients/ca.crt";
 const ACCESS: &str = "access.yaml";
 const REPLICATOR_ACCESS: &str = "replicator.yaml";
+/// Key next to the access files: why the console may not read operations; empty if it may.
+pub(super) const CONSOLE_REFUSAL: &str = "console-refusal";
 /// The directory with the certificate of the spec, within [`DIRECTORY`].
 const OWN: &str = "own";
 /// Keys of Secrets with a certificate, as cert-manager calls them.
@@ -244,8 +246,10 @@ fn authorities_map(cluster: &RaftCluster, name: String, authorities: &[String]) 
 
 /// ConfigMap `demo-access`: the access files, with the present mode between nodes.
 pub fn access(cluster: &RaftCluster, peers: Mode) -> Resource {
-    let files =
+    let mut files =
         json!({ACCESS: access::file(cluster, Some(peers)), REPLICATOR_ACCESS: access::file(cluster, None)});
+    // Empty and not absent: server-side apply cannot remove a key that the ConfigMap was created with.
+    files[CONSOLE_REFUSAL] = json!(access::console_refusal(cluster).unwrap_or_default());
     config(cluster, names::access(&cluster.name_any()), &files)
 }
 
@@ -284,6 +288,7 @@ mod tests {
 
     fn template(spec: &str) -> Value {
         let kept = PinnedSettings {
+            restore: super::super::bootstrap::Stage::Over,
             defaults: PodDefaults::LATEST,
             certificates: true,
         };

@@ -260,6 +260,38 @@ impl<'a> RaftCluster<'a> {
         )
     }
 
+    /// The reasons of all Events about it.
+    pub fn event_reasons(&self) -> Vec<String> {
+        let selector = format!(
+            "--field-selector=involvedObject.kind=RaftCluster,involvedObject.name={}",
+            self.name
+        );
+        let reasons =
+            self.installed
+                .kubectl(&["get", "events", &selector, "--output=jsonpath={.items[*].reason}"]);
+        reasons.split_whitespace().map(str::to_owned).collect()
+    }
+
+    /// Checks that no container of its pods, or of its clients, has advised a command that is for hosts.
+    ///
+    /// # Panics
+    /// When one has.
+    pub fn expect_no_advice_for_hosts(&self) {
+        let logs = self.logs();
+        for advice in ["raftctl demo", "raftctl member add"] {
+            assert!(!logs.contains(advice), "{advice}: {logs}");
+        }
+    }
+
+    /// The logs of all its containers, and of those of its clients.
+    pub fn logs(&self) -> String {
+        let selector = format!("--selector=app.kubernetes.io/instance={}", self.name);
+        eventually("the logs of all containers", || {
+            self.installed
+                .try_kubectl(&["logs", &selector, "--all-containers", "--tail=-1"])
+        })
+    }
+
     /// Deletes it, and waits until it and its pods are gone.
     pub fn delete(&self) {
         self.installed

@@ -178,4 +178,39 @@ fn the_chart_accepts_only_documented_values() {
     }
 }
 
+/// With `--reuse-values`, the chart gets the values of the previous release in place of its own defaults.
+#[test_support::test]
+fn the_chart_needs_no_value_that_the_first_release_lacks() {
+    requirements::binary("helm");
+    let first = [
+        "--api-versions",
+        "apiregistration.k8s.io/v1",
+        "--set",
+        "tls=null,monitoring=null,runAsUser=null",
+    ];
+    assert_eq!(render(&first).unwrap(), render(&first[..2]).unwrap());
+}
+
+#[test_support::test]
+fn the_network_policy_lets_the_operator_reach_pods_and_archivers() {
+    requirements::binary("helm");
+    let only = [
+        "--set",
+        "networkPolicy.enabled=true",
+        "--show-only",
+        "templates/network-policy.yaml",
+    ];
+    let policy = render(&only).unwrap();
+    let (_, egress) = policy.split_once("egress:").unwrap();
+    for (component, ports) in [("archive", &[8080][..]), ("node", &[5002, 6001, 8001, 9001])] {
+        let mut rules = egress.split("- ports:");
+        let rule = rules
+            .find(|rule| rule.contains(&format!("component: {component}")))
+            .expect(component);
+        for port in ports {
+            assert!(rule.contains(&format!("port: {port}\n")), "{component}: {port}");
+        }
+    }
+}
+
 test_support::main!();

@@ -22,7 +22,7 @@ use crate::api::{CallError, call};
 use crate::controller::observe::dialer::Dialer;
 use crate::controller::plan::step::Step;
 use crate::resources::Kind;
-use crate::resources::meta::{CLUSTER_ID, KEPT, MANAGER, ROLE};
+use crate::resources::meta::{CLUSTER_ID, FILES, KEPT, MANAGER, ROLE};
 
 /// Carries out the steps of one RaftCluster.
 pub struct Applier {
@@ -82,6 +82,7 @@ impl Applier {
                 role,
                 selector,
             } => self.label(pod, uid, role, selector).await.map_err(failed),
+            Step::RefreshFiles { pod, uid, mark } => self.mark(pod, uid, mark).await.map_err(failed),
             Step::AnnotateClaim {
                 claim,
                 uid,
@@ -188,6 +189,12 @@ impl Applier {
             .await
     }
 
+    async fn mark(&mut self, pod: &str, uid: &str, mark: &str) -> Result<(), CallError> {
+        let change = json!({"metadata": {"uid": uid, "annotations": {FILES: mark}}});
+        self.patch::<Pod>(pod, Target::Pod(pod.to_owned()), &merge(), &Patch::Merge(&change))
+            .await
+    }
+
     /// Server-side apply replaces only the operator's own entry in the list of owners.
     async fn own_claim(&mut self, claim: &str, uid: &str, owner: Option<&Value>) -> Result<(), CallError> {
         let body = json!({
@@ -279,7 +286,7 @@ pub(super) fn forced_apply() -> PatchParams {
     PatchParams::apply(MANAGER).force()
 }
 
-pub(super) fn merge() -> PatchParams {
+pub(in crate::controller) fn merge() -> PatchParams {
     PatchParams {
         field_manager: Some(MANAGER.into()),
         ..PatchParams::default()

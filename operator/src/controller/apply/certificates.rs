@@ -12,9 +12,10 @@ use raftlog_tls::{Client as TlsClient, Mode};
 use serde_json::{Value, json};
 
 use super::applier::merge;
+use super::certificate_news::{self, News, Subject};
 use super::error::StepError;
 use crate::api::{CallError, call};
-use crate::authority::certificate::{DAY, YEAR, der, fingerprint};
+use crate::authority::certificate::{DAY, YEAR, der, fingerprint, issued};
 use crate::authority::certificate_set::Facts;
 use crate::authority::trust::suffices;
 use crate::authority::{CertificateSet, Certified, Member, Reported, Seconds};
@@ -29,7 +30,7 @@ const READ_EVERY: Duration = Duration::from_mins(5);
 /// Between two checks under the same circumstances: signatures take time.
 const CHECK_EVERY: Duration = Duration::from_mins(1);
 /// Clients get a new CA this long before it signs: the operator cannot know when they trust it.
-const NOTICE: Seconds = 30 * DAY;
+pub(super) const NOTICE: Seconds = 30 * DAY;
 /// The age at which the CA for clients is replaced, which costs them an update.
 const SERVING_AUTHORITY_FOR: Seconds = 9 * YEAR;
 
@@ -52,6 +53,10 @@ pub struct Inputs {
     pub generation: Option<i64>,
     /// Older certificates are renewed.
     pub renew_before: Option<Seconds>,
+    /// Older CAs for clients are replaced without notice.
+    pub revoke_before: Option<Seconds>,
+    /// Whether the cluster continues the data of an earlier cluster, whose clients trust another CA.
+    pub has_predecessor: bool,
     /// The published CAs of peers.
     pub peer_authorities: Vec<String>,
     /// The published CAs for clients.
@@ -103,6 +108,11 @@ impl Circumstances<'_> {
         set: &CertificateSet,
         peers: &CertificateSet,
     ) -> Result<CertificateSet, String> {
+        let is_revoked = |authority: &String| {
+            let times = issued(authority).zip(self.facts.revoke_before);
+            times.is_some_and(|(issued, before)| issued < before)
+        };
+        let is_urgent = set.trusted.iter().any(is_revoked);
         set.advance(&Facts {
             name: &self.title("servers"),
             purpose: Purpose::Server,
@@ -111,8 +121,8 @@ impl Circumstances<'_> {
             renew_before: self.facts.renew_before,
             issued_since: peers.certificate.as_ref().map(Certified::issued),
             authority_for: SERVING_AUTHORITY_FOR,
-            may_sign: &|next| self.has_aged(next, NOTICE),
-            is_used: &|certificate| self.has_aged(certificate, DAY),
+            may_sign: &|next| is_urgent || self.has_aged(next, NOTICE),
+            is_used: &|certificate| is_urgent || self.has_aged(certificate, DAY),
         })
     }
 
@@ -155,6 +165,8 @@ pub struct CertificateKeeper {
     certificates: Option<Certificates>,
     to_nodes: Option<TlsClient>,
     to_replicators: Option<TlsClient>,
+    /// The changes of the latest update.
+    news: Vec<News>,
 }
 
 impl CertificateKeeper {
@@ -170,12 +182,18 @@ impl CertificateKeeper {
             certificates: None,
             to_nodes: None,
             to_replicators: None,
+            news: Vec::new(),
         }
     }
 
     /// The certificates that exist.
     pub fn certificates(&self) -> Option<&Certificates> {
         self.certificates.as_ref()
+    }
+
+    /// The changes since the last call, for Events.
+    pub fn take_news(&mut self) -> Vec<News> {
+        std::mem::take(&mut self.news)
     }
 
     /// Connects to nodes as a member of the cluster.
@@ -240,10 +258,18 @@ impl CertificateKeeper {
         let set = self.stored(&peers, &now.facts.peer_authorities);
         let next_peers = now.advance_peers(&set).map_err(|error| now.failed(error))?;
         let mut changed = self.store(now.cluster, &peers, &set, &next_peers).await?;
+        let name = now.cluster.name_any();
+        self.news
+            .extend(certificate_news::of(Subject::Peers, &name, &set, &next_peers));
         let set = self.stored(&serving, &now.facts.authorities);
         let next = now.advance_serving(&set, &next_peers);
         let next = next.map_err(|error| now.failed(error))?;
         changed |= self.store(now.cluster, &serving, &set, &next).await?;
+        self.news
+            .extend(certificate_news::of(Subject::Clients, &name, &set, &next));
+        if now.facts.has_predecessor && set == CertificateSet::default() {
+            self.news.push(certificate_news::other_ca(&name));
+        }
         self.use_certificates(now.cluster, &next_peers, &next);
         Ok(changed)
     }
@@ -479,6 +505,8 @@ mod tests {
                 facts: Inputs {
                     generation: None,
                     renew_before: None,
+                    revoke_before: None,
+                    has_predecessor: false,
                     peer_authorities: Vec::new(),
                     authorities: Vec::new(),
                     members: vec![Member {
@@ -491,5 +519,56 @@ mod tests {
             };
             assert_eq!(circumstances.nodes_confirm(|_| true, NOW), expected, "{mode:?}");
         }
+    }
+
+    #[test]
+    fn a_revocation_withdraws_the_ca_for_clients_at_once_and_a_renewal_does_not() {
+        let cluster = cluster("replicas: 3");
+        let settled = |mut set: CertificateSet, now, renew_before, revoke_before| {
+            let facts = Inputs {
+                generation: None,
+                renew_before,
+                revoke_before,
+                has_predecessor: false,
+                peer_authorities: Vec::new(),
+                authorities: Vec::new(),
+                members: Vec::new(),
+                mode: None,
+            };
+            let circumstances = Circumstances {
+                cluster: &cluster,
+                now,
+                facts,
+            };
+            for _ in 0..6 {
+                set = circumstances
+                    .advance_serving(&set, &CertificateSet::default())
+                    .unwrap();
+            }
+            set
+        };
+        let first = settled(CertificateSet::default(), NOW, None, None);
+        let renewed = settled(first.clone(), NOW + 10, Some(NOW + 10), None);
+        assert_ne!(renewed.certificate, first.certificate);
+        assert_eq!((&renewed.current, renewed.trusted.len()), (&first.current, 2));
+        let at = NOW + 20;
+        let revoked = settled(renewed.clone(), at, Some(at), Some(at));
+        assert_eq!(revoked.trusted.len(), 1);
+        assert!(
+            !renewed.trusted.contains(&revoked.trusted[0]),
+            "the next CA has leaked, too"
+        );
+        assert!(
+            revoked
+                .certificate
+                .as_ref()
+                .unwrap()
+                .is_signed_by(&revoked.trusted[0], at)
+        );
+        let later = settled(revoked.clone(), at + 10, Some(at + 10), Some(at));
+        assert_eq!(
+            later.current, revoked.current,
+            "the next renewal gives notice again"
+        );
     }
 }

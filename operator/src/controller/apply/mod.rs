@@ -1,6 +1,7 @@
 //! Carries out the steps of a plan.
 
 pub mod applier;
+pub mod certificate_news;
 pub mod certificates;
 pub mod drift;
 pub mod error;

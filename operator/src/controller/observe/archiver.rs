@@ -2,14 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use http_body_util::{BodyExt as _, Empty, Limited};
-use hyper::body::Bytes;
-use hyper_util::client::legacy::Client;
-use hyper_util::rt::TokioExecutor;
 use serde::Deserialize;
 use tokio::task::JoinSet;
-use tokio::time::timeout;
 
+use super::status_page;
 use crate::resources::names::ARCHIVE_PORT;
 
 /// Pause between two requests.
@@ -17,8 +13,6 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const RESPONSE_MAX: Duration = Duration::from_secs(5);
 /// After this time without updates, the archiver counts as new.
 const PAUSE_MAX: Duration = Duration::from_mins(1);
-/// Maximum length of a response.
-const BYTES_MAX: usize = 64 << 10;
 
 /// The status that an archiver reports.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -94,7 +88,8 @@ impl ArchiverWatch {
             .is_none_or(|asked| now.saturating_duration_since(asked) >= INTERVAL);
         if is_due && self.running.is_empty() {
             self.asked = Some(now);
-            self.running.spawn(ask(host.to_owned()));
+            self.running
+                .spawn(status_page::read(format!("{host}:{ARCHIVE_PORT}"), RESPONSE_MAX));
         }
         let since = *self.responded.get_or_insert(now);
         let archived = self.latest.as_ref().and_then(|status| status.index).unwrap_or(0);
@@ -121,26 +116,6 @@ impl Awaited {
         self.0
             .map_or(Duration::ZERO, |(_, since)| now.saturating_duration_since(since))
     }
-}
-
-async fn ask(host: String) -> Option<ArchiverStatus> {
-    match timeout(RESPONSE_MAX, request(&host)).await {
-        Ok(Ok(status)) => Some(status),
-        Ok(Err(error)) => {
-            tracing::debug!("cannot read the status of {host}: {error}");
-            None
-        }
-        Err(_) => None,
-    }
-}
-
-async fn request(host: &str) -> Result<ArchiverStatus, Box<dyn std::error::Error + Send + Sync>> {
-    let client = Client::builder(TokioExecutor::new()).build_http::<Empty<Bytes>>();
-    let response = client
-        .get(format!("http://{host}:{ARCHIVE_PORT}/status").parse()?)
-        .await?;
-    let body = Limited::new(response.into_body(), BYTES_MAX).collect().await?;
-    Ok(serde_json::from_slice(&body.to_bytes())?)
 }
 
 #[cfg(test)]

@@ -20,10 +20,10 @@ use super::listener::{Key, Listener};
 use super::stored::raft_clusters;
 use super::watches::{Watch, Watches};
 use crate::resources::Kind;
-use crate::resources::meta::{INSTANCE, RESTARTED_AT, REVISION, SELECTOR};
+use crate::resources::meta::{FILES, INSTANCE, RESTARTED_AT, REVISION, SELECTOR};
 
 /// Objects per page of a list: they are trimmed only after they have arrived.
-const PAGE: u32 = 50;
+pub(in crate::controller) const PAGE: u32 = 50;
 /// Between two checks whether the first lists are complete.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
@@ -147,7 +147,7 @@ fn dynamic(client: &Client, namespace: Option<&str>, resource: &ApiResource) -> 
     }
 }
 
-fn typed<K>(client: &Client, namespace: Option<&str>) -> Api<K>
+pub(in crate::controller) fn typed<K>(client: &Client, namespace: Option<&str>) -> Api<K>
 where
     K: Resource<DynamicType = (), Scope = k8s_openapi::NamespaceResourceScope>,
 {
@@ -170,7 +170,7 @@ fn trim_pod(pod: &mut Pod) {
         ..PodSpec::default()
     });
     pod.annotations_mut()
-        .retain(|key, _| [REVISION, RESTARTED_AT].contains(&key.as_str()));
+        .retain(|key, _| [REVISION, RESTARTED_AT, FILES].contains(&key.as_str()));
 }
 
 /// Watches objects that belong to RaftClusters.

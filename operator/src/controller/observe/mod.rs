@@ -1,5 +1,6 @@
 //! API objects and node statuses, kept up to date by watches.
 
+pub mod access;
 pub mod archiver;
 pub mod cache;
 pub mod dialer;
@@ -8,6 +9,7 @@ pub mod machines;
 pub mod missing_pods;
 pub mod nodes;
 pub mod ownership;
+mod status_page;
 pub mod stored;
 mod validation;
 pub mod watches;

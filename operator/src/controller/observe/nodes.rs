@@ -19,6 +19,8 @@ const UNREACHABLE_AFTER: Duration = Duration::from_secs(3);
 /// The first and the longest pause between two attempts to connect.
 const RETRY_FIRST: Duration = Duration::from_millis(100);
 const RETRY_LONGEST: Duration = Duration::from_secs(5);
+/// A stream that is silent for this time is opened again: idle nodes of released versions do not report new certificates by themselves.
+const SILENT_MAX: Duration = Duration::from_mins(1);
 /// Nodes report changed indexes this often.
 const INDEXES_EVERY_MILLISECONDS: u64 = 1_000;
 /// A change is reported when a member has not responded to the leader for this time.
@@ -124,6 +126,9 @@ async fn follow(node: u32, ip: String, dialer: Dialer, reports: Reports, wake: A
         if read_stream(node, &ip, &dialer, &reports, &wake).await {
             backoff.reset();
             failing_since = Instant::now();
+            // A healthy node closes connections whose CA or TLS mode it no longer accepts. Its status stays unless the next attempt fails.
+            tokio::time::sleep(RETRY_FIRST).await;
+            continue;
         }
         let report = if failing_since.elapsed() >= UNREACHABLE_AFTER {
             NodeReport::Unreachable
@@ -151,7 +156,7 @@ async fn read_stream(node: u32, ip: &str, dialer: &Dialer, reports: &Reports, wa
     };
     let mut responded = false;
     let mut statuses = response.into_inner();
-    while let Ok(Some(response)) = statuses.message().await {
+    while let Ok(Ok(Some(response))) = tokio::time::timeout(SILENT_MAX, statuses.message()).await {
         let Some(status) = response.status else {
             continue;
         };

@@ -2,6 +2,7 @@
 
 pub mod claim_template;
 mod claims;
+mod files;
 mod formation;
 mod labels;
 pub mod lost_volumes;
@@ -9,6 +10,7 @@ mod members;
 mod quorum;
 mod reachable;
 mod restart;
+mod restore;
 mod size;
 pub mod step;
 mod template;
@@ -76,8 +78,7 @@ impl Desired<'_> {
 
     /// Whether the first pod of the cluster restores an archive.
     fn begins_with_an_archive(&self) -> bool {
-        let bootstrap = self.cluster.spec.bootstrap.as_ref();
-        bootstrap.is_some_and(|bootstrap| bootstrap.origin().is_some())
+        resources::bootstrap::origin(self.cluster).is_some()
     }
 
     /// A member that does not respond to the leader for this time is not live.
@@ -162,7 +163,9 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
         ..Plan::default()
     };
     plan.chores.extend(claims::claims(desired, observed, &raft));
+    plan.chores.extend(files::refresh(observed));
     let mut record = Record {
+        restore: restore::state(desired, observed),
         default_images: desired.default_images(observed),
         good_template: chosen.good_template,
         failed: chosen.failed,

@@ -21,6 +21,15 @@ pub enum Step {
         /// The labels by which Services and the StatefulSet select it.
         selector: BTreeMap<String, String>,
     },
+    /// Annotate a pod, so that its kubelet fetches the certificates and access rules again.
+    RefreshFiles {
+        /// The pod's name.
+        pod: String,
+        /// The pod's UID.
+        uid: String,
+        /// The value of the annotation.
+        mark: String,
+    },
     /// Annotate a PVC with the cluster whose data it holds.
     AnnotateClaim {
         /// The PVC's name.
@@ -147,6 +156,7 @@ impl Step {
     pub fn label(&self) -> &'static str {
         match self {
             Self::Label { .. } => "label",
+            Self::RefreshFiles { .. } => "refresh",
             Self::AnnotateClaim { .. } | Self::KeepClaim { .. } | Self::OwnClaim { .. } => "annotate",
             Self::GrowClaim { .. } => Self::GROW,
             Self::ReplaceStatefulSet { .. } | Self::ReplaceVolume { .. } => "replace",
@@ -161,7 +171,10 @@ impl Step {
     /// The object that it changes, and how. Failures are counted by subject.
     pub fn subject(&self) -> String {
         match self {
-            Self::Label { pod, .. } | Self::DeletePod { pod, .. } | Self::EvictPod { pod, .. } => {
+            Self::Label { pod, .. }
+            | Self::RefreshFiles { pod, .. }
+            | Self::DeletePod { pod, .. }
+            | Self::EvictPod { pod, .. } => {
                 format!("{} Pod {pod}", self.label())
             }
             Self::AnnotateClaim { claim, .. }
@@ -208,6 +221,7 @@ impl Step {
                 format!("deleted PVC {claim}, as its member has left"),
             )),
             Self::Label { .. }
+            | Self::RefreshFiles { .. }
             | Self::AnnotateClaim { .. }
             | Self::KeepClaim { .. }
             | Self::OwnClaim { .. } => None,

@@ -107,13 +107,14 @@ pub(super) fn choose(wanted: Value, desired: &Desired<'_>, observed: &Observed, 
 
 /// The digest of the spec's fields that pods depend on.
 fn spec_digest(spec: &RaftClusterSpec) -> String {
-    const OTHER_FIELDS: [&str; 9] = [
+    const OTHER_FIELDS: [&str; 10] = [
         "access",
         "console",
         "replicas",
         "paused",
         "storage",
         "service",
+        "serviceAccount",
         "testClient",
         "podDisruptionBudget",
         "networkPolicy",

@@ -2,11 +2,12 @@
 
 use raftlog_tls::Mode;
 
-use super::Desired;
+use super::{Desired, restore};
 use crate::authority::mode;
 use crate::controller::view::Observed;
 use crate::controller::view::raft::Raft;
 use crate::controller::view::tls::{members, needs_certificates, target};
+use crate::resources::bootstrap::Stage;
 use crate::resources::pod::{self, PinnedSettings, revision};
 use crate::resources::tls::has_certificates;
 use crate::resources::{Resource, tls};
@@ -26,12 +27,15 @@ pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings
 fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
     let in_use = observed.stateful_set.as_ref().map(|set| set.has_certificates);
     let recorded = || observed.record.good_template.as_ref().map(has_certificates);
-    PinnedSettings {
+    let mut kept = PinnedSettings {
         defaults: observed.pod_defaults(),
         certificates: in_use
             .or_else(recorded)
             .unwrap_or(desired.certificates_by_default),
-    }
+        restore: Stage::Over,
+    };
+    kept.restore = restore::stage(desired, observed, kept);
+    kept
 }
 
 fn is_ready(desired: &Desired<'_>, observed: &Observed) -> bool {

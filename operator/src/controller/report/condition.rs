@@ -18,8 +18,14 @@ pub const ACCESS_UNRESTRICTED: &str = "AccessUnrestricted";
 /// Type of the condition that committed operations are not in the archive after a while.
 pub const ARCHIVE_BEHIND: &str = "ArchiveBehind";
 
+/// Type of the condition that all running pods apply the access rules of the spec.
+pub const ACCESS_APPLIED: &str = "AccessApplied";
+
+/// Type of the condition that the cluster began with the archive of `spec.bootstrap`.
+pub const RESTORED: &str = "Restored";
+
 /// All types, in the order of the status.
-const TYPES: [&str; 13] = [
+const TYPES: [&str; 15] = [
     "Ready",
     "Available",
     "Progressing",
@@ -31,7 +37,9 @@ const TYPES: [&str; 13] = [
     "StorageResizeUnsupported",
     CERTIFICATE_EXPIRING,
     ACCESS_UNRESTRICTED,
+    ACCESS_APPLIED,
     ARCHIVE_BEHIND,
+    RESTORED,
     "ReconciliationPaused",
 ];
 

@@ -3,9 +3,10 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::EventType;
 
-use super::condition::{ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, STATE_DIVERGED};
+use super::condition::{ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, RESTORED, STATE_DIVERGED};
 use super::conditions::degraded::NODE_MISSING;
 use super::conditions::quorum::MAJORITY_ON_ONE_MACHINE;
+use super::conditions::restore::{RESTORE_FAILED, RESTORE_SKIPPED};
 use super::conditions::space::{DISK_FULL, LOG_FULL, SNAPSHOTS_FAIL};
 use super::disks::{self, DISK_FILLING};
 use crate::controller::observe::stored::Refusal;
@@ -28,7 +29,7 @@ const GOALS: [&str; 2] = ["Ready", "Available"];
 /// Reasons that are reported even if their condition was true before for another reason.
 const ALWAYS_REPORTED: [&str; 5] = ["RolloutStopped", CANNOT_WATCH, "Stopped", DISK_FULL, LOG_FULL];
 /// Reasons of Degraded after which another reason is worse.
-const MILD: [&str; 2] = [NODE_MISSING, SNAPSHOTS_FAIL];
+const MILD: [&str; 3] = [NODE_MISSING, SNAPSHOTS_FAIL, RESTORE_SKIPPED];
 
 /// Whether the last status does not report this refusal.
 pub fn is_new_refusal(last: &RaftClusterStatus, refusal: &Refusal) -> bool {
@@ -99,8 +100,15 @@ fn transition(last: Option<&Condition>, condition: &Condition) -> Option<(EventT
         // The Event of that condition is enough.
         return None;
     }
+    let is_new = last.is_none_or(|last| last.reason != reason);
+    if kind == RESTORED {
+        return match reason {
+            RESTORED if is_new => Some((EventType::Normal, reason.to_owned())),
+            RESTORE_SKIPPED | RESTORE_FAILED if is_new => Some((EventType::Warning, reason.to_owned())),
+            _ => None,
+        };
+    }
     if reason == MAJORITY_ON_ONE_MACHINE {
-        let is_new = last.is_none_or(|last| last.reason != reason);
         return is_new.then(|| (EventType::Warning, reason.to_owned()));
     }
     let is_mild = |last: &Condition| {

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use jiff::Timestamp;
-use kube::ResourceExt as _;
+use kube::{Resource as _, ResourceExt as _};
 use raftlog_tls::{Client as TlsClient, Mode};
 
 use super::Task;
@@ -18,10 +18,10 @@ use crate::controller::view::raft::Raft;
 use crate::controller::view::tls::{Certificates, members};
 use crate::crd::RaftCluster;
 use crate::crd::tls::ClientTls;
-use crate::resources::meta::RENEW;
+use crate::resources::meta::{RENEW, REVOKE};
 use crate::resources::record::Record;
 use crate::resources::tls::authorities_of;
-use crate::resources::{Kind, names};
+use crate::resources::{Kind, bootstrap, names};
 
 /// Subject of failures to maintain certificates.
 pub(super) const CERTIFICATES: &str = "certificates";
@@ -43,9 +43,8 @@ impl Task {
         }
         if self.failures.may_try(CERTIFICATES, Instant::now()) {
             let cluster = desired.cluster;
-            let result = match renew_before(cluster) {
-                Ok(renew_before) => {
-                    let now = self.circumstances(desired, observed, renew_before);
+            let result = match self.circumstances(desired, observed) {
+                Ok(now) => {
                     if may_write {
                         self.certificates.update(&now).await
                     } else {
@@ -56,6 +55,11 @@ impl Task {
             };
             self.conclude(cluster, CERTIFICATES, CERTIFICATES.into(), result, None)
                 .await;
+            for (kind, reason, message) in self.certificates.take_news() {
+                self.reporter
+                    .publish(&cluster.object_ref(&()), kind, reason, &message)
+                    .await;
+            }
         }
         self.dialer.set(dial(
             self.certificates.client().cloned(),
@@ -101,9 +105,13 @@ impl Task {
         &self,
         desired: &Desired<'a>,
         observed: &Observed,
-        renew_before: Option<Seconds>,
-    ) -> Circumstances<'a> {
+    ) -> Result<Circumstances<'a>, StepError> {
         let cluster = desired.cluster;
+        let now = Timestamp::now().as_second();
+        let reached =
+            |annotation| Ok::<_, StepError>(time_in(cluster, annotation)?.filter(|time| *time <= now));
+        let revoke_before = reached(REVOKE)?;
+        let has_earlier_data = bootstrap::origin(cluster).is_some() || observed.has_kept_data();
         let published = |name: String| {
             let config_map = self.observer.object(Kind::ConfigMap, &name);
             config_map
@@ -111,18 +119,20 @@ impl Task {
                 .unwrap_or_default()
         };
         let raft = Raft::new(&observed.pods, desired.patience());
-        Circumstances {
+        Ok(Circumstances {
             cluster,
-            now: Timestamp::now().as_second(),
+            now,
             facts: Inputs {
                 generation: cluster.metadata.generation,
-                renew_before,
+                renew_before: reached(RENEW)?.max(revoke_before),
+                revoke_before,
+                has_predecessor: has_earlier_data && observed.stateful_set.is_none(),
                 peer_authorities: published(names::peer_trust(&cluster.name_any())),
                 authorities: published(names::ca(&cluster.name_any())),
                 members: members(cluster, observed, &raft),
                 mode: observed.record.peer_tls,
             },
-        }
+        })
     }
 }
 
@@ -140,15 +150,15 @@ fn dial(client: Option<TlsClient>, cluster: &RaftCluster, record: &Record) -> Di
     }
 }
 
-/// The time before which certificates have to be renewed, if the RaftCluster sets it.
-fn renew_before(cluster: &RaftCluster) -> Result<Option<Seconds>, StepError> {
-    let Some(text) = cluster.annotations().get(RENEW) else {
+/// The time in an annotation of the RaftCluster, if it has that.
+fn time_in(cluster: &RaftCluster, annotation: &str) -> Result<Option<Seconds>, StepError> {
+    let Some(text) = cluster.annotations().get(annotation) else {
         return Ok(None);
     };
     let time: Result<Timestamp, _> = text.parse();
     let time = time.map_err(|_| StepError::Certificate {
         cluster: cluster.name_any(),
-        message: format!("annotation {RENEW} is not a time: write for example 2027-01-31T12:00:00Z"),
+        message: format!("annotation {annotation} is not a time: write for example 2027-01-31T12:00:00Z"),
     })?;
     Ok(Some(time.as_second()))
 }
@@ -166,10 +176,10 @@ mod tests {
     #[test]
     fn renewal_is_requested_by_a_time() {
         let mut cluster = cluster("replicas: 3");
-        assert_eq!(renew_before(&cluster).unwrap(), None);
+        assert_eq!(time_in(&cluster, RENEW).unwrap(), None);
         let mut annotate = |text: &str| {
             cluster.annotations_mut().insert(RENEW.into(), text.into());
-            renew_before(&cluster).map_err(|error| error.to_string())
+            time_in(&cluster, RENEW).map_err(|error| error.to_string())
         };
         assert_eq!(annotate("1970-01-01T00:01:00Z"), Ok(Some(60)));
         assert!(annotate("now").unwrap_err().contains("write for example"));

@@ -1,6 +1,7 @@
 //! The task of one RaftCluster. It observes the cluster, plans the next step, carries it out and reports, after every change.
 
 mod certificates;
+mod files;
 mod steps;
 
 use std::sync::Arc;
@@ -15,6 +16,7 @@ use super::apply::applier::Applier;
 use super::apply::certificates::CertificateKeeper;
 use super::apply::expectations::{Seen, Target};
 use super::apply::failures::Failures;
+use super::observe::access::{AccessWatch, Applied};
 use super::observe::archiver::ArchiverWatch;
 use super::observe::cache::Cache;
 use super::observe::dialer::Dialer;
@@ -92,6 +94,7 @@ pub struct Task {
     observer: Observer,
     results: ResultWatch,
     archiver: ArchiverWatch,
+    access: AccessWatch,
     applier: Applier,
     dialer: Dialer,
     to_replicators: Dialer,
@@ -120,6 +123,7 @@ impl Task {
             ),
             results: ResultWatch::new(shared.comparisons.clone(), to_replicators.clone()),
             archiver: ArchiverWatch::default(),
+            access: AccessWatch::default(),
             applier: Applier::new(client.clone(), key.namespace.clone(), String::new()),
             dialer,
             to_replicators,
@@ -258,8 +262,14 @@ impl Task {
         // Without certificates, some nodes would not respond.
         let may_write = !cluster.spec.paused && watch_failure.is_none() && observed.leftover.is_none();
         observed.certificates = self.maintain_certificates(&desired, &observed, may_write).await;
+        self.observe_files(cluster, &mut observed);
         let is_pending = |pod: &PodView| pod.node.is_none() && !pod.unreachable;
-        if self.started.elapsed() < FIRST_RESPONSES && observed.pods.values().any(is_pending) {
+        let is_unasked = observed
+            .access
+            .values()
+            .any(|applied| *applied == Applied::Unasked);
+        if self.started.elapsed() < FIRST_RESPONSES && (is_unasked || observed.pods.values().any(is_pending))
+        {
             return WHILE_UNSEEN;
         }
         let raft = Raft::new(&observed.pods, desired.patience());
@@ -310,6 +320,7 @@ impl Task {
         let waits = plan.waits.is_some() || plan.trouble.is_some() || self.reporter.is_undecided();
         match (changed, has_leader, waits) {
             (true, _, _) => AFTER_STEP,
+            _ if self.awaits_files(cluster, &observed) => WHILE_WAITING,
             (false, false, _) => WHILE_LEADERLESS,
             (false, true, true) => WHILE_WAITING,
             (false, true, false) => WHILE_SETTLED,

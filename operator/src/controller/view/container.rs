@@ -1,7 +1,7 @@
 //! Problems of a pod's containers.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::ContainerStatus;
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, ContainerStatus};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use crate::text::excerpt;
@@ -31,7 +31,13 @@ pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> O
         None | Some("") if passing => {
             "is not created, for example because a volume cannot be mounted: run kubectl describe pod"
         }
-        message if reason == "CrashLoopBackOff" => last_line(status).or(message).unwrap_or_default(),
+        message if reason == "CrashLoopBackOff" => {
+            let end = status
+                .last_state
+                .as_ref()
+                .and_then(|state| state.terminated.as_ref());
+            end.and_then(last_line).or(message).unwrap_or_default()
+        }
         message => message.unwrap_or_default(),
     };
     Some(Problem {
@@ -42,8 +48,7 @@ pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> O
 }
 
 /// The last line of a crashed container, if Kubernetes keeps it. It says more than that the next start is delayed.
-fn last_line(status: &ContainerStatus) -> Option<&str> {
-    let end = status.last_state.as_ref()?.terminated.as_ref()?;
+pub(super) fn last_line(end: &ContainerStateTerminated) -> Option<&str> {
     let lines = end.message.as_deref()?.lines();
     lines.map(str::trim).rfind(|line| !line.is_empty())
 }

@@ -3,9 +3,11 @@
 pub mod claim;
 pub mod container;
 pub mod executor;
+pub mod files;
 pub mod observer;
 pub mod pod;
 pub mod raft;
+pub mod restore;
 pub mod results;
 pub mod space;
 pub mod state_machine;
@@ -19,6 +21,7 @@ use self::pod::PodView;
 use self::results::Results;
 use self::stateful_set::StatefulSetView;
 use self::tls::Certificates;
+use crate::controller::observe::access::Applied;
 use crate::controller::observe::archiver::ArchiveView;
 use crate::crd::status::STATE_DIVERGED;
 use crate::crd::status::{Images, MemberStatus, RaftClusterStatus};
@@ -38,6 +41,10 @@ pub struct Observed {
     pub record: Record,
     /// The certificates of the cluster; none before they exist, or if it has none.
     pub certificates: Option<Certificates>,
+    /// The digest of the certificates and access rules that are stored for pods; none if there are none.
+    pub files: Option<String>,
+    /// Whether the pods that run apply the wanted access rules, by node number.
+    pub access: BTreeMap<u32, Applied>,
     /// Why pods of the StatefulSet are not created, if that is known.
     pub creation_error: Option<String>,
     /// Why it is unknown whether the Kubernetes nodes of volumes are lost, if it is.

@@ -6,12 +6,14 @@ use kube::ResourceExt as _;
 use raftlog_proto::v1::NodeStatus;
 
 use super::container::{Problem, container_problem, seconds_since};
+use super::files::FilesMark;
+use super::restore::RestoreEnd;
 use super::state_machine::StateMachineView;
 use super::tls::reported;
 use crate::authority::Reported;
 use crate::controller::observe::nodes::NodeReport;
 use crate::resources::bootstrap;
-use crate::resources::meta::{COMPONENT, INSTANCE, RESTARTED_AT, REVISION, ROLE};
+use crate::resources::meta::{COMPONENT, FILES, INSTANCE, RESTARTED_AT, REVISION, ROLE};
 use crate::resources::state_machine::NAME as STATE_MACHINE;
 use crate::text::excerpt;
 
@@ -28,6 +30,10 @@ pub struct PodView {
     pub revision: Option<String>,
     /// The latest `kubectl rollout restart` before its creation.
     pub restarted_at: Option<String>,
+    /// The files that its kubelet was made to fetch.
+    pub files: FilesMark,
+    /// How its container for a restore has ended.
+    pub restore: Option<RestoreEnd>,
     /// Whether Kubernetes considers it ready.
     pub ready: bool,
     /// Whether it is being deleted.
@@ -84,6 +90,8 @@ impl PodView {
             uid: pod.uid().unwrap_or_default(),
             revision: pod.annotations().get(REVISION).cloned(),
             restarted_at: pod.annotations().get(RESTARTED_AT).cloned(),
+            files: FilesMark::new(pod.annotations().get(FILES).map(String::as_str), now),
+            restore: RestoreEnd::of(pod),
             ready,
             deleting: pod.metadata.deletion_timestamp.is_some(),
             role: pod.labels().get(ROLE).cloned(),

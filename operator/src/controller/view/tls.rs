@@ -30,6 +30,8 @@ pub struct Certificates {
     pub peer_expires: Option<Seconds>,
     /// The end of the validity of the operator's certificate for clients.
     pub serving_expires: Option<Seconds>,
+    /// The certificates for peers and for clients.
+    pub issued: [Option<String>; 2],
 }
 
 impl Certificates {
@@ -40,6 +42,7 @@ impl Certificates {
             authorities: serving.trusted.clone(),
             peer_expires: peers.expires(),
             serving_expires: serving.expires(),
+            issued: [peers, serving].map(|set| Some(set.certificate.as_ref()?.certificate().to_owned())),
         }
     }
 }

@@ -46,8 +46,15 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
         "endpoint": format!("http://{address}:{PORT}"),
         "secretName": "s3",
     });
-    let mut spec = small(REPLICAS);
+    installed.kubectl(&[
+        "create",
+        "quota",
+        "limits",
+        "--hard=limits.cpu=50,limits.memory=50Gi",
+    ]);
+    let mut spec = limited();
     spec["tls"] = json!({"clients": "Require"});
+    spec["console"] = json!({"enabled": true});
     spec["archive"] = archive.clone();
     spec["archive"]["flushInterval"] = json!("1s");
     let cluster = RaftCluster::create(&installed, "demo", &spec);
@@ -56,6 +63,7 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
         submit(&cluster, &format!("saved-{number}"));
     }
     until_archived(&cluster, 5);
+    installed.kubectl(&["rollout", "status", "deployment/demo-console", "--timeout=2m"]);
     cluster.until_event("ArchiveStarted", "has reached");
     cluster.until_event("SnapshotArchived", "after operation");
 
@@ -67,11 +75,14 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     until_behind(&cluster, None);
     cluster.until_event("ArchiveRecovered", "in time");
 
-    let mut spec = small(REPLICAS);
+    cluster.delete();
+
+    let mut spec = limited();
+    spec["storage"]["retention"]["whenDeleted"] = json!("Retain");
     spec["bootstrap"] = json!({"archive": archive});
-    spec["bootstrap"]["archive"]["targetIndex"] = json!(3);
+    spec["bootstrap"]["archive"]["targetIndex"] = json!(99);
     let copy = RaftCluster::create(&installed, "copy", &spec);
-    copy.until_ready(REPLICAS);
+    a_wrong_target_is_corrected(&copy);
     let next = submit(&copy, "after the restore");
     assert!(next.contains("\"index\":4"), "{next}");
     until_verified(&copy);
@@ -90,6 +101,44 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     copy.until_ready(REPLICAS);
     assert_eq!(copy.text("/status/clusterId").unwrap(), id);
     until_verified(&copy);
+
+    copy.delete();
+    let again = RaftCluster::create(&installed, "copy", &spec);
+    let skipped = again.until_degraded("RestoreSkipped");
+    assert!(skipped.message.contains("PVCs data-copy-N"), "{skipped:?}");
+    again.until_event("RestoreSkipped", "was skipped");
+    again.until_ready(REPLICAS);
+    assert!(!again.condition("Restored").unwrap().is);
+    again.patch(&json!({"bootstrap": null}));
+    again.until("Degraded", false);
+}
+
+/// A spec for a namespace with a quota of limits.
+fn limited() -> Value {
+    let mut spec = small(REPLICAS);
+    let resources =
+        json!({"requests": {"cpu": "10m", "memory": "32Mi"}, "limits": {"cpu": "1", "memory": "512Mi"}});
+    spec["resources"] = json!({"node": resources, "replicator": resources});
+    spec
+}
+
+fn a_wrong_target_is_corrected(copy: &RaftCluster<'_>) {
+    let target = |index: u64| json!({"bootstrap": {"archive": {"targetIndex": index}}});
+    let account =
+        || copy.installation().object("pod", "copy-0").unwrap()["spec"]["serviceAccountName"].clone();
+    let failed = copy.until_degraded("RestoreFailed");
+    assert!(failed.message.contains("99"), "{failed:?}");
+    assert_eq!(account(), "copy-archive");
+    copy.patch(&target(3));
+    let restored = copy.until("Restored", true);
+    assert!(restored.message.ends_with("up to operation 3"), "{restored:?}");
+    copy.until_event("Restored", "up to operation 3");
+    copy.until_event("CAChanged", "ConfigMap copy-ca");
+    copy.until_ready(REPLICAS);
+    assert_eq!(account(), "copy");
+    copy.expect_no_advice_for_hosts();
+    let refused = copy.try_patch(&target(4)).unwrap_err();
+    assert!(refused.contains("once the cluster is formed"), "{refused}");
 }
 
 fn submit(cluster: &RaftCluster<'_>, operation: &str) -> String {

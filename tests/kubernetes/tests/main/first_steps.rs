@@ -20,8 +20,8 @@ pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &Images
         .split("```")
         .next()
         .unwrap();
-    let [install, apply, get, logs] = block.lines().collect::<Vec<_>>()[..] else {
-        panic!("expected the four commands for Kubernetes: {block}");
+    let [install, apply, wait, get, logs] = block.lines().collect::<Vec<_>>()[..] else {
+        panic!("expected the five commands for Kubernetes: {block}");
     };
     let installed = Installation::by_command("first", images, install);
     let typed = |command: &str| {
@@ -29,10 +29,9 @@ pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &Images
         try_run("bash", &["-c", &script, installed.namespace()])
     };
     typed(apply).unwrap();
-    for condition in ["Available", "Ready"] {
-        let condition = format!("--for=condition={condition}");
-        installed.kubectl(&["wait", "raft/demo", &condition, "--timeout=3m"]);
-    }
+    typed(wait).unwrap();
+    // Without --follow, which would not end.
+    typed(logs.trim_end_matches("--follow")).unwrap();
     check_columns(|| typed(get));
     // The command follows the log until `grep` has ended.
     let logs = format!("{logs} | grep --max-count=1 operation-");

@@ -59,6 +59,7 @@ const TESTS: &[Test] = &[
     test!(executors::a_crashing_state_machine_is_reported_and_repaired_by_the_spec),
     test!(manifests::pods_follow_the_spec_and_other_objects_the_labels),
     test!(security::tokens_grant_permissions_and_certificates_are_replaced_under_load),
+    test!(security::removed_rules_and_leaked_keys_stop_working),
     test!(upgrades::the_first_release_gets_tls_under_load_and_can_return_before),
     test!(rotation::a_cluster_serves_with_certificates_near_expiry_and_without_an_operator),
     test!(security::a_wrong_certificate_of_the_user_is_reported_and_replaced),

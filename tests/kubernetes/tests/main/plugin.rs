@@ -137,7 +137,7 @@ pub(crate) fn kubectl_raft_needs_only_the_name_of_a_cluster(images: &Images) {
         ("query demo 1", 0, "hello"),
         ("status demo -o json", 0, r#""role":"leader""#),
         ("explain demo 1", 0, "executed on nodes 1, 2 and 3"),
-        ("health demo", 0, "3 of 3 nodes ready"),
+        ("health raft/demo --request-timeout 1m", 0, "3 of 3 nodes ready"),
         ("verify demo", 0, "3 of 3 nodes"),
         ("member demo list", 0, "demo-2"),
         ("member list demo", 0, "demo-2"),
@@ -158,12 +158,12 @@ pub(crate) fn kubectl_raft_needs_only_the_name_of_a_cluster(images: &Images) {
     // Two of the default ports belong to the node of the pod.
     let verified = installed.kubectl(&["exec", "demo-0", "-c", "node", "--", "/raftctl", "verify"]);
     assert!(verified.contains("3 of 3 nodes"), "{verified}");
-    users_without_the_secret_need_a_permission(&shell);
     the_console_follows_access_rules(&shell, &cluster);
+    users_without_the_secret_need_a_permission(&shell, &cluster);
     a_missing_pod_is_reported_until_it_returns(&shell);
 }
 
-fn users_without_the_secret_need_a_permission(shell: &Shell<'_>) {
+fn users_without_the_secret_need_a_permission(shell: &Shell<'_>, cluster: &RaftCluster<'_>) {
     let script = format!(
         "kubectl $N create role guest --verb=get,create --resource=raftclusters,configmaps,pods,pods/portforward \
          && kubectl $N create rolebinding guest --role=guest --user=guest \
@@ -173,6 +173,9 @@ fn users_without_the_secret_need_a_permission(shell: &Shell<'_>) {
     let output = shell.command(&script).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     shell.expect("health demo --as guest", 0, "healthy");
+    let before = refused_calls(cluster);
+    shell.expect("explain demo 1 --as guest", 0, "executed on nodes 1, 2 and 3");
+    assert_eq!(refused_calls(cluster), before);
     shell.expect("submit demo refused --as guest", 1, "give --token-file");
     // The identity that the user gives is not replaced by that of the members.
     shell.expect("get demo 1 --token-file token", 3, "may: [read]");
@@ -192,17 +195,28 @@ fn the_console_follows_access_rules(shell: &Shell<'_>, cluster: &RaftCluster<'_>
             && state["unreadable"].to_string().contains("may: [read]")
     };
     page.until("the missing permission", is_refused);
+    assert_eq!(refused_calls(cluster), Vec::<String>::new());
+    let refresh = || cluster.refresh_files(&["--selector=app.kubernetes.io/component=console"]);
     let account = format!("{}/demo-console", shell.installed.namespace());
     cluster.patch(&json!({"access": {"rules": [{"who": {"serviceAccount": account}, "may": ["read"]}]}}));
     page.until("the operation", |state| {
-        cluster.refresh_files(&[]);
+        refresh();
         state["operations"][0]["text"] == "hello"
     });
     cluster.patch(&json!({"access": null}));
     page.until("the withdrawn permission", |state| {
-        cluster.refresh_files(&[]);
+        refresh();
         is_refused(state)
     });
+}
+
+/// The lines about them in the audit log.
+fn refused_calls(cluster: &RaftCluster<'_>) -> Vec<String> {
+    let logs = cluster.logs();
+    let refused = logs
+        .lines()
+        .filter(|line| line.contains("Audit:") && line.contains("refused"));
+    refused.map(str::to_owned).collect()
 }
 
 fn a_missing_pod_is_reported_until_it_returns(shell: &Shell<'_>) {

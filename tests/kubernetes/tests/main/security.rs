@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use kubernetes_tests::command::{run, try_run_with};
+use kubernetes_tests::command::{run, try_run, try_run_with};
 use kubernetes_tests::installation::Installation;
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::report::{now_ms, report};
@@ -56,6 +56,122 @@ pub(crate) fn tokens_grant_permissions_and_certificates_are_replaced_under_load(
 
     replace_certificates(&installed, &writer);
     writer.check(&[], REPLICAS);
+}
+
+/// Kubelets are not made to read files again here: that is the task of the operator.
+pub(crate) fn removed_rules_and_leaked_keys_stop_working(images: &Images) {
+    let other = Namespace::create(&format!("raft-test-clients-{}", std::process::id()));
+    let installed = Installation::new("revoke", images);
+    let namespace = installed.namespace();
+    installed.set(&[&format!("watchNamespaces={{{namespace},{}}}", other.0)]);
+    let mut spec = small(REPLICAS);
+    spec["tls"] = json!({"clients": "Require"});
+    let account = format!("{namespace}/operations");
+    spec["access"] = json!({"rules": [{"who": {"serviceAccount": account}, "may": ["submit", "read"]}]});
+    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    cluster.until_ready(REPLICAS);
+    give_tokens(&installed);
+    let call = |node: u32, command: &[&str]| {
+        let host = format!("https://{}.demo-peers", cluster.pod(node));
+        let (node, replicator) = (
+            format!("--endpoints={host}:5001"),
+            format!("--replicators={host}:6001"),
+        );
+        let run = [
+            "exec",
+            "operations",
+            "--",
+            "/raftctl",
+            &node,
+            &replicator,
+            "--cacert=/access/ca.crt",
+            "--token-file",
+            TOKENS[0],
+        ];
+        installed.try_kubectl(&[&run, command].concat())
+    };
+    let commands = [["submit", "paid"], ["get", "1"]];
+    for command in commands {
+        eventually("a call with a token", || call(1, &command));
+    }
+    cluster.patch(&json!({"access": null}));
+    // A kubelet that is left alone takes up to 90 s.
+    installed.kubectl(&[
+        "wait",
+        "raft/demo",
+        "--for=condition=AccessApplied",
+        "--timeout=30s",
+    ]);
+    for (node, command) in (1..=REPLICAS).flat_map(|node| commands.map(|command| (node, command))) {
+        let refused = call(node, &command).expect_err("the rule is removed");
+        assert!(refused.contains("may: ["), "{refused}");
+    }
+
+    let in_other = |arguments: &[&str]| run("kubectl", &[&["--namespace", &other.0], arguments].concat());
+    in_other(&["create", "configmap", "raft"]);
+    let origin = format!("raftlog.io/ca-namespace={namespace}");
+    in_other(&["label", "configmap", "raft", "raftlog.io/ca-of=demo", &origin]);
+    let copied = || {
+        eventually("the CA in another namespace", || {
+            let own = installed.object("configmap", "demo-ca")?;
+            let copy = in_other(&["get", "configmap", "raft", "--output=jsonpath={.data.ca\\.crt}"]);
+            let is_equal = own["data"]["ca.crt"].as_str().map(str::trim) == Some(copy.trim());
+            is_equal.then_some(copy).ok_or_else(|| "it differs".to_owned())
+        })
+    };
+    let trusting = |authority: &str| {
+        let run = [
+            "--namespace",
+            namespace,
+            "exec",
+            "--stdin",
+            "operations",
+            "--",
+            "/raftctl",
+        ];
+        let status = [
+            "--endpoints=https://demo-0.demo-peers:5001",
+            "--cacert=/dev/stdin",
+            "status",
+        ];
+        try_run_with("kubectl", &[&run[..], &status].concat(), authority)
+    };
+    let leaked = copied();
+    eventually("a certificate of the first CA", || trusting(&leaked));
+    let alarms = || {
+        let reasons = cluster.event_reasons().into_iter();
+        reasons
+            .filter(|reason| ["NotAvailable", "QuorumAtRisk"].contains(&reason.as_str()))
+            .count()
+    };
+    let before = alarms();
+    let annotation = format!("raftlog.io/revoke-certificates={:.0}", jiff::Timestamp::now());
+    installed.kubectl(&["annotate", "raft/demo", &annotation]);
+    for part in ["for clients", "between nodes"] {
+        cluster.until_event("CertificateRenewed", part);
+        cluster.until_event("CAWithdrawn", part);
+    }
+    let renewed = copied();
+    assert!(!renewed.contains(leaked.trim()));
+    eventually("a certificate of the new CA", || trusting(&renewed));
+    trusting(&leaked).expect_err("another CA signs");
+    assert_eq!(alarms(), before, "{:?}", cluster.event_reasons());
+}
+
+/// A namespace without an operator. It is deleted when this is dropped.
+struct Namespace(String);
+
+impl Namespace {
+    fn create(name: &str) -> Self {
+        run("kubectl", &["create", "namespace", name]);
+        Self(name.to_owned())
+    }
+}
+
+impl Drop for Namespace {
+    fn drop(&mut self) {
+        let _ = try_run("kubectl", &["delete", "namespace", &self.0, "--wait=false"]);
+    }
 }
 
 /// Runs raftctl in the container of a node, without any flag for its connection.

@@ -7,6 +7,7 @@ mod lost_volumes;
 mod members;
 mod quorum;
 mod restart;
+mod restore;
 mod state_machine;
 mod template;
 mod tls;

@@ -1,6 +1,7 @@
 //! Condition Degraded: the most urgent problem. It covers the other conditions, so that users need a single alert.
 
 use super::resize::is_resize_refusal;
+use super::restore::{RESTORE_FAILED, RESTORE_SKIPPED};
 use super::{Context, word};
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::ConditionState;
@@ -32,6 +33,7 @@ impl Context<'_> {
         }
         self.failed_step()
             .or_else(|| self.pods_not_created())
+            .or_else(|| self.not_restored(RESTORE_FAILED))
             .or_else(|| self.overdue_pod())
             .or_else(|| self.lost_volume())
             .or_else(|| self.failing_pod())
@@ -39,6 +41,7 @@ impl Context<'_> {
             .or_else(|| self.lack_of_room())
             .or_else(|| self.failing_snapshots())
             .or_else(|| self.unusable_certificate())
+            .or_else(|| self.not_restored(RESTORE_SKIPPED))
             .or_else(|| self.other_condition())
             .or_else(|| self.filling_disks())
             .unwrap_or_else(|| ConditionState::new("Degraded", false, "Fine", "nothing is wrong"))

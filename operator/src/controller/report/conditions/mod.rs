@@ -1,5 +1,6 @@
 //! Derives the conditions of a cluster.
 
+mod access;
 mod archive;
 mod availability;
 pub mod degraded;
@@ -7,6 +8,7 @@ mod diverged;
 mod lost;
 pub mod quorum;
 mod resize;
+pub mod restore;
 pub mod space;
 #[cfg(test)]
 mod tests;
@@ -69,7 +71,9 @@ pub fn conditions(context: &Context<'_>) -> Vec<ConditionState> {
         context.resize_unsupported(),
         context.certificate_expiring(),
         context.access_unrestricted(),
+        context.access_applied(),
         context.archive_behind(),
+        context.restored(),
         context.paused(),
     ]
 }
@@ -101,6 +105,9 @@ impl Context<'_> {
                 let message =
                     format!("waits until {other} has completed its rollout for this version of the operator");
                 progressing(true, "Waiting", &message)
+            }
+            (None, None) if self.awaits_access() => {
+                progressing(true, "Waiting", "waits until all pods apply spec.access")
             }
             (None, None) => progressing(false, "Settled", "there is nothing to do"),
         }

@@ -8,10 +8,11 @@ use super::*;
 use crate::authority::Reported;
 use crate::controller::apply::failures::Attempt;
 use crate::controller::fixture::World;
+use crate::controller::observe::access::Applied;
 use crate::controller::observe::archiver::ArchiveView;
 use crate::controller::plan::step::Step;
 use crate::controller::report::absence::Absence;
-use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING};
+use crate::controller::report::condition::{ACCESS_APPLIED, ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING};
 use crate::controller::report::disks;
 use crate::controller::report::executors::FailingExecutors;
 use crate::controller::view::claim::LostMachine;
@@ -68,11 +69,13 @@ fn find(world: &World, failures: &Failures, kind: &str) -> ConditionState {
     states.find(|state| state.kind == kind).unwrap()
 }
 
-/// All but `AccessUnrestricted`, which is true for these clusters and no problem.
+/// All but those about access, which are true for these clusters and no problem.
 fn true_conditions(world: &World) -> Vec<&'static str> {
     let states = states(world, &Failures::default(), None, None).into_iter();
     states
-        .filter(|state| state.is == Some(true) && state.kind != ACCESS_UNRESTRICTED)
+        .filter(|state| {
+            state.is == Some(true) && ![ACCESS_UNRESTRICTED, ACCESS_APPLIED].contains(&state.kind)
+        })
         .map(|state| state.kind)
         .collect()
 }
@@ -714,7 +717,16 @@ fn access_counts_as_restricted_once_all_nodes_apply_the_rules() {
             ..Reported::default()
         });
     }
-    assert_eq!(reason(&world), "RulesApply");
+    for (applied, is, expected) in [
+        (Applied::No, Some(false), "Unconfirmed"),
+        (Applied::Silent, None, "Unconfirmed"),
+        (Applied::Unreported, None, "RulesApply"),
+        (Applied::Yes, Some(true), "RulesApply"),
+    ] {
+        world.observed.access = [(1, Applied::Yes), (2, applied)].into();
+        assert_eq!(reason(&world), expected, "{applied:?}");
+        assert_eq!(find(&world, &Failures::default(), ACCESS_APPLIED).is, is);
+    }
     world.set_spec("access: {anonymous: [admin]}");
     assert_eq!(reason(&world), "NoRules");
 }

@@ -4,6 +4,7 @@ use super::Context;
 use super::degraded::degraded;
 use crate::authority::Seconds;
 use crate::authority::certificate::DAY;
+use crate::controller::observe::access::Applied;
 use crate::controller::report::condition::{ACCESS_UNRESTRICTED, CERTIFICATE_EXPIRING, ConditionState};
 use crate::controller::view::pod::PodView;
 use crate::crd::access::Permission;
@@ -81,6 +82,16 @@ impl Context<'_> {
                     "pod {} does not apply spec.access yet: its image may be too old",
                     pod.name
                 ),
+            ),
+            None if self.access_applied().is != Some(true) => unrestricted(
+                false,
+                // Released images never confirm, and scripts wait for their reason.
+                if self.observed.access.values().min() == Some(&Applied::Unreported) {
+                    "RulesApply"
+                } else {
+                    "Unconfirmed"
+                },
+                "clients are restricted, but possibly by earlier rules: see AccessApplied".into(),
             ),
             None => unrestricted(
                 false,

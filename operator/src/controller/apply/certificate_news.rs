@@ -1,0 +1,71 @@
+//! The changes of certificates that deserve an Event.
+
+use jiff::Timestamp;
+use kube::runtime::events::EventType;
+
+use super::certificates::NOTICE;
+use crate::authority::{CertificateSet, Seconds};
+use crate::resources::names;
+
+/// Type, reason and message of an Event.
+pub type News = (EventType, &'static str, String);
+
+/// Who verifies a certificate.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Subject {
+    Peers,
+    Clients,
+}
+
+/// The changes from one set to the next. The first certificates of a cluster are no news.
+pub(super) fn of(subject: Subject, cluster: &str, set: &CertificateSet, next: &CertificateSet) -> Vec<News> {
+    let (what, secret, config_map) = match subject {
+        Subject::Peers => (
+            "between nodes",
+            names::peer_certificate(cluster),
+            names::peer_trust(cluster),
+        ),
+        Subject::Clients => (
+            "for clients",
+            names::serving_certificate(cluster),
+            names::ca(cluster),
+        ),
+    };
+    let mut news = Vec::new();
+    let announced = next.next.as_ref().filter(|_| next.next != set.next);
+    if let Some(authority) = announced.filter(|_| subject == Subject::Clients) {
+        let message = format!(
+            "ConfigMap {config_map} has an additional CA: clients with a copy of it need the new content by {}, or at once after a revocation",
+            time(authority.issued().saturating_add(NOTICE))
+        );
+        news.push((EventType::Normal, "CAPublished", message));
+    }
+    let renewed = next
+        .certificate
+        .as_ref()
+        .filter(|_| next.certificate != set.certificate);
+    if let Some(certificate) = renewed.filter(|_| !set.trusted.is_empty()) {
+        let until = time(certificate.expires());
+        let message = format!("renewed the certificate {what} in Secret {secret}; it is valid until {until}");
+        news.push((EventType::Normal, "CertificateRenewed", message));
+    }
+    if set.trusted.iter().any(|trusted| !next.trusted.contains(trusted)) {
+        let message = format!("removed the previous CA of certificates {what} from ConfigMap {config_map}");
+        news.push((EventType::Normal, "CAWithdrawn", message));
+    }
+    news
+}
+
+/// The warning for a cluster with the data of an earlier cluster, but without its CA.
+pub(super) fn other_ca(cluster: &str) -> News {
+    let message = format!(
+        "this cluster has a new CA, which the clients of the earlier cluster do not trust: give those that have a copy of it the new \
+         ca.crt of ConfigMap {}",
+        names::ca(cluster)
+    );
+    (EventType::Warning, "CAChanged", message)
+}
+
+fn time(seconds: Seconds) -> Timestamp {
+    Timestamp::from_second(seconds).unwrap_or(Timestamp::MAX)
+}

@@ -1,0 +1,55 @@
+//! Finds out what became of `spec.bootstrap`, and which part pods still have in it.
+
+use super::Desired;
+use crate::controller::view::Observed;
+use crate::controller::view::restore::RestoreEnd;
+use crate::resources::bootstrap::{self, Stage};
+use crate::resources::pod::{self, PinnedSettings, revision};
+use crate::resources::record::{Record, Restore};
+
+/// The state to record; none without an archive, or if the cluster was formed without such a record.
+pub(super) fn state(desired: &Desired<'_>, observed: &Observed) -> Option<Restore> {
+    bootstrap::origin(desired.cluster)?;
+    let record = &observed.record;
+    let is_record_lost = *record == Record::default() && observed.last_status.cluster_id.is_some();
+    match record.restore {
+        None if record.is_restored || is_record_lost => None,
+        None if observed.has_kept_data() && !observed.is_formed() => Some(Restore::Skipped),
+        None | Some(Restore::Due) => Some(of_first_pod(observed)),
+        decided => decided,
+    }
+}
+
+/// The restore is done once a node runs with its data. Before, another attempt is possible.
+fn of_first_pod(observed: &Observed) -> Restore {
+    let first = observed.pods.get(&1);
+    let node = first.and_then(|pod| pod.node.as_ref());
+    let is_formed = node.is_some_and(|status| status.cluster_id != 0);
+    match first.and_then(|pod| pod.restore.as_ref()) {
+        // The operator forms only empty clusters.
+        _ if observed.record.formation.is_some() => Restore::Skipped,
+        Some(RestoreEnd::Skipped) => Restore::Skipped,
+        Some(&RestoreEnd::Restored(index)) if is_formed => Restore::Done { index },
+        _ => Restore::Due,
+    }
+}
+
+/// The stage for a template that is otherwise like `kept`. The container of a released operator stays until pods restart anyway.
+pub(super) fn stage(desired: &Desired<'_>, observed: &Observed, kept: PinnedSettings) -> Stage {
+    let is_in_use = || {
+        let restore = Stage::Leftover;
+        let images = desired.images(observed);
+        let template = pod::template_with(desired.cluster, &images, PinnedSettings { restore, ..kept });
+        let set = observed
+            .stateful_set
+            .as_ref()
+            .and_then(|set| set.revision.as_deref());
+        let good = observed.record.good_template.as_ref().and_then(revision);
+        [set, good].contains(&revision(&template))
+    };
+    match state(desired, observed) {
+        Some(Restore::Due) => Stage::Due,
+        None if bootstrap::origin(desired.cluster).is_some() && is_in_use() => Stage::Leftover,
+        _ => Stage::Over,
+    }
+}

@@ -1,0 +1,62 @@
+//! Condition `AccessApplied`: users wait for it after a change of the access rules.
+
+use super::Context;
+use crate::controller::observe::access::Applied;
+use crate::controller::report::condition::{ACCESS_APPLIED, ConditionState};
+use crate::resources::names::{NODE_HTTP_PORT, REPLICATOR_HTTP_PORT};
+use crate::resources::tls;
+
+impl Context<'_> {
+    /// Whether a pod is known to apply other rules than those of the spec.
+    pub(super) fn awaits_access(&self) -> bool {
+        self.observed
+            .access
+            .values()
+            .any(|applied| *applied == Applied::No)
+    }
+
+    pub(super) fn access_applied(&self) -> ConditionState {
+        let state = |is, reason, message: &str| ConditionState::new(ACCESS_APPLIED, is, reason, message);
+        let unknown = |reason, message: String| ConditionState::unknown(ACCESS_APPLIED, reason, message);
+        if self.observed.record.peer_tls.is_none() && !tls::is_wanted(self.desired.cluster) {
+            return state(true, "NoRules", "the spec has no access rules");
+        }
+        let worst = self.observed.access.iter().min_by_key(|(_, applied)| **applied);
+        let Some((pod, applied)) =
+            worst.and_then(|(node, applied)| Some((self.observed.pods.get(node)?, applied)))
+        else {
+            return state(
+                false,
+                "Pending",
+                "no pod runs with the access rules of the spec yet",
+            );
+        };
+        let pod = &pod.name;
+        match applied {
+            Applied::Yes => state(
+                true,
+                "Applied",
+                "all running nodes and replicators apply spec.access",
+            ),
+            Applied::No => state(
+                false,
+                "Pending",
+                &format!("pod {pod} still applies earlier access rules"),
+            ),
+            Applied::Unasked => unknown("NoResponse", format!("pod {pod} has not responded yet")),
+            Applied::Silent => unknown(
+                "NoResponse",
+                format!(
+                    "pod {pod} may apply earlier access rules: check that it runs, and that the operator reaches its ports \
+                     {NODE_HTTP_PORT} and {REPLICATOR_HTTP_PORT}"
+                ),
+            ),
+            Applied::Unreported => unknown(
+                "CannotConfirm",
+                format!(
+                    "an image of pod {pod} is too old to report which access rules it applies: set spec.image"
+                ),
+            ),
+        }
+    }
+}

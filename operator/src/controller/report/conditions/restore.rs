@@ -1,0 +1,77 @@
+//! Condition Restored: what became of `spec.bootstrap`.
+
+use kube::ResourceExt as _;
+
+use super::Context;
+use super::degraded::degraded;
+use crate::controller::report::condition::{ConditionState, RESTORED};
+use crate::controller::view::restore::RestoreEnd;
+use crate::resources::bootstrap;
+use crate::resources::record::Restore;
+
+/// Reason: volumes had data. A rule of the CRD depends on this word.
+pub const RESTORE_SKIPPED: &str = "RestoreSkipped";
+/// Reason: the latest attempt failed.
+pub const RESTORE_FAILED: &str = "RestoreFailed";
+
+impl Context<'_> {
+    pub(super) fn restored(&self) -> ConditionState {
+        let state = |is, reason, message: &str| ConditionState::new(RESTORED, is, reason, message);
+        let Some(archive) = bootstrap::origin(self.desired.cluster) else {
+            return state(false, "NoBootstrap", "spec.bootstrap has no archive");
+        };
+        let (url, record) = (&archive.url, &self.observed.record);
+        match record.restore {
+            Some(Restore::Done { index }) => {
+                let end = index.map(|index| format!(" up to operation {index}"));
+                state(
+                    true,
+                    RESTORED,
+                    &format!("restored {url}{}", end.unwrap_or_default()),
+                )
+            }
+            Some(Restore::Skipped) => {
+                let name = self.desired.cluster.name_any();
+                let message = format!(
+                    "the restore of spec.bootstrap was skipped, and the cluster runs with the data that its volumes already had. To restore \
+                     {url}, delete this RaftCluster and its PVCs data-{name}-N, and create it again. To keep the data, remove spec.bootstrap"
+                );
+                state(false, RESTORE_SKIPPED, &message)
+            }
+            None if record.is_restored => {
+                let message = "the cluster was formed without a record of the origin of its data";
+                ConditionState::unknown(RESTORED, "NotRecorded", message)
+            }
+            None | Some(Restore::Due) => match self.restore_failure() {
+                Some(message) => state(false, RESTORE_FAILED, &message),
+                None => state(
+                    false,
+                    "Restoring",
+                    &format!("waits until the first pod has read {url}"),
+                ),
+            },
+        }
+    }
+
+    /// The failure of a pod with an earlier template says nothing about a corrected spec.
+    fn restore_failure(&self) -> Option<String> {
+        let pod = self
+            .observed
+            .pods
+            .get(&1)
+            .filter(|pod| pod.revision == self.plan.revision)?;
+        let Some(RestoreEnd::Failed(line)) = &pod.restore else {
+            return None;
+        };
+        let name = &pod.name;
+        Some(format!(
+            "pod {name}: container restore: {line}; correct spec.bootstrap, or its Secret"
+        ))
+    }
+
+    /// Degraded, if Restored has that reason.
+    pub(super) fn not_restored(&self, reason: &str) -> Option<ConditionState> {
+        let restored = self.restored();
+        (restored.reason == reason).then(|| degraded(reason, restored.message))
+    }
+}

@@ -1,0 +1,43 @@
+//! Follows certificates and access rules from the API server into the pods.
+
+use std::time::Instant;
+
+use kube::ResourceExt as _;
+use serde_json::json;
+
+use super::Task;
+use crate::controller::view::Observed;
+use crate::crd::RaftCluster;
+use crate::resources::meta::digest;
+use crate::resources::{Kind, access, names};
+
+impl Task {
+    /// Adds the files that are stored, and whether pods apply the access rules of the spec.
+    pub(super) fn observe_files(&mut self, cluster: &RaftCluster, observed: &mut Observed) {
+        // The stored files, not the wanted ones: a kubelet can only fetch those.
+        let stored = [names::access, names::peer_trust, names::ca].map(|name| {
+            let config_map = self.observer.object(Kind::ConfigMap, &name(&cluster.name_any()));
+            config_map.and_then(|config_map| config_map.get("data").cloned())
+        });
+        let issued = observed
+            .certificates
+            .as_ref()
+            .map(|certificates| &certificates.issued);
+        let has_files = stored.iter().any(Option::is_some);
+        observed.files = has_files.then(|| digest(&json!([stored, issued])));
+        let wanted = observed.record.peer_tls.map(|mode| {
+            [Some(mode), None].map(|peers| raftlog_tls::sha256(access::file(cluster, peers).as_bytes()))
+        });
+        observed.access = self
+            .access
+            .update(&observed.pods, wanted.as_ref(), Instant::now());
+    }
+
+    /// Whether files are on their way to a pod. Their arrival wakes no task.
+    pub(super) fn awaits_files(&self, cluster: &RaftCluster, observed: &Observed) -> bool {
+        let mut pods = observed.pods.values().filter(|pod| !pod.deleting);
+        let is_halfway =
+            observed.files.is_some() && !cluster.spec.paused && pods.any(|pod| pod.files.is_halfway());
+        is_halfway || self.access.is_eager(Instant::now())
+    }
+}

@@ -1,0 +1,78 @@
+//! The result of the container that restores an archive.
+
+use k8s_openapi::api::core::v1::Pod;
+use serde::Deserialize;
+
+use super::container::last_line;
+use crate::resources::bootstrap;
+use crate::text::excerpt;
+
+/// How the container has ended.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RestoreEnd {
+    /// It restored the archive up to this operation; none if its image reports nothing.
+    Restored(Option<u64>),
+    /// It found data on the volume, and left them alone.
+    Skipped,
+    /// Its latest attempt failed with this line.
+    Failed(String),
+}
+
+/// The termination message of `raftctl archive restore --first-start`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct Report {
+    index: Option<u64>,
+    skipped: bool,
+}
+
+impl RestoreEnd {
+    /// None if the pod has no such container, or that has never ended.
+    pub fn of(pod: &Pod) -> Option<Self> {
+        let mut statuses = pod.status.as_ref()?.init_container_statuses.iter().flatten();
+        let status = statuses.find(|status| status.name == bootstrap::NAME)?;
+        let mut states = [&status.state, &status.last_state].into_iter().flatten();
+        let end = states.find_map(|state| state.terminated.as_ref())?;
+        if end.exit_code != 0 {
+            let line = last_line(end).or(end.reason.as_deref());
+            return Some(Self::Failed(excerpt(line.unwrap_or("it failed"))));
+        }
+        let report = end
+            .message
+            .as_deref()
+            .and_then(|text| serde_json::from_str(text).ok());
+        Some(match report.unwrap_or_default() {
+            Report { skipped: true, .. } => Self::Skipped,
+            Report { index, .. } => Self::Restored(index),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn the_end_is_read_from_the_termination_message() {
+        for (state, code, message, expected) in [
+            ("state", 0, r#"{"index":3}"#, RestoreEnd::Restored(Some(3))),
+            ("state", 0, "", RestoreEnd::Restored(None)),
+            ("state", 0, r#"{"skipped":true}"#, RestoreEnd::Skipped),
+            (
+                "lastState",
+                1,
+                "a\nno operation 9\n",
+                RestoreEnd::Failed("no operation 9".into()),
+            ),
+        ] {
+            let status = json!({
+                "name": "restore", "image": "", "imageID": "", "ready": false, "restartCount": 0,
+                state: {"terminated": {"exitCode": code, "message": message}},
+            });
+            let pod = serde_json::from_value(json!({"status": {"initContainerStatuses": [status]}}));
+            assert_eq!(RestoreEnd::of(&pod.unwrap()), Some(expected));
+        }
+    }
+}
