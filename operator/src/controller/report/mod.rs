@@ -13,6 +13,7 @@ pub mod lag;
 mod members;
 pub mod metrics;
 pub mod reporter;
+pub mod stall;
 pub mod status;
 pub mod transitions;
 pub mod waits;

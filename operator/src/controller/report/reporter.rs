@@ -17,6 +17,7 @@ use super::disks;
 use super::events::Events;
 use super::executors::FailingExecutors;
 use super::lag::Lag;
+use super::stall::Stall;
 use super::status;
 use super::transitions::{self, transitions};
 use super::waits::Waits;
@@ -42,6 +43,7 @@ pub struct Reporter {
     key: Key,
     conditions: ClusterConditions,
     lag: Lag,
+    stall: Stall,
     absence: Absence,
     executors: FailingExecutors,
     waits: Waits,
@@ -57,6 +59,7 @@ impl Reporter {
             conditions: conditions.of(key.clone()),
             key,
             lag: Lag::default(),
+            stall: Stall::default(),
             absence: Absence::default(),
             executors: FailingExecutors::default(),
             waits: Waits::default(),
@@ -68,6 +71,7 @@ impl Reporter {
     pub fn reset(&mut self) {
         self.written = None;
         self.lag = Lag::default();
+        self.stall = Stall::default();
         self.absence = Absence::default();
         self.executors = FailingExecutors::default();
         self.waits.clear();
@@ -105,6 +109,7 @@ impl Reporter {
         let (now, clock) = (Instant::now(), Timestamp::now());
         let raft = Raft::new(&observed.pods, desired.patience());
         let disks = disks::disks(&observed.pods, last);
+        let stalled = self.stall.update(&observed.pods, &raft, now);
         let context = Context {
             now: clock,
             desired,
@@ -114,6 +119,7 @@ impl Reporter {
             failures,
             watch_failure,
             lagging: self.lag.update(&observed.pods, now),
+            stalled: stalled.as_deref(),
             disks: &disks,
             missing: self.absence.update(desired, observed, &raft, last, now),
             failing: self.executors.update(&observed.pods, last, now, clock),

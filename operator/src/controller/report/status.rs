@@ -197,6 +197,7 @@ mod tests {
             failures: &Failures::default(),
             watch_failure: None,
             lagging: None,
+            stalled: None,
             missing: None,
             disks: &disks::disks(&world.observed.pods, last),
             failing: executors.update(&world.observed.pods, last, Instant::now(), Timestamp::UNIX_EPOCH),

@@ -49,6 +49,8 @@ pub struct Context<'a> {
     pub watch_failure: Option<&'a str>,
     /// The pod whose replicator lags.
     pub lagging: Option<&'a str>,
+    /// The pods for whose stalled disks writes have waited for a while.
+    pub stalled: Option<&'a str>,
     /// The number of a node that has been missing for a while.
     pub missing: Option<u32>,
     /// Use of volumes by node number.

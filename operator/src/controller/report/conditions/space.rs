@@ -10,6 +10,8 @@ use crate::text::excerpt;
 
 /// Reason: disks are full.
 pub const DISK_FULL: &str = "DiskFull";
+/// Reason: too many disks complete no writes.
+const DISK_STALLED: &str = "DiskStalled";
 /// Reason: logs have reached their maximum size.
 pub const LOG_FULL: &str = "LogFull";
 /// Reason: a node gets no new snapshots.
@@ -19,9 +21,15 @@ pub const SNAPSHOTS_FAIL: &str = "SnapshotsFail";
 const SNAPSHOT_ATTEMPTS_MIN: u64 = 3;
 
 impl Context<'_> {
-    /// Why the leader accepts no submissions, as reason and message, if that is for lack of room.
+    /// Why the leader commits no submissions, as reason and message, if that is because of disks or logs.
     pub(super) fn refusal(&self) -> Option<(&'static str, String)> {
-        let lack = space::refusal(&self.observed.pods, self.raft)?;
+        let Some(lack) = space::refusal(&self.observed.pods, self.raft) else {
+            let pods = self.stalled?;
+            return Some((
+                DISK_STALLED,
+                format!("submissions wait, as the disk completes no writes in {pods}: check the volumes"),
+            ));
+        };
         Some(match lack {
             Lack::Disk => (
                 DISK_FULL,

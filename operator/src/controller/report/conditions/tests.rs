@@ -44,6 +44,9 @@ fn states(
         )
     };
     missing(0);
+    let mut stall = crate::controller::report::stall::Stall::default();
+    assert_eq!(stall.update(&world.observed.pods, &raft, start), None);
+    let stalled = stall.update(&world.observed.pods, &raft, start + Duration::from_mins(1));
     conditions(&Context {
         now: Timestamp::UNIX_EPOCH,
         desired: &desired,
@@ -53,6 +56,7 @@ fn states(
         failures,
         watch_failure,
         lagging,
+        stalled: stalled.as_deref(),
         missing: missing(60),
         disks: &disks::disks(&world.observed.pods, &RaftClusterStatus::default()),
         failing: FailingExecutors::default().update(
@@ -456,6 +460,19 @@ fn a_failing_watch_degrades_the_cluster_and_stops_progress() {
     );
     assert_eq!(find("Progressing").reason, CANNOT_WATCH);
     assert_eq!(find("Ready").is, Some(true), "nodes report it themselves");
+}
+
+#[test]
+fn a_cluster_is_unavailable_while_the_disks_of_a_majority_stall() {
+    let mut world = ready_world(3);
+    world.status(2, |status| status.disk_stalled = true);
+    assert_eq!(find(&world, &Failures::default(), "Available").is, Some(true));
+    world.status(3, |status| status.disk_stalled = true);
+    let state = find(&world, &Failures::default(), "Available");
+    assert!(
+        state.is == Some(false) && state.message.contains("demo-1, demo-2"),
+        "{state:?}"
+    );
 }
 
 #[test]
