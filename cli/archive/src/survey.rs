@@ -166,10 +166,13 @@ impl Survey {
             .map(|name| {
                 let store = store.clone();
                 async move {
-                    Ok((
-                        name,
-                        unless_temporary(snapshot::read_manifest(&store, cluster, name).await)?,
-                    ))
+                    let reading = async {
+                        let found = snapshot::read_manifest(&store, cluster, name).await?;
+                        // S3 moves only large objects to cold storage by default, so the data may be there without the manifest.
+                        store.has(&names::data(cluster, name, 0)).await?;
+                        Ok(found)
+                    };
+                    Ok((name, unless_temporary(reading.await)?))
                 }
             });
         let mut manifests = ahead::read(ahead::HEADS, reads);

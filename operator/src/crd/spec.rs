@@ -178,7 +178,7 @@ pub struct RaftClusterSpec {
     #[schemars(length(max = 253))]
     pub priority_class_name: Option<String>,
 
-    /// Additional labels of all pods, also of archiver, console and test client. Labels of the operator cannot be replaced.
+    /// Additional labels of the pods of nodes and archiver. Labels of the operator cannot be replaced.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::label_values)]
     #[x_kube(validation = Rule::new(NOT_OF_THE_OPERATOR).message(
@@ -186,7 +186,7 @@ pub struct RaftClusterSpec {
     ))]
     pub pod_labels: BTreeMap<String, String>,
 
-    /// Additional annotations of all pods.
+    /// Additional annotations of the pods of nodes and archiver.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(extend("maxProperties" = 256), transform = bounds::annotation_values)]
     #[x_kube(

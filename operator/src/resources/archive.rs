@@ -139,7 +139,8 @@ mod tests {
     fn variables_labels_and_annotations_reach_the_archiver() {
         let spec = "archive: {url: 's3://backups', secretName: key}\npodLabels: {team: a, app.kubernetes.io/component: b}\n\
                     podAnnotations: {mesh: 'on'}\nserviceAccount: {annotations: {role: archive}}\n\
-                    env: [{name: PROXY, value: p}, {name: AWS_ACCESS_KEY_ID, value: executor}, {name: A, value: $(PROXY)}]";
+                    env: [{name: PROXY, value: p}, {name: AWS_ACCESS_KEY_ID, value: executor}, {name: A, value: $(PROXY)}, \
+                    {name: AWS_REGION, value: executor}, {name: SSL_CERT_FILE, value: executor}]";
         let objects = |spec: &str| all(&cluster(spec), &images()).map(|resource| resource.body.unwrap());
         let [account, _, deployment] = objects(spec);
         assert_eq!(account["metadata"]["annotations"]["role"], "archive");
@@ -157,9 +158,26 @@ mod tests {
             .skip(3)
             .map(|variable| &variable["name"])
             .collect();
-        assert_eq!(names, ["PROXY", "A"], "in their order, and without another key");
+        assert_eq!(
+            names,
+            ["PROXY", "A"],
+            "in their order, and without the settings of an executor"
+        );
         let [_, _, other] = objects(&spec.replace("role: archive", "role: other"));
         assert_ne!(other["spec"]["template"], *pod, "a new identity needs a new pod");
+    }
+
+    #[test]
+    fn the_archiver_has_no_label_that_keeps_it_away_from_nodes() {
+        let spec = "archive: {url: 's3://backups'}\npodLabels: {a: x, b: x, team: x}\n\
+                    affinity: {podAntiAffinity: {requiredDuringSchedulingIgnoredDuringExecution: [{topologyKey: host, labelSelector: \
+                    {matchLabels: {a: x}, matchExpressions: [{key: b, operator: Exists}]}}]}}";
+        let [_, _, deployment] = all(&cluster(spec), &images()).map(|resource| resource.body.unwrap());
+        let labels = &deployment["spec"]["template"]["metadata"]["labels"];
+        assert_eq!(
+            ["a", "b", "team"].map(|key| labels.get(key).is_some()),
+            [false, false, true]
+        );
     }
 
     #[test]

@@ -84,6 +84,8 @@ pub(super) fn container(
     let formed = json!({"name": names::record(&cluster.name_any()), "key": record::FORMED, "optional": true});
     let mut variables = vec![json!({"name": "RAFTCTL_FORMED", "valueFrom": {"configMapKeyRef": formed}})];
     let resources = if stage == Stage::Due {
+        // By this, a later pod tells the data of this restore from older data.
+        variables.push(json!({"name": "RAFTCTL_RESTORE_FOR", "value": cluster.metadata.uid.as_deref().unwrap_or_default()}));
         variables = extras::with_variables(variables, &extras::for_store(cluster, &archive.secret_name));
         resources(cluster)
     } else {
@@ -137,6 +139,6 @@ mod tests {
         );
         let container = &pod["initContainers"][0];
         assert_eq!(container["resources"], pod["containers"][0]["resources"]);
-        assert_eq!(container["env"][1]["name"], "A");
+        assert_eq!(container["env"][2]["name"], "A");
     }
 }

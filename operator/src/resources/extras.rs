@@ -15,14 +15,25 @@ pub(super) fn with_variables(mut environment: Vec<Value>, extra: &[EnvVar]) -> V
     environment
 }
 
-/// The variables of the spec for a container that uses an archive. A key in them may be that of an executor: it must not replace the key
-/// in the Secret. And the archiver's pod has none of the containers whose resources they may refer to.
+/// The variables of the spec for a container that uses an archive.
+///
+/// They may be meant for an executor, and Kubernetes gives them precedence over the archive's Secret. So they never replace the key or the
+/// CAs, and next to a Secret no setting of a store. And the archiver's pod has none of the containers whose resources they may refer to.
 pub(super) fn for_store(cluster: &RaftCluster, secret_name: &str) -> Vec<EnvVar> {
-    const KEY: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
+    const NEVER: [&str; 5] = [
+        "AWS_ACCESS_KEY_ID",
+        "AWS_SECRET_ACCESS_KEY",
+        "AWS_SESSION_TOKEN",
+        "SSL_CERT_DIR",
+        "SSL_CERT_FILE",
+    ];
+    const OF_STORES: [&str; 3] = ["AWS_", "AZURE_", "GOOGLE_"];
     let fits = |variable: &&EnvVar| {
         let source = variable.value_from.as_ref();
         let container = source.and_then(|source| source.resource_field_ref.as_ref()?.container_name.as_ref());
-        container.is_none() && (secret_name.is_empty() || !KEY.contains(&variable.name.as_str()))
+        let name = variable.name.as_str();
+        let is_of_store = OF_STORES.iter().any(|prefix| name.starts_with(prefix));
+        container.is_none() && !NEVER.contains(&name) && (secret_name.is_empty() || !is_of_store)
     };
     cluster.spec.env.iter().filter(fits).cloned().collect()
 }

@@ -81,11 +81,44 @@ pub fn selector(cluster: &RaftCluster, component: Component) -> BTreeMap<String,
     .collect()
 }
 
-/// Metadata of a pod template: the labels and annotations of the spec, and the labels that select it.
+/// Metadata of a pod template: the labels that select it, and for nodes and the archiver the labels and annotations of the spec.
 pub fn pod_metadata(cluster: &RaftCluster, component: Component) -> Value {
     let mut labels = cluster.spec.pod_labels.clone();
+    match component {
+        Component::Node => {}
+        // Anti-affinity works both ways: with such a label, the archiver would need a Kubernetes node of its own.
+        Component::Archive => labels.retain(|key, _| !separates_nodes(cluster, key)),
+        Component::Client | Component::Console => return json!({"labels": selector(cluster, component)}),
+    }
     labels.extend(selector(cluster, component));
     json!({"labels": labels, "annotations": cluster.spec.pod_annotations})
+}
+
+/// Whether a required anti-affinity of the spec selects pods by this label.
+fn separates_nodes(cluster: &RaftCluster, key: &str) -> bool {
+    let anti = cluster
+        .spec
+        .affinity
+        .iter()
+        .filter_map(|affinity| affinity.pod_anti_affinity.as_ref());
+    let terms = anti.flat_map(|anti| {
+        anti.required_during_scheduling_ignored_during_execution
+            .iter()
+            .flatten()
+    });
+    terms
+        .filter_map(|term| term.label_selector.as_ref())
+        .any(|selector| {
+            selector
+                .match_labels
+                .iter()
+                .any(|labels| labels.contains_key(key))
+                || selector
+                    .match_expressions
+                    .iter()
+                    .flatten()
+                    .any(|expression| expression.key == key)
+        })
 }
 
 /// The labels that select nodes, in the form of `kubectl --selector`.

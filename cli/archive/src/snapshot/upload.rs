@@ -65,7 +65,15 @@ impl<D: Data> Pending<D> {
         };
         if store.has(&names::manifest(cluster, name)).await? {
             let read = read_manifest(store, cluster, name).await;
-            return read.map(drop).map_err(|error| error.advising(REMEDY));
+            read.map_err(|error| error.advising(REMEDY))?;
+            // An idle cluster takes the same snapshot again, which replaces the parts that were lost.
+            let mut is_whole = true;
+            for offset in (0..taken.manifest.bytes).step_by(PART_BYTES) {
+                is_whole &= store.has(&names::data(cluster, name, offset)).await?;
+            }
+            if is_whole {
+                return Ok(());
+            }
         }
         let mut upload = Upload::new(store, (cluster, name), &taken.manifest, metadata.state_bytes);
         while let Some(piece) = data.next().await? {

@@ -31,3 +31,12 @@ async fn retention_deletes_cold_objects_and_reports_a_cold_base() {
     assert!(refused.to_string().contains(&oldest), "{refused}");
     assert_eq!(retention::apply(&store, CLUSTER, 2 * HOUR).await, Ok(3));
 }
+
+#[tokio::test]
+async fn snapshot_whose_data_is_cold_is_not_offered() {
+    let (objects, store) = three_hours().await;
+    let oldest = store.contents(CLUSTER).await.unwrap().snapshots[0];
+    let name = names::data(CLUSTER, oldest, 0);
+    objects.cold.lock().unwrap().insert(name.clone());
+    assert_eq!(offered(&store).await.1, format!("{name} is in cold storage"));
+}

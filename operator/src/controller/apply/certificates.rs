@@ -31,6 +31,9 @@ const READ_EVERY: Duration = Duration::from_mins(5);
 const CHECK_EVERY: Duration = Duration::from_mins(1);
 /// Clients get a new CA this long before it signs: the operator cannot know when they trust it.
 pub(super) const NOTICE: Seconds = 30 * DAY;
+/// After a revocation, the old CA of peers is withdrawn when their new certificate has this age, even if no node has confirmed it. The
+/// kubelet updates mounted Secrets in less time.
+const REVOKED_WITHIN: Seconds = 120;
 /// The age at which the CA for clients is replaced, which costs them an update.
 const SERVING_AUTHORITY_FOR: Seconds = 9 * YEAR;
 
@@ -89,6 +92,7 @@ impl Circumstances<'_> {
                 certificate.issued(),
             )
         };
+        let patience = if self.is_revoked(set) { REVOKED_WITHIN } else { DAY };
         set.advance(&Facts {
             name: &self.title("peers"),
             purpose: Purpose::Member,
@@ -98,7 +102,7 @@ impl Circumstances<'_> {
             issued_since: None,
             authority_for: YEAR,
             may_sign: &trust,
-            is_used: &|certificate| self.has_aged(certificate, DAY) || use_it(certificate),
+            is_used: &|certificate| self.has_aged(certificate, patience) || use_it(certificate),
         })
     }
 
@@ -108,11 +112,7 @@ impl Circumstances<'_> {
         set: &CertificateSet,
         peers: &CertificateSet,
     ) -> Result<CertificateSet, String> {
-        let is_revoked = |authority: &String| {
-            let times = issued(authority).zip(self.facts.revoke_before);
-            times.is_some_and(|(issued, before)| issued < before)
-        };
-        let is_urgent = set.trusted.iter().any(is_revoked);
+        let is_urgent = self.is_revoked(set);
         set.advance(&Facts {
             name: &self.title("servers"),
             purpose: Purpose::Server,
@@ -123,6 +123,14 @@ impl Circumstances<'_> {
             authority_for: SERVING_AUTHORITY_FOR,
             may_sign: &|next| is_urgent || self.has_aged(next, NOTICE),
             is_used: &|certificate| is_urgent || self.has_aged(certificate, DAY),
+        })
+    }
+
+    /// Whether a CA that is still trusted has to be withdrawn.
+    fn is_revoked(&self, set: &CertificateSet) -> bool {
+        set.trusted.iter().any(|authority| {
+            let times = issued(authority).zip(self.facts.revoke_before);
+            times.is_some_and(|(issued, before)| issued < before)
         })
     }
 
@@ -519,6 +527,44 @@ mod tests {
             };
             assert_eq!(circumstances.nodes_confirm(|_| true, NOW), expected, "{mode:?}");
         }
+    }
+
+    /// With a certificate of the user, nodes report its expiry, so they never confirm their new certificate for peers.
+    #[test]
+    fn a_revocation_withdraws_the_ca_of_peers_without_a_confirmation() {
+        let cluster = cluster("replicas: 3");
+        let settled = |mut set: CertificateSet, now, revoke_before| {
+            for _ in 0..6 {
+                let tls = Reported {
+                    trusts: set.trusted.iter().filter_map(|it| fingerprint(it)).collect(),
+                    expires: Some(NOW + DAY),
+                    ..Reported::default()
+                };
+                let facts = Inputs {
+                    generation: None,
+                    renew_before: revoke_before,
+                    revoke_before,
+                    has_predecessor: false,
+                    peer_authorities: Vec::new(),
+                    authorities: Vec::new(),
+                    members: vec![Member {
+                        votes: true,
+                        runs: true,
+                        responds: true,
+                        tls: Some(tls),
+                    }],
+                    mode: None,
+                };
+                let cluster = &cluster;
+                set = Circumstances { cluster, now, facts }.advance_peers(&set).unwrap();
+            }
+            set
+        };
+        let (first, at) = (settled(CertificateSet::default(), NOW, None), NOW + 10);
+        let renewed = settled(first.clone(), at, Some(at));
+        assert_eq!(renewed.trusted.len(), 2);
+        let revoked = settled(renewed, at + REVOKED_WITHIN, Some(at));
+        assert!(revoked.trusted.len() == 1 && revoked.trusted != first.trusted);
     }
 
     #[test]

@@ -1,6 +1,10 @@
 //! The first start of a cluster on Kubernetes: its first pod restores the archive before its node starts.
 
-use std::{env, fs, io::Write as _, path::Path};
+use std::{
+    env, fs,
+    io::{self, Write as _},
+    path::Path,
+};
 
 use raftlog_process::hostname::{hostname, node_number};
 use raftlog_storage::{FileDisk, LOCK_FILE, identity::Identity};
@@ -12,6 +16,12 @@ use crate::failure::Failure;
 /// Set once the cluster is formed. A volume that is lost later must not be restored, because the other members have newer data.
 const FORMED: &str = "RAFTCTL_FORMED";
 
+/// The UID of the RaftCluster.
+const RESTORE_FOR: &str = "RAFTCTL_RESTORE_FOR";
+/// A file in the data directory with that UID and the last restored operation. The pod may be replaced before the operator has read
+/// its result.
+const RECEIPT: &str = "restored.json";
+
 /// Kubernetes puts the content of this file into the status of the pod, where the operator reads it.
 const TERMINATION_LOG: &str = "/dev/termination-log";
 
@@ -22,16 +32,50 @@ pub(super) fn is_due(arguments: &RestoreArgs) -> Result<bool, Failure> {
         return Ok(false);
     }
     let is_due = !is_formed && clear_incomplete(&arguments.data_dir)?;
-    if !is_due {
+    if is_due {
+        return Ok(true);
+    }
+    if let Some(index) = restored_before(&arguments.data_dir, &owner()) {
+        eprintln!("raftctl: the archive was restored before, up to operation {index}");
+        report(&json!({"index": index}));
+    } else {
         eprintln!("raftctl: the restore is skipped, because this cluster has data already");
         report(&json!({"skipped": true}));
     }
-    Ok(is_due)
+    Ok(false)
 }
 
 /// Tells the operator the last restored operation.
-pub(super) fn report_restored(index: u64) {
+pub(super) fn report_restored(directory: &Path, index: u64) {
+    if let Err(error) = write_receipt(directory, &owner(), index) {
+        eprintln!(
+            "raftctl: cannot write {RECEIPT} in {}: {error}; the restore is complete",
+            directory.display()
+        );
+    }
     report(&json!({"index": index}));
+}
+
+fn owner() -> String {
+    env::var(RESTORE_FOR).unwrap_or_default()
+}
+
+fn write_receipt(directory: &Path, owner: &str, index: u64) -> io::Result<()> {
+    if owner.is_empty() {
+        return Ok(());
+    }
+    let mut file = fs::File::create(directory.join(RECEIPT))?;
+    write!(file, "{}", json!({"for": owner, "index": index}))?;
+    file.sync_all()
+}
+
+/// The last operation of an earlier restore for the same RaftCluster.
+fn restored_before(directory: &Path, owner: &str) -> Option<u64> {
+    let receipt: Value = serde_json::from_slice(&fs::read(directory.join(RECEIPT)).ok()?).ok()?;
+    receipt
+        .get("index")?
+        .as_u64()
+        .filter(|_| receipt.get("for") == Some(&json!(owner)))
 }
 
 fn report(result: &Value) {
@@ -64,6 +108,15 @@ mod tests {
     use raftlog_storage::{Disk as _, identity::Program};
 
     use super::*;
+
+    #[test]
+    fn only_a_restore_for_the_same_raft_cluster_counts_as_done() {
+        let directory = tempfile::tempdir().unwrap();
+        assert_eq!(restored_before(directory.path(), "a"), None);
+        write_receipt(directory.path(), "a", 7).unwrap();
+        let found = ["a", "b", ""].map(|owner| restored_before(directory.path(), owner));
+        assert_eq!(found, [Some(7), None, None]);
+    }
 
     #[test]
     fn directory_of_a_node_is_kept_and_an_incomplete_directory_is_emptied() {

@@ -80,7 +80,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
         ))
     })?;
     if arguments.first_start {
-        super::first_start::report_restored(restore.target.index);
+        super::first_start::report_restored(&arguments.data_dir, restore.target.index);
     }
     print(common, arguments, &restore, restored, &address)
 }
