@@ -41,5 +41,7 @@ pub const HASHED_OPERATIONS_MAX: usize = 64;
 
 /// The largest message that clients and servers decode, in bytes, after decompression.
 pub const MESSAGE_BYTES_MAX: usize = 8 << 20;
+/// Maximum size of a request for health or reflection, after decompression. These need no credentials, and reflection sends it back.
+pub const PUBLIC_REQUEST_BYTES_MAX: usize = 16 << 10;
 /// The longest HTTP/2 frame that servers accept. Each frame takes a system call, so a batch of operations should fit into a frame.
 pub const FRAME_BYTES_MAX: u32 = 256 << 10;

@@ -864,7 +864,7 @@ pub struct SubmitClientRequestResponse {
     #[prost(bool, tag = "6")]
     pub result_available: bool,
     /// The session had used the sequence before, for the operation at index, and the leader has not compared the bytes of the two: if they
-    /// differ, those of this request are not in the log. Leaders of earlier versions never set it.
+    /// differ, those of this request are not in the log. Leaders of earlier versions never set it, and such followers drop it.
     #[prost(bool, tag = "7")]
     pub not_compared: bool,
     /// With WAIT_FOR_EXECUTED: whether the leader's replicator gave the operation up (--on-failure skip) instead of executing it. Absent if
@@ -922,6 +922,10 @@ pub struct SubmitStreamResponse {
     /// With WAIT_FOR_EXECUTED: the operations in runs of which it is unknown whether they were executed or skipped.
     #[prost(message, repeated, tag = "9")]
     pub maybe_skipped: ::prost::alloc::vec::Vec<IndexRun>,
+    /// With WAIT_FOR_EXECUTED: the operations in runs that are in neither list were executed. If this is false, the leader or a node that
+    /// forwards is of an old version, and any of them may have been skipped.
+    #[prost(bool, tag = "10")]
+    pub has_outcomes: bool,
 }
 /// Operations with the consecutive indexes first_index, first_index + 1, ...
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

@@ -261,15 +261,31 @@ fn executors(nodes: &[u32]) -> String {
     )
 }
 
+/// A single call of an endpoint or command may take this long, the default of `--attempt-timeout`, while nothing waits behind it.
+const CALL_MILLISECONDS_MAX: u64 = 30_000;
+
 /// Executors that neither complete an operation nor fail.
 fn stalled(situation: &Situation<'_>) -> Option<Finding> {
     let views = || executing(situation).filter(|view| pace(view) == ExecutionPace::Stalled);
     let nodes: Vec<u32> = views().map(|view| view.node).collect();
     let last = views().max_by_key(|view| waiting(view))?;
     let index = last.executed_index?.saturating_add(1);
+    let may_be_working = |view: &View| {
+        let calls = view
+            .executor
+            .as_ref()
+            .is_some_and(|executor| ["http", "exec"].contains(&executor.kind.as_str()));
+        calls
+            && waiting(view) == 1
+            && view.backlog.unwrap_or_default().stalled_milliseconds < CALL_MILLISECONDS_MAX
+    };
     Some(Finding {
         problem: "execution-stalled",
-        impact: Impact::Execution,
+        impact: if views().all(may_be_working) {
+            Impact::Notice
+        } else {
+            Impact::Execution
+        },
         cause: format!(
             "{} {} completed nothing for {}: execution stands at operation {index}, with {} to go",
             executors(&nodes),

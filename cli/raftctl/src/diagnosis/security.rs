@@ -17,7 +17,8 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Option<Finding> {
     let nodes: Vec<u32> = affected().map(|view| view.node).collect();
     Some(Finding {
         problem: "security-files",
-        impact: Impact::Degraded,
+        // A health check must not restart the node for it: the node would then use the files that it has refused.
+        impact: Impact::Notice,
         cause: format!(
             "Certificates or access rules of {} are not in force: {problem}",
             words::nodes(&nodes)

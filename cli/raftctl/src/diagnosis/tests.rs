@@ -3,7 +3,7 @@ use raftlog_proto::v1::{
     GetLogStatusResponse, Member, NotReadyKind, NotReadyReason, OutcomeRun,
 };
 
-use super::{dead_letters::Letter, *};
+use super::{dead_letters::Letter, finding::Impact, *};
 use crate::{
     cluster_status::{
         NoStatus, NodeView, Silence, SnapshotFailureView, UnreachableMember, View,
@@ -779,4 +779,30 @@ fn operation_is_executed_only_where_a_replicator_says_so() {
         );
         assert!(location.text.contains(words), "{location:?}");
     }
+}
+
+#[test]
+fn a_long_call_and_a_refused_renewal_do_not_fail_a_health_check() {
+    let impact = |node: NodeView| {
+        let nodes = with([node]);
+        let found = findings(&Situation::new(&nodes));
+        found.iter().map(|finding| finding.impact).collect::<Vec<_>>()
+    };
+    for (waiting, seconds, expected) in [
+        (1, 15, Impact::Notice),
+        (1, 30, Impact::Execution),
+        (2, 15, Impact::Execution),
+    ] {
+        let mut node = executor(5, |view| view.kind = "http".to_owned());
+        let view = node.status.as_mut().unwrap();
+        view.commit_index = view.executed_index.unwrap() + waiting;
+        view.backlog = Some(ExecutionBacklog {
+            pace: ExecutionPace::Stalled.into(),
+            stalled_milliseconds: seconds * 1_000,
+            ..ExecutionBacklog::default()
+        });
+        assert_eq!(impact(node), [expected], "{waiting} {seconds}");
+    }
+    let refused = changed(5, |view| view.security_problem = "it has expired".to_owned());
+    assert_eq!(impact(refused), [Impact::Notice]);
 }

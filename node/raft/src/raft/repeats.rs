@@ -2,7 +2,7 @@
 //! it has been read, because a client may have reused the sequence for another operation. Meanwhile, the later proposals of
 //! their streams wait as well.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
@@ -24,7 +24,7 @@ pub(super) struct Repeats {
     /// Those that wait for the replicator, with the hash of their data.
     compacted: BTreeMap<RequestId, (Repeat, u64)>,
     /// The later proposals of each stream with such an operation, in order.
-    held_back: BTreeMap<StreamId, Vec<Proposal>>,
+    held_back: BTreeMap<StreamId, VecDeque<Proposal>>,
 }
 
 #[derive(Debug)]
@@ -51,7 +51,7 @@ impl Repeats {
         match stream {
             None => Some(proposal),
             Some(held_back) => {
-                held_back.push(proposal);
+                held_back.push_back(proposal);
                 None
             }
         }
@@ -69,7 +69,8 @@ impl Repeats {
         if let Proposed::Operation(operation) = proposed {
             self.by_request
                 .insert(id, (Repeat { term, stream, first }, operation.data));
-            self.held_back.extend(stream.map(|stream| (stream, Vec::new())));
+            self.held_back
+                .extend(stream.map(|stream| (stream, VecDeque::new())));
         }
     }
 
@@ -85,12 +86,13 @@ impl Repeats {
         if let Proposed::Operation(operation) = proposed {
             self.compacted
                 .insert(id, (Repeat { term, stream, first }, data_hash(&operation.data)));
-            self.held_back.extend(stream.map(|stream| (stream, Vec::new())));
+            self.held_back
+                .extend(stream.map(|stream| (stream, VecDeque::new())));
         }
     }
 
     /// The proposals of a stream that had to wait; `None` if there was no reason to wait.
-    pub(super) fn release(&mut self, stream: StreamId) -> Option<Vec<Proposal>> {
+    pub(super) fn release(&mut self, stream: StreamId) -> Option<VecDeque<Proposal>> {
         self.held_back.remove(&stream)
     }
 }
@@ -143,8 +145,18 @@ impl Raft {
             };
             self.refuse(id, stream, refusal);
         }
-        for proposal in held_back.unwrap_or_default() {
+        let mut rest = held_back.unwrap_or_default();
+        while let Some(proposal) = rest.pop_front() {
             self.propose(now, proposal);
+            // A stream that repeats its window waits again at each operation. The rest goes back as a whole.
+            if let Some(waiting) = stream.and_then(|stream| self.repeats.held_back.get_mut(&stream)) {
+                assert!(
+                    waiting.is_empty(),
+                    "a stream that has just begun to wait holds nothing back"
+                );
+                *waiting = rest;
+                return;
+            }
         }
     }
 }

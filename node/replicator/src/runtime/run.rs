@@ -93,8 +93,8 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     listeners
         .announce(&config, &core.status())
         .map_err(|error| format!("cannot determine the listening addresses: {error}"))?;
-    let executed = core.status().executed.index;
-    let executor = start_executor(&config, logging, &handle, &mut registry, runs_max, executed)?;
+    let indexes = (core.status().compacted_through, core.status().executed.index);
+    let executor = start_executor(&config, logging, &handle, &mut registry, runs_max, indexes)?;
     let (executor_status, hashes) = (executor.status.clone(), executor.hashes.clone());
     let volume = Volume::of(&config.data_dir).map_err(|error| {
         format!(
@@ -285,13 +285,13 @@ fn start_executor(
     handle: &Handle,
     registry: &mut Registry,
     runs_max: usize,
-    executed: OperationIndex,
+    (compacted, executed): (OperationIndex, OperationIndex),
 ) -> Result<Executor, String> {
     let whose = (config.node, config.executor.kind());
     let kind = config.executor.kind();
     let may_skip = config.executor.skips()
         || (kind != core::ExecutorKind::StateMachine && DeadLetters::exist_in(&config.data_dir));
-    let outcomes = Outcomes::new((kind, config.execute_on.rule()), may_skip, executed);
+    let outcomes = Outcomes::new((kind, config.execute_on.rule()), may_skip, (compacted, executed));
     let (mut executor, link) = executor::link(whose, handle, runs_max, executed, outcomes);
     let on_leader = config.execute_on == ExecuteOn::Leader;
     link.status.send_modify(|status| status.on_leader = on_leader);

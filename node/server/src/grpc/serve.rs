@@ -125,14 +125,23 @@ fn base(
         .layer(GuardLayer(guard.clone()))
         .layer(shortcut.clone())
         .add_service(
-            HealthServer::new(HealthService::from_health_reporter(health.clone())).accept_compressed(Gzip),
+            HealthServer::new(HealthService::from_health_reporter(health.clone()))
+                .accept_compressed(Gzip)
+                .max_decoding_message_size(raftlog_proto::PUBLIC_REQUEST_BYTES_MAX),
         )
-        .add_service(reflection().build_v1().map_err(broken)?.accept_compressed(Gzip))
+        .add_service(
+            reflection()
+                .build_v1()
+                .map_err(broken)?
+                .accept_compressed(Gzip)
+                .max_decoding_message_size(raftlog_proto::PUBLIC_REQUEST_BYTES_MAX),
+        )
         .add_service(
             reflection()
                 .build_v1alpha()
                 .map_err(broken)?
-                .accept_compressed(Gzip),
+                .accept_compressed(Gzip)
+                .max_decoding_message_size(raftlog_proto::PUBLIC_REQUEST_BYTES_MAX),
         ))
 }
 

@@ -349,6 +349,7 @@ impl<'a> LocalStream<'a> {
                 self.executed(&ready, answered, responses).await?;
                 let outcomes = self.service.results.outcomes();
                 let is_skipped = |index| outcomes.as_ref()?.is_skipped(index);
+                response.has_outcomes = true;
                 response.skipped = ready.runs_where(|index| is_skipped(index) == Some(true));
                 response.maybe_skipped = ready.runs_where(|index| is_skipped(index).is_none());
             }

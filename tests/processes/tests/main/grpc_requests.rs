@@ -97,6 +97,38 @@ async fn every_server_takes_gzip_and_only_grpc() {
         }
     }
 
+    for port in [node, replicator] {
+        for path in [
+            "/grpc.health.v1.Health/Check",
+            "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo",
+            "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
+        ] {
+            let mut client = Grpc::new(api::channel(port)).send_compressed(Gzip);
+            client.ready().await.unwrap();
+            let (request, codec) = (
+                tonic::Request::new("x".repeat(1 << 20)),
+                ProstCodec::<String, ()>::default(),
+            );
+            let refusal = match client
+                .server_streaming(request, path.parse().unwrap(), codec)
+                .await
+            {
+                Ok(answers) => answers
+                    .into_inner()
+                    .message()
+                    .await
+                    .ok()
+                    .flatten()
+                    .map(|()| Code::Ok),
+                Err(status) => Some(status.code()),
+            };
+            assert!(
+                matches!(refusal, None | Some(Code::ResourceExhausted)),
+                "{port} {path}: {refusal:?}"
+            );
+        }
+    }
+
     let mut client = api::operations(node).send_compressed(Gzip);
     let mut submit = async |bytes| {
         let request = SubmitClientRequestRequest {

@@ -81,6 +81,10 @@ async fn executor_that_hangs_is_reported() {
         .submit(1, "hangs")
         .await
         .expect("commits need no executor");
+    cluster
+        .submit(1, "waits")
+        .await
+        .expect("commits need no executor");
     explained(&cluster, &[], &["execution-stalled"]).await;
     cluster
         .raftctl(&["health"])

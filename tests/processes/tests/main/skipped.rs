@@ -119,6 +119,7 @@ async fn stream(cluster: &Cluster) -> [Vec<u64>; 2] {
     };
     let (mut skipped, mut unknown) = (Vec::new(), Vec::new());
     while let Some(response) = responses.message().await.expect("the stream succeeds") {
+        assert!(response.has_outcomes || response.runs.is_empty(), "{response:?}");
         skipped.extend(indexes(response.skipped));
         unknown.extend(indexes(response.maybe_skipped));
     }

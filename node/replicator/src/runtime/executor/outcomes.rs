@@ -43,11 +43,11 @@ pub(in crate::runtime) struct Outcomes {
 }
 
 impl Outcomes {
-    /// Earlier processes have dealt with the operations up to `executed`.
+    /// Earlier processes have dealt with the operations up to `executed`. Those up to `compacted` may have come in a snapshot.
     pub(in crate::runtime) fn new(
         (kind, execute_on): (ExecutorKind, ExecuteOn),
         may_skip: bool,
-        executed: OperationIndex,
+        (compacted, executed): (OperationIndex, OperationIndex),
     ) -> Self {
         let has_state = kind == ExecutorKind::StateMachine;
         let mut outcomes = Self {
@@ -66,7 +66,12 @@ impl Outcomes {
             has_changed: false,
         };
         if execute_on == ExecuteOn::EveryNode && !may_skip {
-            outcomes.begin_run(OperationIndex(1), ExecutionOutcome::Executed);
+            let doubtful = if has_state {
+                OperationIndex(0)
+            } else {
+                compacted.min(executed)
+            };
+            outcomes.begin_run(doubtful + 1, ExecutionOutcome::Executed);
         }
         outcomes
     }
@@ -159,7 +164,11 @@ mod tests {
 
     #[test]
     fn executed_skipped_and_passed_operations_are_told_apart() {
-        let mut outcomes = Outcomes::new((ExecutorKind::Http, ExecuteOn::Leader), true, OperationIndex(2));
+        let mut outcomes = Outcomes::new(
+            (ExecutorKind::Http, ExecuteOn::Leader),
+            true,
+            (OperationIndex(0), OperationIndex(2)),
+        );
         complete(&mut outcomes, (2, 7), &[4, 5, 8]);
         complete(&mut outcomes, (7, 8), &[]);
         complete(&mut outcomes, (10, 11), &[]);
@@ -182,15 +191,35 @@ mod tests {
             (ExecutorKind::Exec, ExecuteOn::EveryNode, true, "??-"),
             (ExecutorKind::Exec, ExecuteOn::Leader, false, "??-"),
         ] {
-            let mut outcomes = Outcomes::new((kind, execute_on), may_skip, OperationIndex(2));
+            let mut outcomes = Outcomes::new(
+                (kind, execute_on),
+                may_skip,
+                (OperationIndex(0), OperationIndex(2)),
+            );
             outcomes.passed(OperationIndex(3));
             assert_eq!(letters(&outcomes), expected, "{kind:?} {execute_on:?}");
         }
     }
 
     #[test]
+    fn compacted_operations_may_have_come_in_a_snapshot() {
+        for (kind, expected) in [(ExecutorKind::Http, "??x"), (ExecutorKind::StateMachine, "xxx")] {
+            let outcomes = Outcomes::new(
+                (kind, ExecuteOn::EveryNode),
+                false,
+                (OperationIndex(2), OperationIndex(3)),
+            );
+            assert_eq!(letters(&outcomes), expected);
+        }
+    }
+
+    #[test]
     fn oldest_outcomes_become_unknown() {
-        let mut outcomes = Outcomes::new((ExecutorKind::Http, ExecuteOn::Leader), true, OperationIndex(0));
+        let mut outcomes = Outcomes::new(
+            (ExecutorKind::Http, ExecuteOn::Leader),
+            true,
+            (OperationIndex(0), OperationIndex(0)),
+        );
         let odd: Vec<u64> = (1..2_000).step_by(2).collect();
         complete(&mut outcomes, (0, 2_000), &odd);
         assert_eq!(outcomes.known().runs.len(), ExecutionOutcomes::RUNS_MAX);

@@ -135,10 +135,22 @@ pub(in crate::runtime) fn routes(
         reflection
     };
     let mut routes = Routes::new(
-        HealthServer::new(HealthService::from_health_reporter(health.clone())).accept_compressed(Gzip),
+        HealthServer::new(HealthService::from_health_reporter(health.clone()))
+            .accept_compressed(Gzip)
+            .max_decoding_message_size(raftlog_proto::PUBLIC_REQUEST_BYTES_MAX),
     )
-    .add_service(reflection().build_v1()?.accept_compressed(Gzip))
-    .add_service(reflection().build_v1alpha()?.accept_compressed(Gzip));
+    .add_service(
+        reflection()
+            .build_v1()?
+            .accept_compressed(Gzip)
+            .max_decoding_message_size(raftlog_proto::PUBLIC_REQUEST_BYTES_MAX),
+    )
+    .add_service(
+        reflection()
+            .build_v1alpha()?
+            .accept_compressed(Gzip)
+            .max_decoding_message_size(raftlog_proto::PUBLIC_REQUEST_BYTES_MAX),
+    );
     if services.operation_log {
         let service = OperationLogServer::new(OperationLogService::new(handle.clone(), watchers.clone()))
             .accept_compressed(Gzip);
