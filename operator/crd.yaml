@@ -1489,7 +1489,7 @@ spec:
                 additionalProperties:
                   maxLength: 262109
                   type: string
-                description: Additional annotations of all pods.
+                description: Additional annotations of the pods of nodes and archiver.
                 maxProperties: 256
                 type: object
                 x-kubernetes-validations:
@@ -1514,8 +1514,8 @@ spec:
                   maxLength: 63
                   type: string
                 description: >-
-                  Additional labels of all pods, also of archiver, console and test client.
-                  Labels of the operator cannot be replaced.
+                  Additional labels of the pods of nodes and archiver. Labels of the operator
+                  cannot be replaced.
                 maxProperties: 256
                 type: object
                 x-kubernetes-validations:
@@ -1688,8 +1688,8 @@ spec:
                               onFailure:
                                 description: |-
                                   The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation next to the
-                                  replicator's data and continues with the next operation.
+                                  404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until the replicator restarts. Skip
+                                  records the operation next to the replicator's data and continues with the next operation.
                                 enum:
                                 - Stop
                                 - Skip
@@ -1770,8 +1770,8 @@ spec:
                               onFailure:
                                 description: |-
                                   The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-                                  404, 408, 409, 425 and 429). Stop, the default, ends execution until the replicator restarts. Skip records the operation next to the
-                                  replicator's data and continues with the next operation.
+                                  404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until the replicator restarts. Skip
+                                  records the operation next to the replicator's data and continues with the next operation.
                                 enum:
                                 - Stop
                                 - Skip
