@@ -8,7 +8,7 @@ const REFRESH_MS = 1_000;
 let selected = null;
 
 export function showOperations({ operations, unreadable, members }) {
-  const isEmpty = operations.length === 0 && members.every((member) => member.committed === 0);
+  const isEmpty = operations.length === 0 && members.length > 0 && members.every((member) => member.committed === 0);
   find('no-operations').hidden = !isEmpty || unreadable !== null;
   find('unreadable').hidden = unreadable === null;
   write(find('unreadable'), unreadable === null ? '' : `Operations cannot be read: ${unreadable}`);

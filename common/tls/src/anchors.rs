@@ -12,6 +12,9 @@ use rustls::{CertificateError, DistinguishedName, Error, OtherError, RootCertSto
 use crate::certificate::{self, Names, Usage, VERSION_1, public_key};
 use crate::files::provider;
 
+/// More CAs than a process sees replaced.
+const FORMERLY_BARRED_MAX: usize = 1_024;
+
 /// Trusted certificates: those of CAs, and those that stand for themselves, such as a self-signed certificate of a server.
 #[derive(Debug, Clone)]
 pub(crate) struct Anchors {
@@ -48,6 +51,13 @@ impl Anchors {
     pub(crate) fn barring(mut self, authorities: &[CertificateDer<'static>]) -> Result<Self, String> {
         self.barred = authorities.iter().map(public_key).collect::<Result<_, _>>()?;
         Ok(self)
+    }
+
+    /// Also refuses the CAs that `previous` refused; of these, the latest [`FORMERLY_BARRED_MAX`].
+    pub(crate) fn keep_barring(&mut self, previous: &Self) {
+        let former = previous.barred.iter().filter(|key| !self.barred.contains(key));
+        let former: Vec<_> = former.take(FORMERLY_BARRED_MAX).cloned().collect();
+        self.barred.extend(former);
     }
 
     pub(crate) fn certificates(&self) -> &[CertificateDer<'static>] {

@@ -128,7 +128,7 @@ impl Material {
         let serving: Vec<_> = files.serving_cert.iter().zip(&files.serving_key).collect();
         let serving = Serving::read(&serving, may_lack, &previous.serving, (&files.client_hosts, now))?;
         let (peer_ca, client_ca) = (roots(&files.peer_ca)?, roots(&files.client_ca)?);
-        let trust = Trust::new(peer_ca.as_deref(), client_ca.as_deref())?;
+        let trust = Trust::new(peer_ca.as_deref(), client_ca.as_deref())?.after(&previous.trust);
         let chains = || peer.iter().chain(serving.pairs()).map(|pair| &pair.cert);
         let expires = earliest_end(chains().filter_map(|chain| chain.first()));
         let any_expires = earliest_end(chains().flatten().chain(trust.certificates()));

@@ -1,6 +1,6 @@
 //! Verification of a client's certificate.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::{CertificateError, DistinguishedName, Error};
@@ -59,6 +59,36 @@ impl Trust {
         })
     }
 
+    /// Also refuses as members those that `previous` refused: replacing a client CA revokes its clients, and must not promote them.
+    pub(crate) fn after(mut self, previous: &Self) -> Self {
+        if let (Some(peers), Some(previous)) = (&mut self.peers, &previous.peers) {
+            peers.keep_barring(previous);
+        }
+        self
+    }
+
+    /// Warns once if only the client CA keeps this client from being a member.
+    fn warn_of_common_root(
+        &self,
+        certificate: &CertificateDer<'_>,
+        links: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) {
+        static WARNED: Once = Once::new();
+        if WARNED.is_completed() || links.is_empty() {
+            return;
+        }
+        let peers = self.peers.clone().and_then(|peers| peers.barring(&[]).ok());
+        if peers.is_some_and(|peers| peers.verify(certificate, links, Usage::Client, now).is_ok()) {
+            WARNED.call_once(|| {
+                tracing::warn!(
+                    "The CA in --tls-ca is also above the client CA. Certificates of any other CA below it count as members, after a \
+                     restart also those of a client CA that was replaced: give the CA that signs only members as --tls-ca"
+                );
+            });
+        }
+    }
+
     /// The fingerprints of the peer CAs.
     pub fn peer_authorities(&self) -> &[String] {
         &self.fingerprints
@@ -83,7 +113,10 @@ impl Trust {
             .map_or_else(|_| "without a name".to_owned(), Names::label);
         let as_client = judge(&self.clients);
         match (as_client, names) {
-            (Ok(()), Ok(names)) => Presented::Client(Arc::new(names)),
+            (Ok(()), Ok(names)) => {
+                self.warn_of_common_root(certificate, intermediates, now);
+                Presented::Client(Arc::new(names))
+            }
             (Ok(()), Err(why)) => Presented::Rejected(format!("the client's certificate is refused: {why}")),
             (Err(as_client), _) => {
                 let errors = [as_member.err(), Some(as_client)].into_iter().flatten();

@@ -160,6 +160,16 @@ async fn chain_through_the_client_ca_is_never_a_member() {
         assert!(as_server.unwrap_err().to_string().contains("not trusted"));
     }
 
+    // A new client CA revokes the clients of the old one.
+    for name in ["second", "third"] {
+        directory.write("clients.crt", authority(name, Some(&policy)).certificate);
+        security.load(None, None).unwrap();
+        assert!(matches!(
+            identify(&security, &leaf("reader", &clients)),
+            Presented::Rejected(_)
+        ));
+    }
+
     // The peer CA may be below the client CA: the nearest CA decides.
     let security = start(directory.member(&member, &members, Some(&root)));
     assert_eq!(identify(&security, &member), Presented::Member);

@@ -168,6 +168,8 @@ fn evaluate_locally(nodes: &[NodeView]) -> Health {
         .collect();
     judge(nodes, |finding| match finding.impact {
         Impact::Unavailable => true,
+        // After a restart, the node would use the certificate that it has refused.
+        _ if finding.problem == diagnosis::SECURITY_FILES => false,
         Impact::Degraded => finding.nodes.is_empty() || finding.nodes.iter().any(|node| own.contains(node)),
         Impact::Execution | Impact::Notice => false,
     })
@@ -365,6 +367,14 @@ mod tests {
         assert_eq!((health.healthy, health.remarks.len()), (true, 2), "{health:?}");
         nodes[0] = recovering(1);
         assert!(!evaluate_locally(&nodes).healthy);
+    }
+
+    #[test]
+    fn a_refused_certificate_degrades_the_cluster_and_restarts_no_container() {
+        let nodes = with([changed(1, |view| {
+            view.security_problem = "it has expired".to_owned()
+        })]);
+        assert!(!evaluate(&nodes).healthy && evaluate_locally(&nodes).healthy);
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod words;
 
 pub(crate) use finding::{Finding, Impact};
 pub(crate) use operation::{Location, State, locate};
+pub(crate) use security::SECURITY_FILES;
 pub(crate) use situation::Situation;
 pub(crate) use words::continued;
 

@@ -6,6 +6,8 @@ use crate::diagnosis::{
     words,
 };
 
+pub(crate) const SECURITY_FILES: &str = "security-files";
+
 pub(crate) fn findings(situation: &Situation<'_>) -> Option<Finding> {
     let affected = || {
         situation
@@ -16,9 +18,8 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Option<Finding> {
     let problem = &affected().next()?.security_problem;
     let nodes: Vec<u32> = affected().map(|view| view.node).collect();
     Some(Finding {
-        problem: "security-files",
-        // A health check must not restart the node for it: the node would then use the files that it has refused.
-        impact: Impact::Notice,
+        problem: SECURITY_FILES,
+        impact: Impact::Degraded,
         cause: format!(
             "Certificates or access rules of {} are not in force: {problem}",
             words::nodes(&nodes)

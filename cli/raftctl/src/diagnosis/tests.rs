@@ -782,7 +782,7 @@ fn operation_is_executed_only_where_a_replicator_says_so() {
 }
 
 #[test]
-fn a_long_call_and_a_refused_renewal_do_not_fail_a_health_check() {
+fn a_single_long_call_does_not_fail_a_health_check() {
     let impact = |node: NodeView| {
         let nodes = with([node]);
         let found = findings(&Situation::new(&nodes));
@@ -803,6 +803,4 @@ fn a_long_call_and_a_refused_renewal_do_not_fail_a_health_check() {
         });
         assert_eq!(impact(node), [expected], "{waiting} {seconds}");
     }
-    let refused = changed(5, |view| view.security_problem = "it has expired".to_owned());
-    assert_eq!(impact(refused), [Impact::Notice]);
 }

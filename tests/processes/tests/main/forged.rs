@@ -24,12 +24,15 @@ pub(crate) fn rewrite<R: Record>(directory: &Path, change: impl FnOnce(&mut Vec<
     });
     opened.expect("the log is sound");
     change(&mut records, &mut state);
+    // An open disk refuses to go on once its files have vanished.
+    drop(disk);
     for file in fs::read_dir(directory).expect("the directory can be listed") {
         let file = file.expect("the directory can be listed");
         if file.file_name().to_string_lossy().starts_with("log-") {
             fs::remove_file(file.path()).expect("a segment can be removed");
         }
     }
+    let mut disk = FileDisk::open(directory).expect("no process uses the directory");
     let (mut wal, _) = Wal::open(&mut disk, options, &mut |_| Ok(())).expect("an empty log can be opened");
     wal.append(Append {
         truncate_from: None,

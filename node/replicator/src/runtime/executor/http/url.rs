@@ -65,6 +65,11 @@ impl SecretUrl {
             .chain(url.path().split('/'))
             .chain(url.query().unwrap_or_default().split(['&', '=']));
         let mut sent: Vec<String> = parts.flat_map(|part| [part.to_owned(), decoded(part)]).collect();
+        // An answer may escape punctuation in its own way, as HTML does.
+        let words = sent
+            .iter()
+            .flat_map(|part| part.split(|letter: char| !letter.is_ascii_alphanumeric()));
+        sent.extend(words.map(str::to_owned).collect::<Vec<_>>());
         sent.push(STANDARD.encode(format!("{}:{}", decoded(user), decoded(password))));
         secrets::hide(answer.as_bytes(), sent.iter().map(String::as_str))
     }
@@ -145,6 +150,8 @@ mod tests {
         ] {
             assert_eq!(url.hide_in(answer), shown);
         }
+        let escaped = self::url("http://h/bot1:SECRETSECRET==").hide_in("bot1%3ASECRETSECRET&#x3D;");
+        assert_eq!(escaped, "bot1%3A[hidden]&#x3D;");
     }
 
     #[test]
