@@ -151,7 +151,7 @@ async fn check_of_an_intact_archive_reads_each_head_once() {
     assert_eq!(reports(&live(40), &store, meanwhile).await, ["restorable"]);
     assert_eq!(
         objects.reads.load(Ordering::Relaxed),
-        10,
-        "the manifest, once a minute"
+        20,
+        "the manifest and one byte of the snapshot, once a minute"
     );
 }

@@ -146,6 +146,8 @@ impl TestNode {
                 self.handle(Input::Disk(id, result));
             }
             Output::Replicator(message) => self.to_replicator.push(message),
+            // These replicators keep no history.
+            Output::HashOperation { id, .. } => self.handle(Input::OperationHashed { id, hash: None }),
             Output::EndReplicatorStream(end) => self.stream_ends.push(end),
             Output::Answer { id, result } => {
                 self.responses.insert(id, result);
