@@ -372,7 +372,7 @@ mod tests {
     #[test]
     fn a_refused_certificate_degrades_the_cluster_and_restarts_no_container() {
         let nodes = with([changed(1, |view| {
-            view.security_problem = "it has expired".to_owned()
+            view.security_problem = "it has expired".to_owned();
         })]);
         assert!(!evaluate(&nodes).healthy && evaluate_locally(&nodes).healthy);
     }
