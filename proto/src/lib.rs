@@ -27,6 +27,18 @@ pub const OPERATION_BYTES_MAX: usize = 1 << 20;
 /// The longest `client_id`, in bytes.
 pub const CLIENT_ID_BYTES_MAX: usize = 256;
 
+/// The longest subject, in bytes.
+pub const SUBJECT_BYTES_MAX: usize = 256;
+/// The longest idempotency key, in bytes.
+pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
+/// Maximum number of submissions in an `AppendRequest`.
+pub const SUBMISSIONS_MAX: usize = 1_024;
+/// Maximum size of the data, subjects and headers of an `AppendRequest`, in bytes.
+pub const APPEND_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of subjects and prefixes in a read or watch, together.
+pub const FILTERS_MAX: usize = 64;
+/// Maximum number of conditions in a `LookUpSubjectsRequest`.
+pub const LOOKED_UP_SUBJECTS_MAX: usize = 4_096;
 /// The longest query, in bytes.
 pub const QUERY_BYTES_MAX: usize = 64 << 10;
 

@@ -11,7 +11,7 @@ pub const NOT_APPENDED: &str = "NOT_APPENDED";
 pub const BACKPRESSURE: &str = "BACKPRESSURE";
 /// The leader's disk is full. Nothing was appended.
 pub const DISK_FULL: &str = "DISK_FULL";
-/// The operation is empty or too long, or the `client_id` is invalid. Nothing was appended.
+/// The operation is empty or too long, or its `client_id`, subject, headers or conditions are invalid. Nothing was appended.
 pub const INVALID_OPERATION: &str = "INVALID_OPERATION";
 /// The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been.
 pub const SESSION_EXPIRED: &str = "SESSION_EXPIRED";
@@ -72,9 +72,19 @@ pub const TIMED_OUT: &str = "TIMED_OUT";
 pub const UNAUTHENTICATED: &str = "UNAUTHENTICATED";
 /// The client does not have the necessary permission. Nothing was appended.
 pub const FORBIDDEN: &str = "FORBIDDEN";
+/// The cluster's feature level is too low for the call. The message names the member that holds the level back, or the remaining time.
+/// Nothing was appended.
+pub const FEATURE_UNAVAILABLE: &str = "FEATURE_UNAVAILABLE";
+/// An operation with the subject of a condition has an index above `unchanged_since`. The metadata have the `subject` and its last `index`.
+/// Nothing was appended.
+pub const CONDITION_FAILED: &str = "CONDITION_FAILED";
+/// The history does not reach back to `unchanged_since`, and `first_index` in the metadata is where it begins. Nothing was appended.
+pub const CONDITION_TOO_OLD: &str = "CONDITION_TOO_OLD";
+/// The idempotency key was used for other operations, and `index` in the metadata is that of the first. Nothing was appended.
+pub const IDEMPOTENCY_KEY_REUSED: &str = "IDEMPOTENCY_KEY_REUSED";
 
 /// The reasons that guarantee that nothing was appended.
-pub const NOTHING_APPENDED: [&str; 9] = [
+pub const NOTHING_APPENDED: [&str; 13] = [
     NO_LEADER,
     NOT_APPENDED,
     BACKPRESSURE,
@@ -84,6 +94,10 @@ pub const NOTHING_APPENDED: [&str; 9] = [
     SEQUENCE_REUSED,
     UNAUTHENTICATED,
     FORBIDDEN,
+    FEATURE_UNAVAILABLE,
+    CONDITION_FAILED,
+    CONDITION_TOO_OLD,
+    IDEMPOTENCY_KEY_REUSED,
 ];
 
 /// Whether a client should repeat a request that has failed.
@@ -127,6 +141,10 @@ pub fn retry(reason: &str) -> Retry {
         | Reason::InvalidRequest
         | Reason::Replaced
         | Reason::Unauthenticated
+        | Reason::FeatureUnavailable
+        | Reason::ConditionFailed
+        | Reason::ConditionTooOld
+        | Reason::IdempotencyKeyReused
         | Reason::Forbidden => Retry::Never,
         Reason::Unspecified
         | Reason::LeadershipLost

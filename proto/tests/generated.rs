@@ -21,7 +21,14 @@ const FILES: [&str; 12] = [
     "raftlog/v1/state_machine.proto",
 ];
 /// Methods that were added after the first release. Servers written before do not have them, so their traits answer for them.
-const LATER_METHODS: [&str; 3] = ["announce_addresses", "hash_operations", "submit_many"];
+const LATER_METHODS: [&str; 6] = [
+    "announce_addresses",
+    "append",
+    "hash_operations",
+    "look_up_subjects",
+    "raise_feature_level",
+    "submit_many",
+];
 const WITH_GRPC: &str = r#"#[cfg(feature = "grpc")]"#;
 const COMPARABLE: &str = "#[derive(Eq, Hash)]";
 /// If this variable is set, the test writes the files instead of comparing them.
@@ -35,10 +42,17 @@ fn generated_code_is_up_to_date() {
     fs::write(fresh.path().join("descriptors.bin"), descriptors.encode_to_vec()).unwrap();
     tonic_prost_build::configure()
         .bytes(".")
+        // Sorted, so that equal operations have equal encodings and hashes.
+        .btree_map(".raftlog.v1.AppliedOperation")
+        .btree_map(".raftlog.v1.LoggedOperation")
+        .btree_map(".raftlog.v1.NewOperation")
+        .btree_map(".raftlog.v1.SubmissionOutcome")
         .codec_path("crate::codec::Codec")
         .client_mod_attribute(".", WITH_GRPC)
         .server_mod_attribute(".", WITH_GRPC)
-        // prost derives neither for a message with a list of messages, and released code relies on them.
+        // prost derives neither for a message with a map or a list of messages, and released code relies on them.
+        .message_attribute(".raftlog.v1.AppliedOperation", COMPARABLE)
+        .message_attribute(".raftlog.v1.LoggedOperation", COMPARABLE)
         .message_attribute(".raftlog.v1.ExecutionOutcomes", COMPARABLE)
         .message_attribute(".raftlog.v1.ExecutorStatus", COMPARABLE)
         .message_attribute(".raftlog.v1.ReplicatorStatus", COMPARABLE)

@@ -76,6 +76,7 @@ mod tests {
                 term: 2,
                 data: data.to_vec().into(),
                 running_hash: 5,
+                ..Default::default()
             };
             assert_eq!(
                 serde_json::to_string(&view(&operation, token.map(str::to_owned))).unwrap(),

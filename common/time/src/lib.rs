@@ -5,4 +5,4 @@ pub mod bucket;
 mod time;
 
 pub use backoff::{Backoff, jitter};
-pub use time::Time;
+pub use time::{Time, UnixMicros};

@@ -31,3 +31,16 @@ impl Sub for Time {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 }
+
+/// A reading of a wall clock: microseconds since 1970 in UTC. Unlike [`Time`], it can jump, and differs between hosts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub struct UnixMicros(pub u64);
+
+impl Sub for UnixMicros {
+    type Output = Duration;
+
+    /// Zero where `earlier` is later.
+    fn sub(self, earlier: Self) -> Duration {
+        Duration::from_micros(self.0.saturating_sub(earlier.0))
+    }
+}

@@ -246,6 +246,13 @@ fn refuse(input: Input, outputs: &mut Vec<Output>) {
             }));
             return;
         }
+        Input::Append(request) => {
+            outputs.extend(request.into_iter().map(|append| Output::Answer {
+                id: append.id,
+                result: Err(Refusal::NotLeader { leader: None }),
+            }));
+            return;
+        }
         Input::TakeSnapshot { id, .. } => Output::SnapshotTaken {
             id,
             result: Err(SnapshotRefusal::Unformed),

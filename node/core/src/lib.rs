@@ -32,13 +32,14 @@ use raftlog_time::Time;
 use rand_chacha::ChaCha8Rng;
 
 pub use api::{
-    BootstrapRefusal, Bounds, Change, Committed, Disks, ElectedBy, FromReplicator, Input, InstallSnapshot,
-    InstallSnapshotResponse, Leader, Leading, MemberProgress, MembershipChange, MembershipRefusal,
-    NodeConfig, OperationPosition, Output, Parent, PeerReport, Position, Progress, Proposal, Proposed, Query,
-    QueryRefusal, QueryRefused, QueryResult, ReadCounts, Refusal, ReplicatorEvent, ReplicatorView, RequestId,
-    RetainedLog, Role, SessionUse, SnapshotAnswer, SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart,
-    SnapshotPolicy, SnapshotRefusal, StartAction, StateSnapshot, Status, StreamEnd, StreamId, TakenSnapshot,
-    ToReplicator, TransferRefusal, Transferred, Unreachable, WhyRefused,
+    Append, BootstrapRefusal, Bounds, Change, Committed, Condition, ConditionUse, Disks, ElectedBy, Found,
+    FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, KeyUse, Leader, Leading, LookupId,
+    MemberProgress, MembershipChange, MembershipRefusal, NodeConfig, OperationPosition, Output, Parent,
+    PeerReport, Position, Progress, Proposal, Proposed, Query, QueryRefusal, QueryRefused, QueryResult,
+    ReadCounts, Refusal, ReplicatorEvent, ReplicatorView, RequestId, RetainedLog, Role, SessionUse,
+    SnapshotAnswer, SnapshotChunk, SnapshotFailure, SnapshotId, SnapshotPart, SnapshotPolicy,
+    SnapshotRefusal, StartAction, StateSnapshot, Status, StreamEnd, StreamId, TakenSnapshot, ToReplicator,
+    TransferRefusal, Transferred, Unreachable, WhyRefused,
 };
 pub use force_new_cluster::{MemberIdentity, OfflineMember};
 pub use notice::Notice;
@@ -62,6 +63,8 @@ pub struct Node {
     random: ChaCha8Rng,
     state: State,
     outputs: Vec<Output>,
+    /// Inputs of clients that wait for the feature level of a new cluster, in order. The runtime bounds the requests in progress.
+    deferred: Vec<Input>,
     stopped: bool,
 }
 
@@ -106,7 +109,10 @@ impl Node {
     pub fn deadline(&self) -> Time {
         match &self.state {
             State::Joining(joining) => joining.deadline(),
-            State::Member(member) => member.deadline(),
+            State::Member(member) if self.deferred.is_empty() => member.deadline(),
+            State::Member(member) => member
+                .deadline()
+                .min(member.raft().founding_until(Time(0)).unwrap_or(Time(0))),
         }
     }
 
@@ -144,7 +150,15 @@ impl Node {
             return;
         };
         let (store, outputs) = (&mut self.store, &mut self.outputs);
+        let is_deferred = || !self.deferred.is_empty() || member.is_founding_leader(now);
         match input {
+            Input::Submit(_) | Input::Append(_) | Input::StreamClosed(_) if is_deferred() => {
+                self.deferred.push(input)
+            }
+            Input::Append(request) => member.raft_mut().append(now, request),
+            Input::WallClock(wall_clock) => member.raft_mut().set_wall_clock(now, wall_clock),
+            Input::RaiseFeatureLevel => member.raft_mut().end_feature_level_delay(now),
+            Input::SubjectsFound { id, found } => member.raft_mut().subjects_found(now, id, found),
             Input::Tick => {
                 if let Some(event) = member.tick(now, store, outputs) {
                     self.wal_event(now, event);
@@ -189,6 +203,7 @@ impl Node {
     /// Returns the actions for the caller. The more events came since the last call, the larger the batches.
     pub fn outputs(&mut self, now: Time) -> Vec<Output> {
         if !self.stopped {
+            self.release_deferred(now);
             if let State::Member(member) = &mut self.state
                 && let Err(why) = member.flush(now, &mut self.store, &mut self.outputs)
             {
@@ -200,6 +215,16 @@ impl Node {
             }
         }
         std::mem::take(&mut self.outputs)
+    }
+
+    fn release_deferred(&mut self, now: Time) {
+        if !self.deferred.is_empty()
+            && matches!(&self.state, State::Member(member) if !member.is_founding_leader(now))
+        {
+            for input in std::mem::take(&mut self.deferred) {
+                self.handle_member(now, input);
+            }
+        }
     }
 
     /// Records in the identity file that this member was removed, for the next start.

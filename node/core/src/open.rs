@@ -68,6 +68,7 @@ impl Node {
             state,
             outputs,
             stopped: false,
+            deferred: Vec::new(),
         })
     }
 }
@@ -157,6 +158,7 @@ fn raft_config(config: &NodeConfig, log_budget: LogBudget, id: MemberId) -> raft
         in_flight_bytes_max,
         uncommitted_bytes_max,
         sessions_max: _,
+        subjects_max,
     } = config.bounds;
     raftlog_raft::Config {
         node: config.node,
@@ -165,6 +167,9 @@ fn raft_config(config: &NodeConfig, log_budget: LogBudget, id: MemberId) -> raft
         heartbeat_interval: config.heartbeat_interval,
         lease_reads: config.lease_reads,
         supports: config.supports,
+        feature_level_delay: config.feature_level_delay,
+        founding_wait: config.founding_wait,
+        subjects_max,
         recent_bytes_max,
         append_bytes_max,
         in_flight_bytes_max: log_budget.in_flight_bytes_max(in_flight_bytes_max),

@@ -5,7 +5,9 @@ use std::sync::Arc;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_time::Time;
 
-use super::api::{Disks, ReadCounts, ReplicatorView, RetainedLog, Role, SessionUse, Status};
+use super::api::{
+    ConditionUse, Disks, KeyUse, ReadCounts, ReplicatorView, RetainedLog, Role, SessionUse, Status,
+};
 use super::{Node, State};
 
 impl Node {
@@ -42,6 +44,12 @@ impl Node {
             commit_hash: None,
             feature_level: None,
             supports: self.config.supports,
+            feature_level_holdback: None,
+            is_founding: false,
+            attributes_from: OperationIndex(0),
+            attributes_hash: 0,
+            keys: KeyUse::default(),
+            conditions: ConditionUse::default(),
             configuration: Arc::default(),
             parent: None,
             bootstrap: None,

@@ -50,6 +50,12 @@ pub struct Config {
     pub lease_reads: bool,
     /// Feature levels that this member supports; binaries keep the default.
     pub supports: Supports,
+    /// How long all members have to support a higher feature level before a leader raises it. Until then, an upgrade can be undone.
+    pub feature_level_delay: Duration,
+    /// How long the members of a new cluster wait for their replicators, so that the first operation has the highest level.
+    pub founding_wait: Duration,
+    /// Approximate limit on the subjects whose last operation a leader keeps in memory. It asks its replicator for others.
+    pub subjects_max: usize,
     /// A planted bug, in tests of the simulator.
     pub planted: Planted,
 }
@@ -71,6 +77,9 @@ impl Config {
             reads_max: 10_000,
             lease_reads: true,
             supports: Supports::default(),
+            feature_level_delay: Duration::from_mins(10),
+            founding_wait: Duration::from_secs(3),
+            subjects_max: 200_000,
             planted: Planted::default(),
         }
     }

@@ -13,6 +13,9 @@
 
 use std::fmt;
 use std::num::NonZeroU8;
+use std::time::Duration;
+
+use crate::ids::NodeNumber;
 
 /// A feature level: 1, 2, 3, ...
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -21,8 +24,10 @@ pub struct FeatureLevel(NonZeroU8);
 impl FeatureLevel {
     /// The level at which every log begins, and that of members that state none: their version knows no levels.
     pub const FIRST: Self = Self(NonZeroU8::MIN);
+    /// Operations have [attributes](crate::attributes), and are appended as [submissions](crate::entry::Submission).
+    pub const ATTRIBUTES: Self = Self(NonZeroU8::MIN.saturating_add(2));
     /// The highest level that this version supports.
-    pub const LATEST: Self = Self::FIRST;
+    pub const LATEST: Self = Self::ATTRIBUTES;
     /// One more than any binary supports. Tests use it to run two versions in one cluster; its only rule is
     /// [`ReplicatedState::rehearsed`](crate::replicated_state::ReplicatedState::rehearsed).
     pub const REHEARSED: Self = Self(Self::LATEST.0.saturating_add(1));
@@ -33,6 +38,11 @@ impl FeatureLevel {
             Some(level) => Some(Self(level)),
             None => None,
         }
+    }
+
+    /// Whether a cluster can have this level. Version 0.1.0 would decode level 2 by the rules of its tests, so no cluster has it.
+    pub const fn is_used(self) -> bool {
+        self.get() != 2
     }
 
     /// The number.
@@ -50,6 +60,61 @@ impl Default for FeatureLevel {
 impl fmt::Display for FeatureLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.0)
+    }
+}
+
+/// Why a leader does not raise the feature level.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Holdback {
+    /// This member does not answer, so it may be of any version.
+    NoAnswer(NodeNumber),
+    /// This member does not support a higher level.
+    OldNode(NodeNumber),
+    /// This member's replicator is not connected, so it may be of any version.
+    NoReplicator(NodeNumber),
+    /// This member's replicator does not support a higher level.
+    OldReplicator(NodeNumber),
+    /// All members support a higher level. For this long, the upgrade can still be undone.
+    Delay(Duration),
+    /// The members are confirming their support, or the entry is not committed yet.
+    Raising,
+}
+
+impl Holdback {
+    /// The member that holds the level back.
+    pub fn node(self) -> Option<NodeNumber> {
+        match self {
+            Self::NoAnswer(node)
+            | Self::OldNode(node)
+            | Self::NoReplicator(node)
+            | Self::OldReplicator(node) => Some(node),
+            Self::Delay(_) | Self::Raising => None,
+        }
+    }
+}
+
+impl fmt::Display for Holdback {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NoAnswer(node) => write!(
+                f,
+                "Node {node} does not answer the leader: start it, or remove it from the cluster"
+            ),
+            Self::OldNode(node) => write!(f, "Node {node} runs a version without a higher level: upgrade it"),
+            Self::NoReplicator(node) => write!(f, "the replicator of Node {node} is not connected: start it"),
+            Self::OldReplicator(node) => {
+                write!(
+                    f,
+                    "the replicator of Node {node} runs a version without a higher level: upgrade it"
+                )
+            }
+            Self::Delay(remaining) => write!(
+                f,
+                "the leader raises the level in {} s, and until then the upgrade can be undone: wait, or run 'raftctl feature-level raise'",
+                remaining.as_millis().div_ceil(1_000)
+            ),
+            Self::Raising => f.write_str("the leader is raising the level: try again in a moment"),
+        }
     }
 }
 

@@ -60,12 +60,14 @@
 //! assert_eq!(raft.leader(), Some(id));
 //! ```
 
+pub mod attributes;
 pub mod config;
 pub mod durability;
 pub mod effect;
 pub mod entry;
 pub mod feature;
 pub mod ids;
+pub mod keys;
 pub mod log;
 pub mod membership;
 pub mod message;
@@ -74,6 +76,7 @@ mod raft;
 pub mod replicated_state;
 pub mod restored;
 pub mod session;
+mod subjects;
 
 /// The former name of [`replicated_state`], for existing applications.
 #[doc(hidden)]

@@ -13,7 +13,7 @@ use crate::planted::{Bug, Planted};
 use crate::replicated_state::{Mismatch, ReplicatedState, Undo};
 use crate::session::{self, OlderAnswers, Verdict};
 
-/// Consecutive entries of one term. All but the first are operations, so that operation indexes follow from the
+/// Consecutive entries of one term. All but the first have the same number of operations, so that operation indexes follow from the
 /// position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Span {
@@ -21,6 +21,8 @@ struct Span {
     term: Term,
     /// Operation index of the first entry.
     operation_index: OperationIndex,
+    /// Operations in each later entry; at least 1.
+    width: u64,
 }
 
 /// The last entry that a snapshot covers; the log begins after it. The default is the position before the first entry.
@@ -223,6 +225,16 @@ impl Log {
         first.map_or(self.replicated_state.feature_level, Undo::feature_level)
     }
 
+    /// The first operation with attributes, which may be still to come; 0 until their feature level is committed.
+    pub fn committed_attributes_from(&self) -> OperationIndex {
+        let is_committed = self.committed_feature_level() >= FeatureLevel::ATTRIBUTES;
+        if is_committed {
+            self.replicated_state.attributes_from
+        } else {
+            OperationIndex(0)
+        }
+    }
+
     /// The committed execution progress mark.
     pub fn committed_executed_through(&self) -> OperationIndex {
         let first = self.undo.front();
@@ -251,7 +263,10 @@ impl Log {
 
     /// Appends an entry from another member or from disk, after checking it.
     pub fn append(&mut self, entry: Entry) -> Result<(), Mismatch> {
-        self.replicated_state.check(&entry)?;
+        match self.replicated_state.check(&entry) {
+            Err(Mismatch::Time(_)) if self.planted.has(Bug::TimeGoesBack) => {}
+            checked => checked?,
+        }
         self.push(entry);
         Ok(())
     }
@@ -264,11 +279,17 @@ impl Log {
             "entries are appended one after the other"
         );
         assert!(entry.term >= self.last.term, "terms never go back along a log");
-        if self.spans.is_empty() || self.last.term != entry.term || !entry.is_operation() {
+        let count = entry.operation_count();
+        if self
+            .spans
+            .last()
+            .is_none_or(|span| span.term != entry.term || span.width != count)
+        {
             self.spans.push(Span {
                 first: entry.log_index,
                 term: entry.term,
                 operation_index: entry.operation_index,
+                width: count.max(1),
             });
         }
         let undo = self.replicated_state.apply(&entry);
@@ -304,6 +325,9 @@ impl Log {
                 .expect("every uncommitted entry has an undo record");
             if self.planted.has(Bug::SessionsNotRewound) {
                 undo.forget_session();
+            }
+            if self.planted.has(Bug::KeysNotRewound) {
+                undo.forget_key();
             }
             if self.planted.has(Bug::ConfigurationNotRewound) {
                 undo.forget_configuration();
@@ -399,8 +423,7 @@ impl Log {
         if let Some(span) = begun.checked_sub(1).and_then(|at| self.spans.get_mut(at))
             && ends > index
         {
-            // All entries of a span but the first are operations.
-            span.operation_index += index + 1 - span.first;
+            span.operation_index += (index + 1 - span.first) * span.width;
             span.first = index + 1;
             dropped -= 1;
         }
@@ -436,7 +459,7 @@ impl Log {
             self.last.index
         );
         self.span_of(index).map_or(self.base.operation_index, |span| {
-            span.operation_index + (index - span.first)
+            span.operation_index + (index - span.first) * span.width
         })
     }
 
@@ -451,7 +474,7 @@ impl Log {
         self.entry(index).map(|entry| entry.running_hash)
     }
 
-    /// The log index of that operation; `None` at or below the base and beyond the end.
+    /// The log index of the entry with that operation; `None` at or below the base and beyond the end.
     pub fn log_index_of(&self, operation: OperationIndex) -> Option<LogIndex> {
         if operation <= self.base.operation_index || operation > self.replicated_state.operation_index {
             return None;
@@ -462,7 +485,7 @@ impl Log {
         let in_previous = next
             .checked_sub(1)
             .and_then(|at| self.spans.get(at))
-            .map(|span| span.first + (operation - span.operation_index));
+            .map(|span| span.first + (operation - span.operation_index).div_ceil(span.width));
         match (in_previous, self.spans.get(next)) {
             (Some(index), Some(span)) if index >= span.first => Some(span.first),
             (Some(index), _) => Some(index),
@@ -502,6 +525,17 @@ impl Log {
         let first = self.recent.front()?.log_index;
         self.recent
             .get(usize::try_from(index.checked_since(first)?).ok()?)
+    }
+
+    /// The entries in memory, which end with the log.
+    pub(crate) fn recent(&self) -> impl Iterator<Item = &Entry> {
+        self.recent.iter()
+    }
+
+    /// Whether that operation is the last of its entry. The base always is; operations outside the log are not.
+    pub fn ends_entry(&self, operation: OperationIndex) -> bool {
+        let at = self.log_index_of(operation);
+        at.map_or(self.base.operation_index, |at| self.operation_index_at(at)) == operation
     }
 
     /// The entry at that index, if it is in memory.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::entry::Entry;
 use crate::feature::{FeatureLevel, Supports};
 use crate::ids::{LogIndex, MemberId, OperationIndex, Term};
+use raftlog_time::UnixMicros;
 
 /// A message from one member to another.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -18,6 +19,8 @@ pub struct Message {
     pub term: Term,
     /// The committed feature level of the sender, whose rules this message follows.
     pub level: FeatureLevel,
+    /// The sender's wall clock when it sent the message. Members of earlier versions do not report it.
+    pub wall_clock: Option<UnixMicros>,
     /// The request or response.
     pub body: Body,
 }
@@ -132,6 +135,8 @@ pub struct AppendEntriesResponse {
     pub wants_snapshot: Option<LogIndex>,
     /// The follower's replicator cannot execute operations. Members of earlier versions never report this.
     pub execution_fails: bool,
+    /// The highest feature level that the follower's replicator supports, while it is connected.
+    pub replicator_level: Option<FeatureLevel>,
 }
 
 /// A voter's response to a candidate.

@@ -85,6 +85,19 @@ bugs! {
         "a member follows its leader's feature level before it has the entry that raises the level",
     LevelNotRewound "level-not-rewound"
         "a feature level stays in force when its entry is truncated",
+    ConditionOnCommitted "condition-on-committed" "a leader checks conditions against committed operations only",
+    StaleLookup "stale-lookup" "a lookup of subjects counts although the table has evicted later operations meanwhile",
+    ConditionGuessed "condition-guessed" "a condition holds if the history does not reach back far enough",
+    RefusalUnconfirmed "refusal-unconfirmed" "a leader refuses a submission for good without a commit and without confirming that it leads",
+    ConditionBeforeDuplicate "condition-before-duplicate" "a leader checks the conditions of a submission that it has already appended",
+    KeysNotRewound "keys-not-rewound" "idempotency keys stay in use when their entries are truncated",
+    KeysNotInSnapshot "keys-not-in-snapshot" "a snapshot does not include the idempotency keys",
+    YoungKeyEvicted "young-key-evicted" "a new idempotency key evicts a key of the last minute",
+    TimeGoesBack "time-goes-back" "an operation gets an earlier time than the previous operation",
+    OwnClockTrusted "own-clock-trusted" "a leader takes the time of operations from its own clock alone",
+    LevelWithoutReplicator "level-without-replicator" "a leader raises the feature level although a replicator does not support it",
+    HalfSubmissionInSnapshot "half-submission-in-snapshot" "a replicator takes a snapshot inside a submission",
+    HistoryGapAccepted "history-gap-accepted" "with `--retain-all`, a member takes a snapshot instead of the operations before it",
     FsyncSkipped "fsync-skipped"
         "a write to the log counts before it is fsynced",
     NoSyncAfterRecovery "no-sync-after-recovery"

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_proto::v1::replicate_log_response::Message;
 use raftlog_proto::v1::{self, ExecutorStatus, ReplicateLogResponse};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 
 use crate::{Malformed, OperationPosition, StateSnapshot};
@@ -71,6 +72,10 @@ pub struct Position {
     pub on_leader: bool,
     /// The TCP port at which the replicator serves clients; 0 if it is not known.
     pub client_port: u16,
+    /// The highest feature level that the replicator supports.
+    pub feature_level: FeatureLevel,
+    /// The replicator drops no operation, and restores no snapshot that would leave a gap.
+    pub retain_all: bool,
 }
 
 impl Position {
@@ -94,6 +99,8 @@ pub struct Progress {
     /// The term in which the node leads and the replicator executes, if it executes only while its node
     /// leads.
     pub leading_term: Option<Term>,
+    /// The first operation in the log, or the next if the log is empty; 0 from replicators of earlier versions.
+    pub first_index: OperationIndex,
 }
 
 /// A chunk of an executor's state. Chunks arrive in order and without gaps.
@@ -153,6 +160,7 @@ impl FromReplicator {
                 executed_index: progress.executed_index.0,
                 durable_executed_index: progress.durable_executed_index.0,
                 leading_term: progress.leading_term.unwrap_or(Term(0)).0,
+                first_index: progress.first_index.0,
             }),
             Self::Executor(status) => Message::Executor(status),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
@@ -202,6 +210,7 @@ impl FromReplicator {
                     commit_index: OperationIndex(progress.commit_index),
                     executed_index: OperationIndex(progress.executed_index),
                     durable_executed_index: OperationIndex(progress.durable_executed_index),
+                    first_index: OperationIndex(progress.first_index),
                     leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
                 Message::Executor(status) => Self::Executor(with_short_texts(status)),
@@ -250,6 +259,8 @@ impl Position {
             needs_state: self.needs_state,
             on_leader: self.on_leader,
             client_port: self.client_port.into(),
+            feature_level_max: self.feature_level.get().into(),
+            retain_all: self.retain_all,
         }
     }
 
@@ -264,6 +275,9 @@ impl Position {
             needs_state: position.needs_state,
             on_leader: position.on_leader,
             client_port: u16::try_from(position.client_port).unwrap_or(0),
+            feature_level: FeatureLevel::new(position.feature_level_max.try_into().unwrap_or(u8::MAX))
+                .unwrap_or_default(),
+            retain_all: position.retain_all,
         }
     }
 }
@@ -352,6 +366,7 @@ mod tests {
         index: OperationIndex(7),
         term: Term(3),
         running_hash: 99,
+        attributes_hash: 0,
     };
 
     fn answer(result: Result<Bytes, QueryRefused>) -> FromReplicator {
@@ -392,6 +407,7 @@ mod tests {
             executed_index: OperationIndex(7),
             durable_executed_index: OperationIndex(6),
             leading_term: None,
+            first_index: OperationIndex(0),
         };
         let mut messages = vec![
             FromReplicator::Position(Position::default()),
@@ -405,6 +421,8 @@ mod tests {
                 needs_state: true,
                 on_leader: true,
                 client_port: 6001,
+                feature_level: FeatureLevel::LATEST,
+                retain_all: false,
             }),
             FromReplicator::Progress(progress),
             FromReplicator::Progress(Progress {

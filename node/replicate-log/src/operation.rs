@@ -1,9 +1,13 @@
 //! Operations, and places in the log.
 
+use crate::Malformed;
 use bytes::Bytes;
 use raftlog_proto::v1;
+use raftlog_raft::attributes::{Attributes, Envelope, Submitter};
+use raftlog_raft::entry::{Entry, Hashes, Payload};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
+use raftlog_time::UnixMicros;
 
 /// One operation of the log, committed or not yet.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,6 +20,8 @@ pub struct Operation {
     pub running_hash: u64,
     /// The data that the client submitted: 1 byte to 1 MiB.
     pub data: Bytes,
+    /// Present from feature level 3 on.
+    pub attributes: Option<Attributes>,
 }
 
 /// A place in the log of operations. If two logs have the same place, they are equal up to there.
@@ -27,6 +33,8 @@ pub struct OperationPosition {
     pub term: Term,
     /// [`running_hash`] over all operations up to and including it.
     pub running_hash: u64,
+    /// The hash over their attributes; 0 if none has any.
+    pub attributes_hash: u64,
 }
 
 /// The description of an executor's state.
@@ -39,19 +47,77 @@ pub struct StateSnapshot {
 }
 
 impl Operation {
+    /// Appends the operations of an entry to `operations`.
+    pub fn extend_from(operations: &mut Vec<Self>, entry: &Entry) {
+        let (last, term) = (entry.operation_index, entry.term);
+        match &entry.payload {
+            Payload::Operation(operation) => operations.push(Self {
+                index: last,
+                term,
+                running_hash: entry.running_hash,
+                data: operation.data.clone(),
+                attributes: None,
+            }),
+            Payload::Submission(submission) => {
+                let mut index = last - submission.operations.count();
+                // The last operation has the hashes of the entry, which the replicator then checks.
+                let mut earlier = submission.hashes(index, term, submission.before);
+                let of_entry = Hashes {
+                    running: entry.running_hash,
+                    attributes: submission.attributes_hash,
+                };
+                for (envelope, data) in submission.operations.iter() {
+                    index += 1;
+                    let continues = index < last;
+                    let hashes = if continues { earlier.next() } else { None }.unwrap_or(of_entry);
+                    let attributes = Attributes {
+                        envelope,
+                        time: submission.time,
+                        submitter: submission.submitter.clone(),
+                        continues,
+                        hash: hashes.attributes,
+                    };
+                    operations.push(Self {
+                        index,
+                        term,
+                        running_hash: hashes.running,
+                        data,
+                        attributes: Some(attributes),
+                    });
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Its subject; empty if it has none.
+    pub fn subject(&self) -> &str {
+        self.attributes
+            .as_ref()
+            .map_or("", |attributes| attributes.envelope.subject())
+    }
+
+    /// Whether it is the last operation of its submission.
+    pub fn ends_submission(&self) -> bool {
+        self.attributes
+            .as_ref()
+            .is_none_or(|attributes| !attributes.continues)
+    }
+
     /// Its place in the log.
     pub fn place(&self) -> OperationPosition {
         OperationPosition {
             index: self.index,
             term: self.term,
             running_hash: self.running_hash,
+            attributes_hash: self.attributes.as_ref().map_or(0, |attributes| attributes.hash),
         }
     }
 
     /// Approximate memory usage in bytes. Limits in bytes refer to this.
     pub fn weight(&self) -> usize {
         const FIXED: usize = 64;
-        FIXED + self.data.len()
+        FIXED + self.data.len() + self.attributes.as_ref().map_or(0, Attributes::weight)
     }
 
     /// The running hash that the operation must have if it follows `previous`.
@@ -62,23 +128,44 @@ impl Operation {
 
 impl From<Operation> for v1::ReplicatedOperation {
     fn from(operation: Operation) -> Self {
+        let attributes = operation.attributes.unwrap_or_default();
         Self {
             index: operation.index.0,
             term: operation.term.0,
             running_hash: operation.running_hash,
             data: operation.data,
+            attributes_hash: attributes.hash,
+            time_micros: attributes.time.0,
+            submitter: attributes.submitter.into_bytes(),
+            envelope: attributes.envelope.into_bytes(),
+            submission_continues: attributes.continues,
         }
     }
 }
 
-impl From<v1::ReplicatedOperation> for Operation {
-    fn from(operation: v1::ReplicatedOperation) -> Self {
-        Self {
+impl TryFrom<v1::ReplicatedOperation> for Operation {
+    type Error = Malformed;
+
+    fn try_from(operation: v1::ReplicatedOperation) -> Result<Self, Malformed> {
+        let attributes = Attributes {
+            envelope: Envelope::decode(operation.envelope)
+                .map_err(|_| Malformed("an operation has an invalid subject or header"))?,
+            time: UnixMicros(operation.time_micros),
+            submitter: Submitter::new(operation.submitter)
+                .map_err(|_| Malformed("an operation has an invalid submitter"))?,
+            continues: operation.submission_continues,
+            hash: operation.attributes_hash,
+        };
+        if attributes.hash == 0 && attributes != Attributes::default() {
+            return Err(Malformed("an operation has attributes without their hash"));
+        }
+        Ok(Self {
             index: OperationIndex(operation.index),
             term: Term(operation.term),
             running_hash: operation.running_hash,
             data: operation.data,
-        }
+            attributes: Some(attributes).filter(|attributes| attributes.hash != 0),
+        })
     }
 }
 
@@ -88,6 +175,7 @@ impl From<OperationPosition> for v1::Place {
             index: place.index.0,
             term: place.term.0,
             running_hash: place.running_hash,
+            attributes_hash: place.attributes_hash,
         }
     }
 }
@@ -98,6 +186,7 @@ impl From<v1::Place> for OperationPosition {
             index: OperationIndex(place.index),
             term: Term(place.term),
             running_hash: place.running_hash,
+            attributes_hash: place.attributes_hash,
         }
     }
 }

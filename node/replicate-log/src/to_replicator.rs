@@ -17,6 +17,8 @@ pub enum ToReplicator {
         action: StartAction,
         /// The last committed operation on the node's disk.
         commit: OperationIndex,
+        /// The first operation with attributes, which may be still to come; 0 until feature level 3 is committed.
+        attributes_from: OperationIndex,
     },
     /// The next operations, and how far they are committed.
     Feed {
@@ -98,7 +100,12 @@ impl ToReplicator {
     /// The message for the wire.
     pub fn encode(self) -> ReplicateLogRequest {
         let message = match self {
-            Self::Start { action, commit } => Message::Start(v1::Start {
+            Self::Start {
+                action,
+                commit,
+                attributes_from,
+            } => Message::Start(v1::Start {
+                attributes_from: attributes_from.0,
                 action: Some(action.encode()),
                 commit_index: commit.0,
             }),
@@ -145,9 +152,10 @@ impl ToReplicator {
             Message::Start(start) => Self::Start {
                 action: StartAction::decode(start.action)?,
                 commit: OperationIndex(start.commit_index),
+                attributes_from: OperationIndex(start.attributes_from),
             },
             Message::Feed(feed) => Self::Feed {
-                operations: feed.operations.into_iter().map(Into::into).collect(),
+                operations: decode_operations(feed.operations)?,
                 commit: OperationIndex(feed.commit_index),
             },
             Message::Leading(leading) => Self::Leading(Leading {
@@ -180,6 +188,14 @@ impl ToReplicator {
             },
         })
     }
+}
+
+fn decode_operations(received: Vec<v1::ReplicatedOperation>) -> Result<Vec<Operation>, Malformed> {
+    let mut operations = Vec::with_capacity(received.len());
+    for operation in received {
+        operations.push(operation.try_into()?);
+    }
+    Ok(operations)
 }
 
 impl StartAction {
@@ -217,6 +233,7 @@ mod tests {
         index: OperationIndex(7),
         term: Term(3),
         running_hash: 99,
+        attributes_hash: 0,
     };
 
     #[test]
@@ -224,12 +241,14 @@ mod tests {
         let start = |action| ToReplicator::Start {
             action,
             commit: OperationIndex(5),
+            attributes_from: OperationIndex(0),
         };
         let operation = Operation {
             index: OperationIndex(7),
             term: Term(3),
             running_hash: 99,
             data: "op".into(),
+            attributes: None,
         };
         let leading = |leads| {
             ToReplicator::Leading(Leading {
@@ -286,6 +305,7 @@ mod tests {
             Message::Start(v1::Start {
                 action,
                 commit_index: 1,
+                attributes_from: 0,
             })
         };
         let no_place = v1::Snapshot { place: None, size: 1 };

@@ -9,6 +9,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Member;
 use raftlog_raft::message::AppendEntries;
+use raftlog_time::UnixMicros;
 
 use crate::grpc::operation;
 use crate::grpc::runs::Reorder;
@@ -212,6 +213,7 @@ impl Stream {
             log_index: LogIndex(operation_index),
             term: Term(1),
             not_compared: false,
+            time: UnixMicros(0),
         });
         self.reorder.take(StreamResult { position, result });
         let runs = self.reorder.take_ready().runs.into_iter();

@@ -152,6 +152,9 @@ async fn open(config: Arc<Config>) -> Result<(Node, FileDisk), String> {
             bounds: Bounds::default(),
             supports: config.supports,
             planted: Planted::default(),
+            feature_level_delay: Duration::from_mins(10),
+            founding_wait: Duration::ZERO,
+            retain_all: false,
         };
         open_directory(&config.data_dir, &node_config)
     });

@@ -13,7 +13,7 @@ pub enum ErrorReason {
     Backpressure = 3,
     /// The leader's disk is full. Nothing was appended.
     DiskFull = 4,
-    /// The operation is empty or too long, or the client_id is invalid. Nothing was appended.
+    /// The operation is empty or too long, or its client_id, subject, headers or conditions are invalid. Nothing was appended.
     InvalidOperation = 5,
     /// The session was evicted, or was never opened. This attempt was not appended; an earlier attempt with an unknown outcome may have been.
     SessionExpired = 6,
@@ -74,6 +74,16 @@ pub enum ErrorReason {
     Unauthenticated = 32,
     /// The client does not have the necessary permission. Nothing was appended.
     Forbidden = 33,
+    /// The cluster's feature level is too low for the call. The message names the member that holds the level back, or the remaining time.
+    /// Nothing was appended.
+    FeatureUnavailable = 34,
+    /// An operation with the subject of a condition has an index above unchanged_since. The metadata have the subject and its last index.
+    /// Nothing was appended.
+    ConditionFailed = 35,
+    /// The history does not reach back to unchanged_since, and first_index in the metadata is where it begins. Nothing was appended.
+    ConditionTooOld = 36,
+    /// The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended.
+    IdempotencyKeyReused = 37,
 }
 impl ErrorReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -116,6 +126,10 @@ impl ErrorReason {
             Self::TimedOut => "TIMED_OUT",
             Self::Unauthenticated => "UNAUTHENTICATED",
             Self::Forbidden => "FORBIDDEN",
+            Self::FeatureUnavailable => "FEATURE_UNAVAILABLE",
+            Self::ConditionFailed => "CONDITION_FAILED",
+            Self::ConditionTooOld => "CONDITION_TOO_OLD",
+            Self::IdempotencyKeyReused => "IDEMPOTENCY_KEY_REUSED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -155,6 +169,10 @@ impl ErrorReason {
             "TIMED_OUT" => Some(Self::TimedOut),
             "UNAUTHENTICATED" => Some(Self::Unauthenticated),
             "FORBIDDEN" => Some(Self::Forbidden),
+            "FEATURE_UNAVAILABLE" => Some(Self::FeatureUnavailable),
+            "CONDITION_FAILED" => Some(Self::ConditionFailed),
+            "CONDITION_TOO_OLD" => Some(Self::ConditionTooOld),
+            "IDEMPOTENCY_KEY_REUSED" => Some(Self::IdempotencyKeyReused),
             _ => None,
         }
     }
@@ -217,6 +235,9 @@ pub struct Header {
     /// The sender accepts requests on its port for members, with the identity of the client, if another member forwards them with TLS.
     #[prost(bool, tag = "5")]
     pub accepts_identities: bool,
+    /// The sender's wall clock: Unix time in microseconds. 0 from old versions. The leader takes the time of operations from these clocks.
+    #[prost(fixed64, tag = "6")]
+    pub wall_clock_micros: u64,
 }
 /// An entry of the Raft log.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -593,6 +614,18 @@ pub struct NodeStatus {
     pub committed_batches: u64,
     #[prost(uint64, tag = "48")]
     pub commit_microseconds: u64,
+    /// On a leader whose version supports a higher feature level than the cluster's: why it does not raise the level.
+    #[prost(message, optional, tag = "49")]
+    pub feature_level_wait: ::core::option::Option<FeatureLevelWait>,
+    /// The node keeps its whole log (--retain-all).
+    #[prost(bool, tag = "50")]
+    pub retain_all: bool,
+    /// The first operation of feature level 3, which has a time and may have a subject; 0 below that level.
+    #[prost(uint64, tag = "51")]
+    pub attributes_from: u64,
+    /// attributes_hash of LoggedOperation, at last_index.
+    #[prost(fixed64, tag = "52")]
+    pub attributes_hash: u64,
 }
 /// A condition for readiness that a node does not meet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -602,6 +635,21 @@ pub struct NotReadyReason {
     pub kind: i32,
     /// One line, for people. Its wording may change.
     #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct FeatureLevelWait {
+    /// Later versions may add kinds.
+    #[prost(enumeration = "FeatureLevelWaitKind", tag = "1")]
+    pub kind: i32,
+    /// The member that holds the level back; 0 if none does.
+    #[prost(uint32, tag = "2")]
+    pub node: u32,
+    /// What is left of --feature-level-delay.
+    #[prost(uint64, tag = "3")]
+    pub remaining_milliseconds: u64,
+    /// One line, for people.
+    #[prost(string, tag = "4")]
     pub message: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -661,6 +709,15 @@ pub struct MemberProgress {
     /// The member's replicator cannot execute operations: it is disconnected, or its executor fails.
     #[prost(bool, tag = "9")]
     pub execution_fails: bool,
+    /// How far the member's wall clock is ahead of the leader's. Absent until it has reported it, and for old versions.
+    #[prost(sint64, optional, tag = "10")]
+    pub clock_offset_micros: ::core::option::Option<i64>,
+    /// The highest feature level that the member's replicator supports; 0 while it is not connected, and for nodes of old versions.
+    #[prost(uint32, tag = "11")]
+    pub replicator_feature_level: u32,
+    /// The member keeps its whole log (--retain-all).
+    #[prost(bool, tag = "12")]
+    pub retain_all: bool,
 }
 #[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -684,6 +741,15 @@ pub struct ReplicatorStatus {
     /// Absent while no committed operation waits for the connected replicator, and from nodes of old versions.
     #[prost(message, optional, tag = "8")]
     pub backlog: ::core::option::Option<ExecutionBacklog>,
+    /// The first operation that clients can read at the replicator: its history is complete from here on. 0 from old versions.
+    #[prost(uint64, tag = "9")]
+    pub first_index: u64,
+    /// The replicator drops no operation (--retain-all).
+    #[prost(bool, tag = "10")]
+    pub retain_all: bool,
+    /// The highest feature level that the replicator supports; 0 while it is not connected, and from nodes of old versions.
+    #[prost(uint32, tag = "11")]
+    pub feature_level_max: u32,
 }
 /// The committed operations that a replicator has not executed, as its node has observed them.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -789,6 +855,50 @@ impl NotReadyKind {
             "NOT_READY_KIND_REPLICATOR_DISCONNECTED" => {
                 Some(Self::ReplicatorDisconnected)
             }
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum FeatureLevelWaitKind {
+    Unspecified = 0,
+    /// The member does not answer the leader.
+    NoAnswer = 1,
+    OldNode = 2,
+    NoReplicator = 3,
+    OldReplicator = 4,
+    /// All members support the level, and the upgrade can still be undone.
+    Delay = 5,
+    /// The leader is about to raise the level.
+    Raising = 6,
+}
+impl FeatureLevelWaitKind {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "FEATURE_LEVEL_WAIT_KIND_UNSPECIFIED",
+            Self::NoAnswer => "FEATURE_LEVEL_WAIT_KIND_NO_ANSWER",
+            Self::OldNode => "FEATURE_LEVEL_WAIT_KIND_OLD_NODE",
+            Self::NoReplicator => "FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR",
+            Self::OldReplicator => "FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR",
+            Self::Delay => "FEATURE_LEVEL_WAIT_KIND_DELAY",
+            Self::Raising => "FEATURE_LEVEL_WAIT_KIND_RAISING",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "FEATURE_LEVEL_WAIT_KIND_UNSPECIFIED" => Some(Self::Unspecified),
+            "FEATURE_LEVEL_WAIT_KIND_NO_ANSWER" => Some(Self::NoAnswer),
+            "FEATURE_LEVEL_WAIT_KIND_OLD_NODE" => Some(Self::OldNode),
+            "FEATURE_LEVEL_WAIT_KIND_NO_REPLICATOR" => Some(Self::NoReplicator),
+            "FEATURE_LEVEL_WAIT_KIND_OLD_REPLICATOR" => Some(Self::OldReplicator),
+            "FEATURE_LEVEL_WAIT_KIND_DELAY" => Some(Self::Delay),
+            "FEATURE_LEVEL_WAIT_KIND_RAISING" => Some(Self::Raising),
             _ => None,
         }
     }
@@ -1019,6 +1129,110 @@ pub struct RefusedOperation {
     #[prost(bytes = "bytes", tag = "4")]
     pub details: ::prost::bytes::Bytes,
 }
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendRequest {
+    /// 1 to 1,024, independent of each other; at most 4 MiB of data, subjects and headers in all.
+    #[prost(message, repeated, tag = "1")]
+    pub submissions: ::prost::alloc::vec::Vec<AppendSubmission>,
+    /// Optional, as in SubmitClientRequestRequest.
+    #[prost(string, tag = "2")]
+    pub client_id: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "3")]
+    pub acknowledged_through: u64,
+    #[prost(enumeration = "WaitFor", tag = "4")]
+    pub wait_for: i32,
+}
+/// Operations that are appended as a whole, with consecutive indexes, or not at all.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendSubmission {
+    /// 1 to 1,024; at most 1 MiB with subjects and headers.
+    #[prost(message, repeated, tag = "1")]
+    pub operations: ::prost::alloc::vec::Vec<NewOperation>,
+    /// Up to 64. All have to hold. Earlier submissions of the same request count as appended.
+    #[prost(message, repeated, tag = "2")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+    /// With a client_id.
+    #[prost(uint64, tag = "3")]
+    pub sequence: u64,
+    /// Only without a client_id; up to 256 bytes. A repeated key of the same client returns the index and time of the first submission.
+    /// The cluster remembers the last 500,000 keys, for at most 24 hours.
+    #[prost(string, tag = "4")]
+    pub idempotency_key: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct NewOperation {
+    /// At least 1 byte.
+    #[prost(bytes = "bytes", tag = "1")]
+    pub data: ::prost::bytes::Bytes,
+    /// What the operation is about, such as orders/42: up to 256 bytes without control characters. Empty: none. Subjects that begin with
+    /// "$" are reserved.
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    /// Up to 16 pairs, 4 KiB in all. Names consist of a-z, 0-9 and "-"; values have no control characters.
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub headers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// Holds if no operation with the subject has an index above unchanged_since.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Condition {
+    #[prost(string, tag = "1")]
+    pub subject: ::prost::alloc::string::String,
+    /// The index through which the client has read the subject. 0: the subject was never used.
+    #[prost(uint64, tag = "2")]
+    pub unchanged_since: u64,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct AppendResponse {
+    /// In the order of the submissions.
+    #[prost(message, repeated, tag = "1")]
+    pub outcomes: ::prost::alloc::vec::Vec<SubmissionOutcome>,
+    #[prost(uint32, tag = "2")]
+    pub leader_node: u32,
+    /// HOST:PORT at which clients reach the leader.
+    #[prost(string, tag = "3")]
+    pub leader_address: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct SubmissionOutcome {
+    /// Index of the first operation; 0 unless the submission is known to be committed.
+    #[prost(uint64, tag = "1")]
+    pub first_index: u64,
+    /// Time of its operations: Unix time in microseconds. May be 0 for a duplicate in a session.
+    #[prost(uint64, tag = "2")]
+    pub time_micros: u64,
+    /// A name of ErrorReason; empty on success.
+    #[prost(string, tag = "3")]
+    pub error_reason: ::prost::alloc::string::String,
+    /// One line, for people.
+    #[prost(string, tag = "4")]
+    pub error_message: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub error_metadata: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// With WAIT_FOR_EXECUTED: one for each operation, once all are executed.
+    #[prost(message, repeated, tag = "6")]
+    pub results: ::prost::alloc::vec::Vec<ExecutionResult>,
+    /// As in SubmitClientRequestResponse.
+    #[prost(bool, tag = "7")]
+    pub not_compared: bool,
+    #[prost(uint64, tag = "8")]
+    pub term: u64,
+}
+/// As the fields of the same names in SubmitClientRequestResponse.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ExecutionResult {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub result: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub result_available: bool,
+    #[prost(bool, optional, tag = "3")]
+    pub skipped: ::core::option::Option<bool>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum WaitFor {
@@ -1220,6 +1434,29 @@ pub mod operations_client {
                 .insert(GrpcMethod::new("raftlog.v1.Operations", "SubmitMany"));
             self.inner.unary(req, path, codec).await
         }
+        /// Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
+        /// outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+        pub async fn append(
+            &mut self,
+            request: impl tonic::IntoRequest<super::AppendRequest>,
+        ) -> std::result::Result<tonic::Response<super::AppendResponse>, tonic::Status> {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Operations/Append",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Operations", "Append"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Opens a session. Its client_id contains the session's position in the log.
         pub async fn open_session(
             &mut self,
@@ -1341,6 +1578,15 @@ pub mod operations_server {
             tonic::Response<super::SubmitManyResponse>,
             tonic::Status,
         > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// Appends operations with subjects and headers: atomically, on conditions, and once for each idempotency key. Each submission has an
+        /// outcome of its own. Needs feature level 3, and fails with FEATURE_UNAVAILABLE below it. Nodes of version 0.1.0 answer UNIMPLEMENTED.
+        async fn append(
+            &self,
+            request: tonic::Request<super::AppendRequest>,
+        ) -> std::result::Result<tonic::Response<super::AppendResponse>, tonic::Status> {
             drop(request);
             Err(tonic::Status::unimplemented("this server does not support the method"))
         }
@@ -1571,6 +1817,49 @@ pub mod operations_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = SubmitManySvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Operations/Append" => {
+                    #[allow(non_camel_case_types)]
+                    struct AppendSvc<T: Operations>(pub Arc<T>);
+                    impl<T: Operations> tonic::server::UnaryService<super::AppendRequest>
+                    for AppendSvc<T> {
+                        type Response = super::AppendResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::AppendRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Operations>::append(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = AppendSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -1842,6 +2131,10 @@ pub struct AppendEntriesRequest {
     /// running_hash u64, sequence u64, acknowledged_through u64, length of client_id u16, length of data u32, client_id, data.
     #[prost(bytes = "bytes", tag = "14")]
     pub packed_operations: ::prost::bytes::Bytes,
+    /// Instead of entries and packed_operations, if an entry is a submission of feature level 3. For each entry: its length (u32,
+    /// little-endian), and its encoding in the log on disk.
+    #[prost(bytes = "bytes", tag = "15")]
+    pub packed_entries: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadAnswer {
@@ -1893,6 +2186,15 @@ pub struct AppendEntriesResponse {
     /// The follower's replicator cannot execute operations: it is disconnected, or its executor fails.
     #[prost(bool, tag = "13")]
     pub execution_fails: bool,
+    /// The highest feature level that the follower's replicator supports; 0 while it is not connected, and from old versions.
+    #[prost(uint32, tag = "14")]
+    pub replicator_feature_level: u32,
+    /// The follower keeps its whole log (--retain-all).
+    #[prost(bool, tag = "15")]
+    pub retain_all: bool,
+    /// With retain_all: the follower's log on disk begins after this log index.
+    #[prost(uint64, tag = "16")]
+    pub history_after_log_index: u64,
 }
 /// Where to look for the last common entry (Raft paper, section 5.3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -2845,6 +3147,9 @@ pub struct TakeSnapshotResponse {
     pub term: u64,
     #[prost(fixed64, tag = "4")]
     pub running_hash: u64,
+    /// As in LoggedOperation.
+    #[prost(fixed64, tag = "5")]
+    pub attributes_hash: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DownloadSnapshotRequest {
@@ -2877,6 +3182,16 @@ pub struct WatchStatusRequest {
 pub struct WatchStatusResponse {
     #[prost(message, optional, tag = "1")]
     pub status: ::core::option::Option<NodeStatus>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaiseFeatureLevelRequest {}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RaiseFeatureLevelResponse {
+    /// The committed level before and after the call.
+    #[prost(uint32, tag = "1")]
+    pub previous_level: u32,
+    #[prost(uint32, tag = "2")]
+    pub level: u32,
 }
 /// Generated client implementations.
 #[cfg(feature = "grpc")]
@@ -3127,6 +3442,32 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("raftlog.v1.Cluster", "WatchStatus"));
             self.inner.server_streaming(req, path, codec).await
         }
+        /// Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+        /// hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
+        pub async fn raise_feature_level(
+            &mut self,
+            request: impl tonic::IntoRequest<super::RaiseFeatureLevelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RaiseFeatureLevelResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Cluster/RaiseFeatureLevel",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Cluster", "RaiseFeatureLevel"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3212,6 +3553,18 @@ pub mod cluster_server {
             tonic::Response<Self::WatchStatusStream>,
             tonic::Status,
         >;
+        /// Raises the feature level without waiting for --feature-level-delay. Served by any node, which forwards the call to the leader, one
+        /// hop. Answers once the highest level of this version is committed, or with FEATURE_UNAVAILABLE if a member holds it back.
+        async fn raise_feature_level(
+            &self,
+            request: tonic::Request<super::RaiseFeatureLevelRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::RaiseFeatureLevelResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
     }
     /// For raftctl, the operator, and nodes that form a cluster.
     #[derive(Debug)]
@@ -3561,6 +3914,51 @@ pub mod cluster_server {
                     };
                     Box::pin(fut)
                 }
+                "/raftlog.v1.Cluster/RaiseFeatureLevel" => {
+                    #[allow(non_camel_case_types)]
+                    struct RaiseFeatureLevelSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::RaiseFeatureLevelRequest>
+                    for RaiseFeatureLevelSvc<T> {
+                        type Response = super::RaiseFeatureLevelResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::RaiseFeatureLevelRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::raise_feature_level(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = RaiseFeatureLevelSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -3612,9 +4010,33 @@ pub struct HashOperationsRequest {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HashOperationsResponse {
-    /// XXH3-64 of the data of each operation, by index. Operations that the replicator does not have are left out.
+    /// By index, a hash of the submission that begins there: for a single operation without subject and headers, XXH3-64 of its data.
+    /// Operations that the replicator does not have are left out.
     #[prost(map = "uint64, fixed64", tag = "1")]
     pub hashes: ::std::collections::HashMap<u64, u64>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct LookUpSubjectsRequest {
+    /// A replicator of another cluster refuses the call.
+    #[prost(fixed64, tag = "1")]
+    pub cluster_id: u64,
+    /// The search has to reach at least this operation.
+    #[prost(uint64, tag = "2")]
+    pub through: u64,
+    /// At most 4,096.
+    #[prost(message, repeated, tag = "3")]
+    pub conditions: ::prost::alloc::vec::Vec<Condition>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct LookUpSubjectsResponse {
+    /// For each condition, the last operation with its subject, if that is above unchanged_since; otherwise 0.
+    #[prost(uint64, repeated, tag = "1")]
+    pub last_indexes: ::prost::alloc::vec::Vec<u64>,
+    /// The committed operations that were searched, inclusive. Earlier operations were dropped.
+    #[prost(uint64, tag = "2")]
+    pub first_index: u64,
+    #[prost(uint64, tag = "3")]
+    pub searched_through: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicateLogRequest {
@@ -3683,6 +4105,9 @@ pub struct Start {
     /// The lower of the node's commit index and the last operation on its disk, at this moment.
     #[prost(uint64, tag = "4")]
     pub commit_index: u64,
+    /// The first operation of feature level 3, if the entry that raised the level is committed; otherwise 0.
+    #[prost(uint64, tag = "6")]
+    pub attributes_from: u64,
     #[prost(oneof = "start::Action", tags = "1, 2, 3, 5")]
     pub action: ::core::option::Option<start::Action>,
 }
@@ -3729,6 +4154,18 @@ pub struct ReplicatedOperation {
     pub running_hash: u64,
     #[prost(bytes = "bytes", tag = "4")]
     pub data: ::prost::bytes::Bytes,
+    /// As in LoggedOperation. An operation has the following fields exactly if this is not 0.
+    #[prost(fixed64, tag = "5")]
+    pub attributes_hash: u64,
+    #[prost(fixed64, tag = "6")]
+    pub time_micros: u64,
+    #[prost(bytes = "bytes", tag = "7")]
+    pub submitter: ::prost::bytes::Bytes,
+    /// Subject and headers, in the encoding of the log on disk.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub envelope: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "9")]
+    pub submission_continues: bool,
 }
 /// Requests a snapshot of the state machine, at an executed index that the replicator chooses. A later request replaces an earlier
 /// request.
@@ -3871,6 +4308,9 @@ pub struct Place {
     pub term: u64,
     #[prost(fixed64, tag = "3")]
     pub running_hash: u64,
+    /// As in LoggedOperation.
+    #[prost(fixed64, tag = "4")]
+    pub attributes_hash: u64,
 }
 /// The first message of the replicator. It is sent again after a snapshot is restored that ends before the last operation of the log.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3898,6 +4338,12 @@ pub struct Position {
     /// The TCP port at which the replicator serves clients.
     #[prost(uint32, tag = "9")]
     pub client_port: u32,
+    /// The highest feature level that the replicator supports; 0 stands for 1.
+    #[prost(uint32, tag = "10")]
+    pub feature_level_max: u32,
+    /// The replicator drops no operation (--retain-all).
+    #[prost(bool, tag = "11")]
+    pub retain_all: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
@@ -3914,6 +4360,9 @@ pub struct Progress {
     /// is its own term.
     #[prost(uint64, tag = "5")]
     pub leading_term: u64,
+    /// The first operation in the log, or the next if the log is empty. 0 from old versions.
+    #[prost(uint64, tag = "6")]
+    pub first_index: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {
@@ -4127,6 +4576,31 @@ pub mod replicator_client {
                 .insert(GrpcMethod::new("raftlog.v1.Replicator", "HashOperations"));
             self.inner.unary(req, path, codec).await
         }
+        /// Searches the index of subjects, for conditions that the leader cannot decide from memory. Waits until through is committed here.
+        pub async fn look_up_subjects(
+            &mut self,
+            request: impl tonic::IntoRequest<super::LookUpSubjectsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LookUpSubjectsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Replicator/LookUpSubjects",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Replicator", "LookUpSubjects"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4162,6 +4636,17 @@ pub mod replicator_server {
             request: tonic::Request<super::HashOperationsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::HashOperationsResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// Searches the index of subjects, for conditions that the leader cannot decide from memory. Waits until through is committed here.
+        async fn look_up_subjects(
+            &self,
+            request: tonic::Request<super::LookUpSubjectsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::LookUpSubjectsResponse>,
             tonic::Status,
         > {
             drop(request);
@@ -4339,6 +4824,51 @@ pub mod replicator_server {
                     };
                     Box::pin(fut)
                 }
+                "/raftlog.v1.Replicator/LookUpSubjects" => {
+                    #[allow(non_camel_case_types)]
+                    struct LookUpSubjectsSvc<T: Replicator>(pub Arc<T>);
+                    impl<
+                        T: Replicator,
+                    > tonic::server::UnaryService<super::LookUpSubjectsRequest>
+                    for LookUpSubjectsSvc<T> {
+                        type Response = super::LookUpSubjectsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::LookUpSubjectsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Replicator>::look_up_subjects(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = LookUpSubjectsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -4379,7 +4909,8 @@ pub mod replicator_server {
         const NAME: &'static str = SERVICE_NAME;
     }
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Eq, Hash)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LoggedOperation {
     #[prost(uint64, tag = "1")]
     pub index: u64,
@@ -4391,6 +4922,27 @@ pub struct LoggedOperation {
     /// the first. If two logs have the same running hash at an index, they are equal up to it.
     #[prost(fixed64, tag = "4")]
     pub running_hash: u64,
+    /// What the operation is about; empty if it has no subject.
+    #[prost(string, tag = "5")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "6")]
+    pub headers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Unix time in microseconds, never below that of the previous operation. 0 for operations from before feature level 3.
+    #[prost(uint64, tag = "7")]
+    pub time_micros: u64,
+    /// The identity of the client; empty for anonymous clients, and for operations from before feature level 3.
+    #[prost(string, tag = "8")]
+    pub submitter: ::prost::alloc::string::String,
+    /// The next operation belongs to the same submission. False for the last operation of a submission.
+    #[prost(bool, tag = "9")]
+    pub submission_continues: bool,
+    /// Covers the five fields above, of this and all earlier operations: see docs/reference/client-api.md. 0 for operations from before
+    /// feature level 3.
+    #[prost(fixed64, tag = "10")]
+    pub attributes_hash: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -4417,6 +4969,12 @@ pub struct WatchRequest {
     /// The caller archives the log, and may take one of the places that are reserved for archivers.
     #[prost(bool, tag = "6")]
     pub archiver: bool,
+    /// Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
+    /// Replicators of version 0.1.0 ignore both: reject a response without searched_through.
+    #[prost(string, repeated, tag = "7")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "8")]
+    pub subject_prefixes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct WatchResponse {
@@ -4429,8 +4987,12 @@ pub struct WatchResponse {
     /// it continues where the watch is now, and is empty if no committed operation precedes that place.
     #[prost(string, tag = "3")]
     pub resume_token: ::prost::alloc::string::String,
+    /// No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
+    /// the last message is the index to use as unchanged_since. Absent from version 0.1.0.
+    #[prost(uint64, optional, tag = "4")]
+    pub searched_through: ::core::option::Option<u64>,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadRequest {
     /// 0 means 1.
     #[prost(uint64, tag = "1")]
@@ -4441,6 +5003,18 @@ pub struct ReadRequest {
     /// Read up to the commit index of this replicator, without asking the leader.
     #[prost(bool, tag = "3")]
     pub allow_stale: bool,
+    /// Only operations that have one of these subjects, or a subject that begins with one of these prefixes. Up to 64 in all, none empty.
+    /// Replicators of version 0.1.0 ignore both: reject a response without searched_through.
+    #[prost(string, repeated, tag = "4")]
+    pub subjects: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "5")]
+    pub subject_prefixes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// At most this many operations, the first of the range. 0: no limit.
+    #[prost(uint64, tag = "6")]
+    pub limit: u64,
+    /// Only this many operations, the last of the range, in ascending order. 0: all. Not together with limit.
+    #[prost(uint64, tag = "7")]
+    pub last: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadResponse {
@@ -4448,6 +5022,10 @@ pub struct ReadResponse {
     pub operations: ::prost::alloc::vec::Vec<LoggedOperation>,
     #[prost(uint64, tag = "2")]
     pub commit_index: u64,
+    /// No operation up to this index matches the request, except those that the stream has sent or that the request leaves out. The value of
+    /// the last message is the index to use as unchanged_since. Absent from version 0.1.0.
+    #[prost(uint64, optional, tag = "3")]
+    pub searched_through: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetLogStatusRequest {}
@@ -4476,6 +5054,20 @@ pub struct GetLogStatusResponse {
     pub dropped_index: u64,
     #[prost(fixed64, tag = "8")]
     pub dropped_hash: u64,
+    /// The first operation of feature level 3, which has a time and may have a subject. 0 until that operation is committed here.
+    #[prost(uint64, tag = "9")]
+    pub attributes_from: u64,
+    /// attributes_hash of LoggedOperation, at commit_index and at dropped_index.
+    #[prost(fixed64, tag = "10")]
+    pub commit_attributes_hash: u64,
+    #[prost(fixed64, tag = "11")]
+    pub dropped_attributes_hash: u64,
+    /// The replicator drops no operation (--retain-all).
+    #[prost(bool, tag = "12")]
+    pub retain_all: bool,
+    /// The highest feature level that the replicator supports; 0 stands for 1.
+    #[prost(uint32, tag = "13")]
+    pub feature_level_max: u32,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetResultHashesRequest {
@@ -5336,7 +5928,8 @@ pub struct ApplyOperations {
     #[prost(message, repeated, tag = "1")]
     pub operations: ::prost::alloc::vec::Vec<AppliedOperation>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Eq, Hash)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AppliedOperation {
     #[prost(uint64, tag = "1")]
     pub index: u64,
@@ -5344,6 +5937,23 @@ pub struct AppliedOperation {
     pub term: u64,
     #[prost(bytes = "bytes", tag = "3")]
     pub data: ::prost::bytes::Bytes,
+    /// What the operation is about; empty if it has no subject.
+    #[prost(string, tag = "4")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub headers: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    /// Unix time in microseconds, never below that of the previous operation. 0 for operations from before feature level 3.
+    #[prost(uint64, tag = "6")]
+    pub time_micros: u64,
+    /// The identity of the client; empty for anonymous clients, and for operations from before feature level 3.
+    #[prost(string, tag = "7")]
+    pub submitter: ::prost::alloc::string::String,
+    /// The next operation belongs to the same submission. False for the last operation of a submission.
+    #[prost(bool, tag = "8")]
+    pub submission_continues: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApplyResponse {

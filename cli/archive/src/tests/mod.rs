@@ -133,6 +133,7 @@ impl Source for Cluster {
                 term: operation.term,
                 running_hash: operation.place.running_hash,
                 data: operation.data.clone(),
+                ..Default::default()
             });
             Ok(Next::Operations(logged.collect()))
         });

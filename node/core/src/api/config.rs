@@ -33,6 +33,12 @@ pub struct NodeConfig {
     pub lease_reads: bool,
     /// The feature levels that the node supports. Binaries use those of this version.
     pub supports: Supports,
+    /// How long all members have to support a higher feature level before this node raises it as leader.
+    pub feature_level_delay: Duration,
+    /// How long clients of a new cluster wait for its replicators, so that the first operation has the highest feature level.
+    pub founding_wait: Duration,
+    /// The node keeps its whole log, and takes no snapshot instead of entries.
+    pub retain_all: bool,
     /// Limits on the data that the node keeps in memory and sends.
     pub bounds: Bounds,
     /// A bug that is planted on purpose, in tests of the simulator.
@@ -72,7 +78,10 @@ pub struct Bounds {
     /// Uncommitted entries that a leader accepts.
     pub uncommitted_bytes_max: usize,
     /// Sessions that are kept. The number must be the same on all members of a cluster, because all have to evict the same sessions.
+    /// Five times as many idempotency keys are kept.
     pub sessions_max: usize,
+    /// Subjects whose last operation a leader keeps in memory, approximately.
+    pub subjects_max: usize,
 }
 
 impl Default for Bounds {
@@ -83,6 +92,7 @@ impl Default for Bounds {
             in_flight_bytes_max: 4 << 20,
             uncommitted_bytes_max: 16 << 20,
             sessions_max: SESSIONS_MAX,
+            subjects_max: 200_000,
         }
     }
 }

@@ -13,14 +13,16 @@ use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationInde
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::Message;
 use raftlog_storage::{DiskError, Op, OpId, Outcome};
-use raftlog_time::Time;
+use raftlog_time::{Time, UnixMicros};
 
 use super::notice::Notice;
 
 pub use raftlog_raft::membership::change::{Change, MembershipChange};
 
 pub use raftlog_raft::ReadCounts;
-pub use raftlog_raft::effect::{ElectedBy, Proposal, Proposed, RequestId, StreamId};
+pub use raftlog_raft::effect::{
+    Append, Condition, ElectedBy, Found, LookupId, Proposal, Proposed, RequestId, StreamId,
+};
 pub use raftlog_raft::replicated_state::Parent;
 pub use replicate_log::{
     FromReplicator, Leading, OperationPosition, Position, Progress, QueryRefused, SnapshotChunk, StartAction,
@@ -36,8 +38,8 @@ pub use response::{
     SnapshotRefusal, TakenSnapshot, TransferRefusal, Transferred,
 };
 pub use status::{
-    Disks, MemberProgress, ReplicatorView, RetainedLog, Role, SessionUse, SnapshotFailure, Status,
-    Unreachable,
+    ConditionUse, Disks, KeyUse, MemberProgress, ReplicatorView, RetainedLog, Role, SessionUse,
+    SnapshotFailure, Status, Unreachable,
 };
 
 /// An event that a node handles.
@@ -57,6 +59,19 @@ pub enum Input {
     SnapshotStreamBroken(MemberId),
     /// Proposals of clients, in order.
     Submit(Vec<Proposal>),
+    /// The submissions of one request, in order. [`Output::Answer`] answers each.
+    Append(Vec<Append>),
+    /// The wall clock of this host. It is needed before the first message, and again whenever it may have been set.
+    WallClock(UnixMicros),
+    /// Ends the delay before a leader raises the feature level. The status shows the result.
+    RaiseFeatureLevel,
+    /// The answer to [`Output::LookUpSubjects`].
+    SubjectsFound {
+        /// The ID of that output.
+        id: LookupId,
+        /// `None` if the replicator has not answered in time.
+        found: Option<Found>,
+    },
     /// This stream will send no more proposals: the node can forget it.
     StreamClosed(StreamId),
     /// A client waits for the execution of an operation: for a while, the replicator learns of commits without delay.
@@ -294,13 +309,22 @@ pub enum Output {
     },
     /// To this node's own replicator.
     Replicator(ToReplicator),
-    /// Ask the replicator for the [`raftlog_raft::entry::data_hash`] of a committed operation. A proposal waits until
+    /// Ask the replicator for the [`raftlog_raft::entry::ContentHash`] of a committed submission. A proposal waits until
     /// [`Input::OperationHashed`] answers.
     HashOperation {
         /// The ID of the proposal.
         id: RequestId,
         /// The operation whose sequence it repeats.
         index: OperationIndex,
+    },
+    /// Ask the replicator for the last operations of subjects. Submissions wait until [`Input::SubjectsFound`] answers.
+    LookUpSubjects {
+        /// Number of the lookup.
+        id: LookupId,
+        /// The search has to reach this operation, which is committed.
+        through: OperationIndex,
+        /// One for each subject.
+        conditions: Vec<Condition>,
     },
     /// End the stream to this node's replicator after the messages that are already queued.
     EndReplicatorStream(StreamEnd),

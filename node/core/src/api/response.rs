@@ -1,9 +1,11 @@
 //! Results of requests, and the reasons why requests are refused.
 
 use bytes::Bytes;
+use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::session::opened_id;
 use raftlog_storage::snapshots::Manifest;
+use raftlog_time::UnixMicros;
 
 use super::{OperationPosition, QueryRefused};
 
@@ -21,7 +23,7 @@ pub struct Leader {
 /// A proposal that is committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// The operation's index. For a session, the index of the last operation before it.
+    /// The index of the first operation. For a session, the index of the last operation before it.
     pub operation_index: OperationIndex,
     /// The entry's index.
     pub log_index: LogIndex,
@@ -29,6 +31,8 @@ pub struct Committed {
     pub term: Term,
     /// The proposal repeats the sequence of that operation, and their data were not compared.
     pub not_compared: bool,
+    /// Time of the operations; 0 below feature level 3, and possibly for a duplicate in a session.
+    pub time: UnixMicros,
 }
 
 impl Committed {
@@ -64,6 +68,24 @@ pub enum Refusal {
     SequenceReused(OperationIndex),
     /// The session belongs to another client.
     ForeignSession,
+    /// The feature level is too low, for that reason.
+    FeatureUnavailable(Holdback),
+    /// An operation with the subject of a condition has a higher index than the condition allows.
+    ConditionFailed {
+        /// The subject.
+        subject: String,
+        /// Its last operation.
+        index: OperationIndex,
+    },
+    /// The history does not reach back as far as a condition needs.
+    ConditionTooOld {
+        /// The first operation that is kept.
+        first_index: OperationIndex,
+    },
+    /// The idempotency key was used for other operations, which begin at that index.
+    KeyReused(OperationIndex),
+    /// The limit on idempotency keys is reached, and none is old enough to be evicted.
+    KeysFull,
     /// The entry was appended, and then the node lost leadership: the outcome is unknown.
     LeadershipLost,
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::ReadCounts;
 use raftlog_raft::effect::ElectedBy;
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::{FeatureLevel, Holdback, Supports};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::replicated_state::Parent;
@@ -47,6 +47,7 @@ impl fmt::Display for Role {
 /// The status of a node, and of its cluster as far as the node knows it. It must be cheap to create, because the runtime requests it after
 /// every batch of inputs.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Status {
     /// The cluster's ID; `None` while the node belongs to no cluster.
     pub cluster_id: Option<ClusterId>,
@@ -82,6 +83,18 @@ pub struct Status {
     pub feature_level: Option<FeatureLevel>,
     /// The feature levels that this version supports.
     pub supports: Supports,
+    /// Why this leader has not raised the feature level to the highest of its version.
+    pub feature_level_holdback: Option<Holdback>,
+    /// The cluster is new, and its clients wait a moment for its feature level.
+    pub is_founding: bool,
+    /// The first operation with attributes, which may be still to come; 0 until feature level 3 is committed.
+    pub attributes_from: OperationIndex,
+    /// The attributes hash at `last_index`.
+    pub attributes_hash: u64,
+    /// The idempotency keys.
+    pub keys: KeyUse,
+    /// What this leader keeps to decide conditions.
+    pub conditions: ConditionUse,
     /// The configuration in force; empty while the node belongs to no cluster.
     pub configuration: Arc<Configuration>,
     /// The cluster that this cluster was recovered from, if any.
@@ -133,6 +146,24 @@ pub struct SessionUse {
     pub evicted: u64,
     /// How often a session has forgotten answers since the process started, because all of them took too much memory.
     pub answers_forgotten: u64,
+}
+
+/// The idempotency keys of a node's log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct KeyUse {
+    /// Number of keys.
+    pub count: u64,
+    /// How much older the oldest key is than the last operation.
+    pub oldest_age: Duration,
+}
+
+/// What a leader keeps to decide conditions; nothing on other nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ConditionUse {
+    /// Approximate number of subjects in its table.
+    pub subjects: u64,
+    /// Requests that wait for its replicator's index.
+    pub lookups: u64,
 }
 
 /// The part of the history that a node keeps.
@@ -202,6 +233,10 @@ pub struct MemberProgress {
     pub supports: Option<Supports>,
     /// The follower's replicator cannot execute operations: it is disconnected, or its executor fails.
     pub execution_fails: bool,
+    /// The highest feature level that the follower's replicator supports, while that is connected.
+    pub replicator_level: Option<FeatureLevel>,
+    /// How far the follower's wall clock is ahead of the leader's, in microseconds, once it has reported it.
+    pub clock_offset_micros: Option<i64>,
     /// Number of entries that the leader would compact if the follower did not need them to catch up.
     pub log_kept_entries: u64,
 }
@@ -230,4 +265,8 @@ pub struct ReplicatorView {
     pub executor: Option<Arc<ExecutorStatus>>,
     /// The TCP port at which the replicator serves clients; 0 if it has not reported it.
     pub client_port: u16,
+    /// The highest feature level that the replicator supports; `None` while no stream is open.
+    pub feature_level: Option<FeatureLevel>,
+    /// The replicator drops no operation.
+    pub retain_all: bool,
 }

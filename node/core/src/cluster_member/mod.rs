@@ -162,6 +162,11 @@ impl ClusterMember {
         event
     }
 
+    /// Whether this member leads a new cluster whose clients wait for its feature level.
+    pub(super) fn is_founding_leader(&self, now: Time) -> bool {
+        self.raft.founding_until(now).is_some() && self.raft.leader() == Some(self.raft.id())
+    }
+
     pub(super) fn submit(&mut self, now: Time, proposals: Vec<Proposal>) {
         self.raft.propose_all(now, proposals);
     }
@@ -244,6 +249,8 @@ impl ClusterMember {
         store: &mut Store,
         outputs: &mut Vec<Output>,
     ) -> Result<(), String> {
+        self.raft
+            .set_replicator_level(now, self.replicator.feed.replicator_level());
         while self.flush_once(now, store, outputs)? {}
         let execution_fails_since = self.replicator.execution_fails_since(now, &self.raft);
         self.raft.set_execution_failure(execution_fails_since);
@@ -311,6 +318,15 @@ impl ClusterMember {
                 return self.read(now, ReadPurpose::CompareOperations(id), ReadRange::one(at), store);
             }
             Effect::HashFirstCopy { id, first } => outputs.push(Output::HashOperation { id, index: first }),
+            Effect::LookUpSubjects {
+                id,
+                through,
+                conditions,
+            } => outputs.push(Output::LookUpSubjects {
+                id,
+                through,
+                conditions,
+            }),
             Effect::SendSnapshot { member } => self.send_snapshot(now, member, store, outputs),
             Effect::Notice(notice) => outputs.push(Output::Notice(Notice::Consensus(notice))),
         }

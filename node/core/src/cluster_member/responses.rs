@@ -18,6 +18,7 @@ impl ClusterMember {
             log_index: committed.log_index,
             term: committed.term,
             not_compared: committed.not_compared,
+            time: committed.time,
         };
         Output::Answer {
             id,
@@ -42,6 +43,11 @@ impl ClusterMember {
             Core::SequenceForgotten => Refusal::SequenceForgotten,
             Core::ForeignSession => Refusal::ForeignSession,
             Core::SequenceReused(first) => Refusal::SequenceReused(first),
+            Core::FeatureUnavailable(holdback) => Refusal::FeatureUnavailable(holdback),
+            Core::ConditionFailed { subject, index } => Refusal::ConditionFailed { subject, index },
+            Core::ConditionTooOld { first_index } => Refusal::ConditionTooOld { first_index },
+            Core::KeyReused(first) => Refusal::KeyReused(first),
+            Core::KeysFull => Refusal::KeysFull,
             Core::LeadershipLost => Refusal::LeadershipLost,
         }
     }

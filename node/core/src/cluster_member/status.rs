@@ -8,7 +8,9 @@ use raftlog_time::Time;
 
 use super::ClusterMember;
 use super::replicator::newest_contents;
-use crate::api::{Disks, MemberProgress, RetainedLog, Role, SessionUse, SnapshotFailure, Status};
+use crate::api::{
+    ConditionUse, Disks, KeyUse, MemberProgress, RetainedLog, Role, SessionUse, SnapshotFailure, Status,
+};
 use crate::store::Store;
 
 impl ClusterMember {
@@ -27,6 +29,16 @@ impl ClusterMember {
         };
         status.term = raft.term();
         status.feature_level = Some(raft.committed_feature_level());
+        status.feature_level_holdback = raft.feature_level_holdback(now);
+        status.is_founding = raft.founding_until(now).is_some();
+        status.attributes_from = log.committed_attributes_from();
+        status.attributes_hash = log.replicated_state().attributes_hash;
+        status.keys = self.key_use();
+        let (subjects, lookups) = raft.condition_counts();
+        status.conditions = ConditionUse {
+            subjects: subjects as u64,
+            lookups: lookups as u64,
+        };
         status.leader = self.leader();
         status.leader_is_live = raft.has_live_leader(now);
         status.commit_index = log.operation_index_at(raft.commit());
@@ -53,6 +65,14 @@ impl ClusterMember {
         status.memory_bytes = u64::try_from(log.recent_bytes()).unwrap_or(u64::MAX);
         status.was_removed = self.removed_by().is_some();
         status.waiting_for = self.problem();
+    }
+
+    fn key_use(&self) -> KeyUse {
+        let state = self.raft.log().replicated_state();
+        KeyUse {
+            count: state.keys.len() as u64,
+            oldest_age: state.time - state.keys.oldest().unwrap_or(state.time),
+        }
     }
 
     fn session_use(&self) -> SessionUse {
@@ -118,6 +138,9 @@ impl ClusterMember {
                  its data aside, and add it as a new member"
             ));
         }
+        if let Some(why) = self.replicator.feed.too_old(self.raft.feature_level()) {
+            return Some(why);
+        }
         if self.replicator.feed.waits_for_snapshot() {
             return Some(
                 "its replicator's executor needs a newer snapshot than this node has, and waits for the leader's snapshot"
@@ -140,6 +163,8 @@ impl ClusterMember {
             caught_up: self.raft.is_caught_up(now, member_id),
             supports: progress.supports,
             execution_fails: progress.execution_fails,
+            replicator_level: progress.replicator_level,
+            clock_offset_micros: self.raft.clock_offset(member_id),
             log_kept_entries: self.catching_up.held_back_for(member_id),
         };
         self.raft.progress().map(of).collect()

@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use raftlog_raft::entry::{Entry, Payload};
+use raftlog_raft::entry::Entry;
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::Operation;
 
@@ -76,6 +76,9 @@ impl Feeding {
                 steps.extend(read_back.request(first, last));
                 return Ok(false);
             };
+            // The replicator's log may end inside a submission.
+            let held = operations.partition_point(|operation| operation.index < self.next);
+            operations.drain(..held);
         }
         let has_operations = !operations.is_empty();
         steps.extend(self.message(operations, bytes, view.committed()).map(Step::Send));
@@ -111,14 +114,7 @@ fn replicated<'a>(entries: impl ExactSizeIterator<Item = &'a Entry>) -> (Vec<Ope
     let (mut operations, mut bytes) = (Vec::with_capacity(entries.len()), 0);
     for entry in entries {
         bytes += entry.weight();
-        if let Payload::Operation(operation) = &entry.payload {
-            operations.push(Operation {
-                index: entry.operation_index,
-                term: entry.term,
-                running_hash: entry.running_hash,
-                data: operation.data.clone(),
-            });
-        }
+        Operation::extend_from(&mut operations, entry);
     }
     (operations, bytes)
 }

@@ -21,6 +21,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::entry::Entry;
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::log::Log;
 use raftlog_raft::planted::Planted;
@@ -41,6 +42,9 @@ pub(super) struct Feed {
     progress: Progress,
     executor: Option<Arc<ExecutorStatus>>,
     client_port: u16,
+    /// The highest feature level that the replicator supported on the last stream.
+    level: Option<FeatureLevel>,
+    retain_all: bool,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
     leading: Option<Leading>,
     /// The replicator on this stream knows that the parent cluster has executed the operations up to this index.
@@ -113,6 +117,8 @@ impl Feed {
             progress: Progress::default(),
             executor: None,
             client_port: 0,
+            level: None,
+            retain_all: false,
             leading: None,
             executed_by_parent: OperationIndex(0),
             read_back: ReadBack::default(),
@@ -139,8 +145,10 @@ impl Feed {
                 executed_index: position.executed.index,
                 durable_executed_index: position.executed.index,
                 leading_term: None,
+                first_index: position.log_begins_after().saturating_add(1),
             };
             self.client_port = position.client_port;
+            (self.level, self.retain_all) = (Some(position.feature_level), position.retain_all);
             self.leading = position.on_leader.then(Leading::default);
             self.state = State::Comparing {
                 position,
@@ -189,6 +197,23 @@ impl Feed {
         matches!(self.state, State::Feeding(_) | State::Restoring(_))
     }
 
+    /// The highest feature level that the replicator supports, while a stream to it is open.
+    pub(super) fn replicator_level(&self) -> Option<FeatureLevel> {
+        self.level
+            .filter(|_| !matches!(self.state, State::Closed | State::Opened))
+    }
+
+    /// Why the last replicator cannot be fed at that feature level: it would drop the attributes of operations without a word.
+    pub(super) fn too_old(&self, level: FeatureLevel) -> Option<String> {
+        let supported = self
+            .level
+            .filter(|&supported| supported < level.min(FeatureLevel::LATEST))?;
+        Some(format!(
+            "the cluster is at feature level {level}, and this node's replicator supports only level {supported}, so it gets no \
+             operations: upgrade the replicator"
+        ))
+    }
+
     /// The last progress that the replicator reported.
     pub(super) fn reported_progress(&self) -> Progress {
         self.progress
@@ -205,6 +230,8 @@ impl Feed {
             progress: self.progress,
             executor: self.executor.clone(),
             client_port: self.client_port,
+            feature_level: self.replicator_level(),
+            retain_all: self.retain_all,
         }
     }
 
@@ -241,6 +268,12 @@ impl Feed {
     /// Returns everything that can be sent or has to be read now.
     pub(super) fn poll(&mut self, view: View<'_>) -> Vec<Step> {
         let mut steps = Vec::new();
+        if self.replicator_level().is_some()
+            && let Some(why) = self.too_old(view.log.replicated_state().feature_level)
+        {
+            self.close(why, &mut steps);
+            return steps;
+        }
         self.send_executed_by_parent(view, &mut steps);
         if let State::Comparing { .. } = self.state {
             self.compare(view, &mut steps);

@@ -1,7 +1,9 @@
 //! Decides where a replicator continues, by comparing its log with the node's.
 
-use raftlog_raft::ids::LogIndex;
+use raftlog_raft::entry::Entry;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
 use raftlog_raft::planted::Bug;
+use replicate_log::Operation;
 
 use super::feeding::Feeding;
 use super::read_back::ReadBack;
@@ -91,7 +93,11 @@ impl Feed {
             // These entries were read to compare places, and need not be the next to feed.
             self.read_back.clear();
         }
-        steps.push(Step::Send(ToReplicator::Start { action, commit }));
+        steps.push(Step::Send(ToReplicator::Start {
+            action,
+            commit,
+            attributes_from: view.log.committed_attributes_from(),
+        }));
     }
 }
 
@@ -161,12 +167,20 @@ fn compare_place(place: OperationPosition, view: View<'_>, read_back: &ReadBack)
         return Comparison::Different;
     };
     match view.log.entry(index).or_else(|| read_back.entry(index)) {
-        Some(entry) if (entry.term, entry.running_hash) == (place.term, place.running_hash) => {
-            Comparison::Equal
-        }
+        Some(entry) if place_in(entry, place.index) == Some(place) => Comparison::Equal,
         Some(_) => Comparison::Different,
         None => Comparison::Unread(index),
     }
+}
+
+/// The place of an operation of that entry.
+fn place_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
+    let mut operations = Vec::new();
+    Operation::extend_from(&mut operations, entry);
+    operations
+        .iter()
+        .find(|operation| operation.index == index)
+        .map(Operation::place)
 }
 
 /// The reason for closing the stream to a replicator that has committed another operation at this place than the cluster.
@@ -175,9 +189,10 @@ fn difference(place: OperationPosition, view: View<'_>, read_back: &ReadBack) ->
         index, running_hash, ..
     } = place;
     let at = view.log.log_index_of(index);
-    let read = at.and_then(|at| read_back.entry(at));
-    let own = read.map(|entry| entry.running_hash);
-    let own = own.or_else(|| at.and_then(|at| view.log.running_hash_at(at)));
+    let entry = at.and_then(|at| read_back.entry(at).or(view.log.entry(at)));
+    let own = entry
+        .and_then(|entry| place_in(entry, index))
+        .map(|own| own.running_hash);
     let own = own.unwrap_or(view.log.base().running_hash);
     format!(
         "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \

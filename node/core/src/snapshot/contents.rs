@@ -2,9 +2,11 @@
 //! operation. The metadata name that operation and the length of the first part, so that either part can be read alone.
 //!
 //! The metadata, little-endian: `version u8, operation index u64, term u64 and running hash u64 of the last operation in the snapshot,
-//! length of the replicator's state u64, cluster u64 and member u64 that took the snapshot`.
+//! length of the replicator's state u64, cluster u64 and member u64 that took the snapshot`. Version 2, for a snapshot with operations
+//! of feature level 3, adds `attributes hash u64`.
 
 use bytes::{Buf, BufMut, Bytes};
+use raftlog_raft::entry::OPERATIONS_MAX;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::log::Base;
 use raftlog_raft::message::LogPosition;
@@ -14,7 +16,8 @@ use crate::api::OperationPosition;
 
 /// Version of the metadata and of the data that they describe.
 const CONTENTS_VERSION: u8 = 1;
-/// Length of the metadata.
+const CONTENTS_VERSION_WITH_ATTRIBUTES: u8 = 2;
+/// Length of the metadata of version 1.
 const CONTENTS_BYTES: usize = 1 + 6 * 8;
 /// Larger indexes are refused, so that the entries that follow a snapshot always have an index.
 const INDEX_MAX: LogIndex = LogIndex(u64::MAX / 2);
@@ -39,26 +42,38 @@ pub(crate) struct Contents {
 impl Contents {
     pub(crate) fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(CONTENTS_BYTES);
-        out.put_u8(CONTENTS_VERSION);
+        let has_attributes = self.place.attributes_hash != 0;
+        out.put_u8(if has_attributes {
+            CONTENTS_VERSION_WITH_ATTRIBUTES
+        } else {
+            CONTENTS_VERSION
+        });
         out.put_u64_le(self.place.index.0);
         out.put_u64_le(self.place.term.0);
         out.put_u64_le(self.place.running_hash);
         out.put_u64_le(self.state_bytes);
         out.put_u64_le(self.origin.cluster.get());
         out.put_u64_le(self.origin.member.get());
+        if has_attributes {
+            out.put_u64_le(self.place.attributes_hash);
+        }
         out.into()
     }
 
     /// Decodes and checks the metadata of a snapshot, which may come from another member. That member prints the error in its log.
     pub(crate) fn of(manifest: &Manifest) -> Result<Self, String> {
         let mut from = manifest.metadata.clone();
-        if from.len() != CONTENTS_BYTES || from.get_u8() != CONTENTS_VERSION {
+        let (length, version) = (from.len(), from.try_get_u8().ok());
+        let has_attributes =
+            (length, version) == (CONTENTS_BYTES + 8, Some(CONTENTS_VERSION_WITH_ATTRIBUTES));
+        if !has_attributes && (length, version) != (CONTENTS_BYTES, Some(CONTENTS_VERSION)) {
             return Err("its metadata are of another version".to_owned());
         }
-        let place = OperationPosition {
+        let mut place = OperationPosition {
             index: OperationIndex(from.get_u64_le()),
             term: Term(from.get_u64_le()),
             running_hash: from.get_u64_le(),
+            attributes_hash: 0,
         };
         let state_bytes = from.get_u64_le();
         let (cluster, member) = (
@@ -69,15 +84,18 @@ impl Contents {
             return Err("its metadata do not say where it was taken".to_owned());
         };
         let origin = Origin { cluster, member };
+        if has_attributes {
+            place.attributes_hash = from.get_u64_le();
+        }
         if manifest.index > INDEX_MAX {
             return Err(format!(
                 "it ends with entry {}, which is above the maximum log index",
                 manifest.index
             ));
         }
-        // Each operation has an entry of its own.
-        if place.index == OperationIndex(0) || place.index.0 > manifest.index.0 || place.term > manifest.term
-        {
+        let per_entry = if has_attributes { OPERATIONS_MAX as u64 } else { 1 };
+        let operations_max = manifest.index.0.saturating_mul(per_entry).min(INDEX_MAX.0);
+        if place.index == OperationIndex(0) || place.index.0 > operations_max || place.term > manifest.term {
             return Err(format!(
                 "its metadata name operation {} of term {}, which a log up to entry {} of term {} does not hold",
                 place.index, place.term, manifest.index, manifest.term
@@ -145,6 +163,7 @@ pub(super) mod tests {
                 index: OperationIndex(7),
                 term: Term(2),
                 running_hash: 11,
+                attributes_hash: 0,
             },
             state_bytes: 4,
             origin: origin(),

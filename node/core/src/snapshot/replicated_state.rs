@@ -55,6 +55,12 @@ pub(crate) fn decoded(
             replicated_state.operation_index, replicated_state.running_hash, place.index, place.running_hash
         )));
     }
+    if replicated_state.attributes_hash != place.attributes_hash {
+        return Err(ReplicatedStateError::Corrupt(format!(
+            "its replicated state has attributes hash {:016x}, and its metadata have {:016x}",
+            replicated_state.attributes_hash, place.attributes_hash
+        )));
+    }
     Ok(replicated_state)
 }
 
@@ -110,6 +116,7 @@ mod tests {
                 index: OperationIndex(index),
                 term: Term(2),
                 running_hash: 11,
+                attributes_hash: 0,
             };
             let contents = Contents {
                 place,

@@ -113,6 +113,7 @@ impl Follower {
             term: Term(1),
             level: FeatureLevel::FIRST,
             body: Body::AppendEntries(append),
+            wall_clock: None,
         };
         self.node.handle(Input::Message(message));
         self.node.run(Duration::from_millis(1));

@@ -1,5 +1,6 @@
 //! Members that are forced to continue as the only voter of a new cluster.
 
+use raftlog_raft::attributes::Submitter;
 use std::time::Duration;
 
 use raftlog_raft::entry::{Operation, Payload, SessionStamp};
@@ -54,6 +55,7 @@ fn start_and_submit(disk: MemoryDisk) -> (Status, OperationIndex) {
         id: 7,
         stream: None,
         proposed: Proposed::Operation(operation(1)),
+        submitter: Submitter::default(),
     };
     node.handle(Input::Submit(vec![proposal]));
     node.run(Duration::from_secs(1));

@@ -1,5 +1,7 @@
 //! A node with its disk. The test plays everything else.
 
+use raftlog_raft::attributes::Submitter;
+use raftlog_raft::feature::FeatureLevel;
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -55,6 +57,9 @@ pub(super) fn config(node: NodeNumber) -> NodeConfig {
         supports: Supports::default(),
         bounds: Bounds::default(),
         planted: Planted::default(),
+        feature_level_delay: Duration::from_mins(10),
+        founding_wait: Duration::ZERO,
+        retain_all: false,
     }
 }
 
@@ -201,6 +206,7 @@ pub(super) fn proposal(id: RequestId, data: impl Into<Bytes>) -> Proposal {
         id,
         stream: None,
         proposed: Proposed::Operation(operation),
+        submitter: Submitter::default(),
     }
 }
 
@@ -215,6 +221,8 @@ fn empty_position(on_leader: bool) -> Position {
         needs_state: false,
         on_leader,
         client_port: 0,
+        feature_level: FeatureLevel::LATEST,
+        retain_all: false,
     }
 }
 
@@ -226,6 +234,7 @@ pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Progres
         executed_index: OperationIndex(index),
         durable_executed_index: OperationIndex(index),
         leading_term: leading_term.map(Term),
+        first_index: OperationIndex(0),
     }
 }
 

@@ -1,5 +1,7 @@
 //! A cluster of one node with a simulated replicator.
 
+use raftlog_raft::attributes::Submitter;
+use raftlog_raft::feature::FeatureLevel;
 use std::time::Duration;
 
 use raftlog_raft::entry::{Operation, SessionStamp};
@@ -69,6 +71,8 @@ impl TestReplicator {
             needs_state: false,
             on_leader: false,
             client_port: 0,
+            feature_level: FeatureLevel::LATEST,
+            retain_all: false,
         }
     }
 
@@ -129,6 +133,7 @@ impl TestReplicator {
             index,
             term,
             running_hash: hash,
+            attributes_hash: 0,
         };
         self.waiting.push(self.last);
     }
@@ -309,6 +314,7 @@ impl Pod {
             id: self.last_request,
             stream: None,
             proposed,
+            submitter: Submitter::default(),
         };
         self.node.handle(Input::ExecutionAwaited);
         self.node.handle(Input::Submit(vec![proposal]));

@@ -1,5 +1,6 @@
 //! Client sessions.
 
+use raftlog_raft::attributes::Submitter;
 use std::time::Duration;
 
 use raftlog_raft::entry::{Operation, SessionStamp};
@@ -19,6 +20,7 @@ fn session_id_does_not_depend_on_entries_in_memory() {
             id,
             stream: None,
             proposed,
+            submitter: Submitter::default(),
         };
         node.handle(Input::Submit(vec![proposal]));
         node.run(Duration::from_secs(1));

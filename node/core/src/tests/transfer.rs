@@ -141,6 +141,7 @@ fn follower_refuses_invalid_offers() {
             index: OperationIndex(50),
             term: Term(1),
             running_hash: 0,
+            attributes_hash: 0,
         },
         state_bytes: 4,
         origin: origin(&pair.leader),

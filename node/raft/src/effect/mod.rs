@@ -1,14 +1,19 @@
 //! Effects: the actions and responses that the core returns to the runtime.
 
+mod append;
 mod notice;
 
+use crate::attributes::Submitter;
 use crate::durability::Ticket;
 use crate::entry::{Entry, HardState, Operation};
+use crate::feature::Holdback;
 use crate::ids::{LogIndex, MemberId, OperationIndex, Term};
 use crate::membership::Configuration;
 use crate::membership::change::ChangeRefusal;
 use crate::message::{Comparison, Message};
+pub use append::{Append, CONDITIONS_MAX, Condition, Found, LookupId};
 pub use notice::{ElectedBy, Notice, Roster};
+use raftlog_time::UnixMicros;
 
 /// Number of a request from the runtime; its response carries the same number.
 pub type RequestId = u64;
@@ -24,6 +29,8 @@ pub struct Proposal {
     pub stream: Option<StreamId>,
     /// The proposed entry.
     pub proposed: Proposed,
+    /// The client, which an operation records from feature level 3 on.
+    pub submitter: Submitter,
 }
 
 /// The kinds of proposals.
@@ -38,7 +45,7 @@ pub enum Proposed {
 /// A proposal was committed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Committed {
-    /// Index of the operation; for a new session, that of the last operation before it.
+    /// Index of the first operation; for a new session, that of the last operation before it.
     pub operation_index: OperationIndex,
     /// Log index of the entry, or the beginning of the log if only a snapshot still holds the entry.
     pub log_index: LogIndex,
@@ -46,11 +53,13 @@ pub struct Committed {
     pub term: Term,
     /// The proposal repeats the sequence of that operation, and their data were not compared.
     pub not_compared: bool,
+    /// Time of the operations; 0 below feature level 3, and for a duplicate in a session whose entry has left memory.
+    pub time: UnixMicros,
 }
 
 /// The reason why a proposal was not committed. Only with `LeadershipLost` may it have been appended; with
 /// `SequenceForgotten`, an earlier copy may have been committed long ago.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Refusal {
     /// This member does not lead.
     NotLeader {
@@ -75,6 +84,24 @@ pub enum Refusal {
     SequenceReused(OperationIndex),
     /// The session belongs to another client.
     ForeignSession,
+    /// The feature level is too low, for that reason.
+    FeatureUnavailable(Holdback),
+    /// An operation with the subject of a condition has a higher index than the condition allows.
+    ConditionFailed {
+        /// The subject.
+        subject: String,
+        /// Its last operation.
+        index: OperationIndex,
+    },
+    /// The history does not reach back as far as a condition needs.
+    ConditionTooOld {
+        /// The first operation that is kept.
+        first_index: OperationIndex,
+    },
+    /// The idempotency key was used for other operations, which begin at that index.
+    KeyReused(OperationIndex),
+    /// The limit on idempotency keys is reached, and none is old enough to be evicted.
+    KeysFull,
     /// The proposal was appended, and this member lost leadership before it was committed.
     LeadershipLost,
 }
@@ -138,13 +165,23 @@ pub enum Effect {
         /// Log index of the entry.
         at: LogIndex,
     },
-    /// Ask the replicator for the [`crate::entry::data_hash`] of an operation that the log no longer has; then pass it to
+    /// Ask the replicator for the [`crate::entry::ContentHash`] of a submission that the log no longer has; then pass it to
     /// [`crate::Raft::first_copy_hashed`].
     HashFirstCopy {
         /// The proposal that repeats the operation's sequence.
         id: RequestId,
         /// Index of the operation.
         first: OperationIndex,
+    },
+    /// Ask the replicator for the last operations of subjects; then pass its answer, or that there is none in time, to
+    /// [`crate::Raft::subjects_found`].
+    LookUpSubjects {
+        /// Number of the lookup.
+        id: LookupId,
+        /// The search has to reach this operation, which is committed.
+        through: OperationIndex,
+        /// One for each subject. Operations that are not above `unchanged_since` do not matter.
+        conditions: Vec<Condition>,
     },
     /// Send that follower the newest snapshot, unless it is already being sent: entries that the follower lacks have
     /// been compacted. Repeated after every heartbeat for as long as the follower lacks them.

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 
-use super::{DecodeError, Entry, HardState, OPERATION_BYTES_MAX, Operation, Payload, SessionStamp};
+use super::{
+    DecodeError, Entry, HardState, OPERATION_BYTES_MAX, Operation, Payload, SessionStamp, Submission,
+};
 use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use crate::membership::{Configuration, Member, OldVoter};
@@ -18,6 +20,7 @@ const KIND_EXECUTION_PROGRESS: u8 = 5;
 const KIND_JOINT_CONFIGURATION: u8 = 6;
 const KIND_RECOVERED: u8 = 7;
 const KIND_FEATURE_LEVEL: u8 = 8;
+const KIND_SUBMISSION: u8 = 9;
 
 impl Entry {
     /// Appends the encoding: little-endian, `log_index u64, term u64, operation_index u64, running_hash u64, kind u8`,
@@ -32,6 +35,10 @@ impl Entry {
             Payload::Operation(operation) => {
                 out.put_u8(KIND_OPERATION);
                 encode_operation(operation, out);
+            }
+            Payload::Submission(submission) => {
+                out.put_u8(KIND_SUBMISSION);
+                submission.encode(out);
             }
             Payload::Configuration(configuration) if configuration.is_joint() => {
                 out.put_u8(KIND_JOINT_CONFIGURATION);
@@ -63,7 +70,12 @@ impl Entry {
     }
 
     /// Decodes the output of [`Entry::encode`]; the operation's data shares the buffer.
-    pub fn decode(mut from: Bytes) -> Result<Self, DecodeError> {
+    pub fn decode(from: Bytes) -> Result<Self, DecodeError> {
+        Self::decode_after(from, None)
+    }
+
+    /// Like [`Entry::decode`]. An entry of the same session as `previous` needs no memory for its client ID.
+    pub fn decode_after(mut from: Bytes, previous: Option<&Self>) -> Result<Self, DecodeError> {
         let from = &mut from;
         let log_index = LogIndex(get_u64(from)?);
         let term = Term(get_u64(from)?);
@@ -72,6 +84,14 @@ impl Entry {
         let payload = match get_u8(from)? {
             KIND_NOOP => Payload::Noop,
             KIND_OPERATION => Payload::Operation(decode_operation(from)?),
+            KIND_SUBMISSION => {
+                let likely_id = previous.and_then(Self::session).map(|stamp| &stamp.client_id);
+                let submission = Submission::decode(from, likely_id)?;
+                if operation_index.0 < submission.operations.count() {
+                    return Err(DecodeError::Field("operation index"));
+                }
+                Payload::Submission(submission)
+            }
             KIND_CONFIGURATION => Payload::Configuration(decode_configuration(from)?),
             KIND_JOINT_CONFIGURATION => Payload::Configuration(decode_joint_configuration(from)?),
             KIND_SESSION_OPENED => Payload::SessionOpened,
@@ -206,16 +226,24 @@ pub(crate) fn decode_joint_configuration(from: &mut Bytes) -> Result<Configurati
 }
 
 pub(crate) fn put_text(text: &str, out: &mut Vec<u8>) {
-    out.put_u16_le(u16::try_from(text.len()).expect("texts are bounded where they come in"));
-    out.put_slice(text.as_bytes());
+    put_bytes(text.as_bytes(), out);
+}
+
+pub(crate) fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    out.put_u16_le(u16::try_from(bytes.len()).expect("texts are bounded where they come in"));
+    out.put_slice(bytes);
 }
 
 pub(crate) fn get_text(from: &mut Bytes) -> Result<String, DecodeError> {
+    String::from_utf8(get_bytes(from)?.to_vec()).map_err(|_| DecodeError::Field("text"))
+}
+
+pub(crate) fn get_bytes(from: &mut Bytes) -> Result<Bytes, DecodeError> {
     let length = usize::from(get_u16(from)?);
     if from.len() < length {
         return Err(DecodeError::Short);
     }
-    String::from_utf8(from.split_to(length).to_vec()).map_err(|_| DecodeError::Field("text"))
+    Ok(from.split_to(length))
 }
 
 pub(crate) fn get_flag(from: &mut Bytes, what: &'static str) -> Result<bool, DecodeError> {

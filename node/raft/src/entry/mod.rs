@@ -1,6 +1,8 @@
 //! Log entries and the hard state.
 
 pub(crate) mod encoding;
+mod operations;
+mod submission;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,7 +12,11 @@ use thiserror::Error;
 
 use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
+use crate::keys::KeyStamp;
 use crate::membership::Configuration;
+
+pub use operations::{ContentHash, InvalidOperations, OPERATIONS_MAX, Operations};
+pub use submission::{Hashes, Submission};
 
 /// The longest operation, in bytes.
 pub const OPERATION_BYTES_MAX: usize = 1 << 20;
@@ -24,7 +30,7 @@ pub struct Entry {
     pub log_index: LogIndex,
     /// Term of the leader that appended it.
     pub term: Term,
-    /// The operation's index; for other kinds, the index of the last operation before the entry.
+    /// The index of its last operation; for kinds without operations, that of the last operation before the entry.
     pub operation_index: OperationIndex,
     /// [`crate::replicated_state::running_hash`] over all operations through this entry.
     pub running_hash: u64,
@@ -37,8 +43,10 @@ pub struct Entry {
 pub enum Payload {
     /// Begins a leader's term (Raft 8).
     Noop,
-    /// A client's operation.
+    /// A client's operation, below feature level 3.
     Operation(Operation),
+    /// A client's operations, from feature level 3 on.
+    Submission(Submission),
     /// A configuration, which takes effect when it is appended (Raft 6).
     Configuration(Configuration),
     /// Opens the session whose ID is [`crate::session::opened_id`] of this entry's term and log index.
@@ -124,6 +132,17 @@ impl Entry {
                 Payload::Operation(operation) => {
                     operation.data.len() + operation.session.as_ref().map_or(0, |s| s.client_id.len() + 16)
                 }
+                Payload::Submission(submission) => {
+                    // Each further operation takes memory once it is fed to the replicator.
+                    const PER_OPERATION: usize = 64;
+                    let further = usize::from(submission.operations.packed.saturating_sub(1));
+                    let submitter = submission.submitter.as_bytes().len();
+                    submission.operations.body.len()
+                        + submission.session.as_ref().map_or(0, |s| s.client_id.len() + 16)
+                        + submission.key.as_ref().map_or(0, |_| size_of::<KeyStamp>())
+                        + submitter
+                        + further * (PER_OPERATION + submitter)
+                }
                 Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } => {
                     c.members().len() * 128
                 }
@@ -131,18 +150,35 @@ impl Entry {
             }
     }
 
-    /// Whether it carries an operation.
+    /// The number of its operations.
+    pub fn operation_count(&self) -> u64 {
+        match &self.payload {
+            Payload::Operation(_) => 1,
+            Payload::Submission(submission) => submission.operations.count(),
+            _ => 0,
+        }
+    }
+
+    /// Whether it carries operations.
     pub fn is_operation(&self) -> bool {
-        matches!(self.payload, Payload::Operation(_))
+        self.operation_count() > 0
     }
 
-    /// Whether it carries an operation with that data.
-    pub(crate) fn has_data(&self, data: &Bytes) -> bool {
-        matches!(&self.payload, Payload::Operation(operation) if operation.data == data)
+    /// The place of its operations in their session.
+    pub fn session(&self) -> Option<&SessionStamp> {
+        match &self.payload {
+            Payload::Operation(Operation { session, .. })
+            | Payload::Submission(Submission { session, .. }) => session.as_ref(),
+            _ => None,
+        }
     }
-}
 
-/// The hash by which a node compares the data of an operation with a copy that only its replicator has.
-pub fn data_hash(data: &[u8]) -> u64 {
-    xxhash_rust::xxh3::xxh3_64(data)
+    /// Whether it carries exactly these operations.
+    pub(crate) fn has_operations(&self, operations: &Operations) -> bool {
+        match &self.payload {
+            Payload::Operation(operation) => operations.is_plain() && operation.data == operations.body,
+            Payload::Submission(submission) => submission.operations == *operations,
+            _ => false,
+        }
+    }
 }

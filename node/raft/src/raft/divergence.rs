@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 use super::Raft;
 use crate::effect::Effect;
-use crate::entry::{Entry, Payload};
+use crate::entry::{Entry, Hashes, Payload};
 use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
 use crate::message::{Body, Comparison, LogPosition};
 use crate::replicated_state::running_hash;
@@ -180,6 +180,28 @@ impl Raft {
                 let at = self.log.operation_index_at(own.position.index) + 1;
                 let hash = running_hash(own.running_hash, at, entry.term, &operation.data);
                 (entry.operation_index, entry.running_hash) == (at, hash)
+            }
+            Payload::Submission(submission) => {
+                // The attributes hash before the entry is known only if the previous submission is in memory.
+                let attributes = match self.log.entry(own.position.index) {
+                    Some(Entry {
+                        payload: Payload::Submission(previous),
+                        ..
+                    }) => Some(previous.attributes_hash),
+                    _ => None,
+                };
+                let after = self.log.operation_index_at(own.position.index);
+                let before = Hashes {
+                    running: own.running_hash,
+                    attributes: attributes.unwrap_or(0),
+                };
+                let hashes = submission
+                    .hashes(after, entry.term, before)
+                    .last()
+                    .unwrap_or(before);
+                (entry.operation_index, entry.running_hash)
+                    == (after + entry.operation_count(), hashes.running)
+                    && (attributes.is_none() || hashes.attributes == submission.attributes_hash)
             }
             _ => entry.running_hash == own.running_hash,
         };

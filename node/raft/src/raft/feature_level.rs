@@ -1,13 +1,44 @@
-//! Feature levels in consensus (see [`crate::feature`]). A leader raises the level once all members support a higher
-//! level; a member that does not support it reports that and ignores messages of that level.
+//! Feature levels in consensus (see [`crate::feature`]). A leader raises the level once all members and their replicators have supported
+//! a higher level for a while, and have just confirmed that. A member that does not support the level reports that, and ignores messages
+//! of that level.
 
-use super::Raft;
+use super::{Raft, Role};
+use crate::config::Config;
 use crate::effect::Notice;
 use crate::entry::{Entry, Payload};
-use crate::feature::{FeatureLevel, Supports};
-use crate::ids::MemberId;
+use crate::feature::{FeatureLevel, Holdback, Supports};
+use crate::ids::{LogIndex, MemberId};
+use crate::log::Log;
+use crate::membership::Member;
 use crate::message::Body;
 use crate::planted::Bug;
+use raftlog_time::Time;
+
+/// This process has founded its cluster, and knows of no older version in it. So there is no upgrade that anyone could want to undo.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Founding {
+    /// Until then, clients wait for the feature level.
+    until: Time,
+}
+
+impl Founding {
+    pub(super) fn of(config: &Config, log: &Log, now: Time) -> Option<Self> {
+        let is_founder =
+            log.last().index == LogIndex(0) && log.replicated_state().configuration.is_voter(config.id);
+        is_founder.then(|| Self {
+            until: now + config.founding_wait,
+        })
+    }
+}
+
+/// All members support a higher level.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Raising {
+    /// The end of the delay.
+    due: Time,
+    /// After the delay, the round in which all members have to confirm their support.
+    round: Option<u64>,
+}
 
 impl Raft {
     /// The feature level for the next entry of the log. Rules for entries check this level.
@@ -34,17 +65,91 @@ impl Raft {
         self.leader_state()?.peers.get(&id)?.supports
     }
 
-    /// Raises the level to the highest that all members support, including learners and leaving members, as each of
-    /// them has to follow the log. A member that has not responded to this leader may be of any version.
-    pub(super) fn raise_feature_level(&mut self) {
-        let level = self.feature_level();
-        // The next leader raises the level itself.
-        if self.config.supports.max() <= level || !self.term_has_commit() || self.is_transferring() {
+    /// Reports the highest feature level that the own replicator supports; `None` while it is not connected. That only gates raising the
+    /// level: a member without a replicator still votes and appends.
+    pub fn set_replicator_level(&mut self, now: Time, level: Option<FeatureLevel>) {
+        if std::mem::replace(&mut self.replicator_level, level) == level {
             return;
         }
-        let Some(common) = self.common_level().filter(|&common| common > level) else {
+        if self.committed_feature_level() < self.config.supports.max() {
+            self.report_to_leader();
+        }
+        self.raise_feature_level(now);
+    }
+
+    /// The time until which clients of a new cluster wait for its feature level; `None` if they do not.
+    pub fn founding_until(&self, now: Time) -> Option<Time> {
+        let until = self.founding?.until;
+        (now < until && self.committed_feature_level() < self.config.supports.max()).then_some(until)
+    }
+
+    /// Why this leader's committed feature level is below the highest of its version; `None` if it is not, and on other members.
+    pub fn feature_level_holdback(&self, now: Time) -> Option<Holdback> {
+        let leader_state = self.leader_state()?;
+        let highest = self.config.supports.max();
+        if self.feature_level() >= highest {
+            return (self.committed_feature_level() < highest).then_some(Holdback::Raising);
+        }
+        Some(match (self.common_level(now), leader_state.raising) {
+            (Err(holdback), _) => holdback,
+            (Ok(_), Some(Raising { due, .. })) if now < due => Holdback::Delay(due - now),
+            (Ok(_), _) => Holdback::Raising,
+        })
+    }
+
+    /// Ends the delay before the feature level is raised, if all members support a higher level.
+    pub fn end_feature_level_delay(&mut self, now: Time) {
+        self.expire(now);
+        self.raise_feature_level(now);
+        if let Role::Leader(leader_state) = &mut self.role
+            && let Some(raising) = &mut leader_state.raising
+        {
+            raising.due = raising.due.min(now);
+        }
+        self.raise_feature_level(now);
+    }
+
+    /// Raises the level to the highest that all members support, if that is due.
+    pub(super) fn raise_feature_level(&mut self, now: Time) {
+        let level = self.feature_level();
+        if self.config.supports.max() <= level || !self.is_leader() {
+            return;
+        }
+        let common = self.common_level(now);
+        if matches!(common, Err(Holdback::OldNode(_) | Holdback::OldReplicator(_))) {
+            self.founding = None;
+        }
+        let is_founding = self.founding.is_some() && level == FeatureLevel::FIRST;
+        let is_hasty = self.has(Bug::LevelRaisedEarly);
+        let Role::Leader(leader_state) = &mut self.role else {
             return;
         };
+        let Ok(common) = common else {
+            leader_state.raising = None;
+            return;
+        };
+        let due = if is_founding {
+            now
+        } else {
+            now + self.config.feature_level_delay
+        };
+        let mut raising = *leader_state.raising.get_or_insert(Raising { due, round: None });
+        if now < raising.due {
+            return;
+        }
+        let round = *raising.round.get_or_insert_with(|| leader_state.request_round());
+        leader_state.raising = Some(raising);
+        let is_confirmed = self
+            .progress()
+            .all(|(_, progress)| progress.acknowledged_round >= round)
+            || is_hasty;
+        // The next leader raises the level itself.
+        if !is_confirmed || !self.term_has_commit() || self.is_transferring() {
+            return;
+        }
+        if let Role::Leader(leader_state) = &mut self.role {
+            leader_state.raising = None;
+        }
         self.append_payload(Payload::FeatureLevel(common));
         self.notice(Notice::FeatureLevelRaised {
             node: self.own_node(),
@@ -53,15 +158,44 @@ impl Raft {
         });
     }
 
-    /// The highest level that every member supports; `None` until all have responded.
-    fn common_level(&self) -> Option<FeatureLevel> {
-        let own = self.config.supports.max();
+    /// The highest level that all members support, if that is above the cluster's. Learners and leaving members count, as each of them has
+    /// to follow the log. An old version is reported before a member that may only be restarting.
+    fn common_level(&self, now: Time) -> Result<FeatureLevel, Holdback> {
+        let mut common = Ok(self.config.supports.max());
         if self.has(Bug::LevelRaisedEarly) {
-            return Some(own);
+            return common;
         }
-        let others = self.configuration().members().iter();
-        let mut supported = others.map(|member| Some(self.supported_by(member.id)?.max()));
-        supported.try_fold(own, |level, max| Some(level.min(max?)))
+        for member in self.configuration().members() {
+            match self.level_of(now, member) {
+                Ok(level) => common = common.map(|common| common.min(level)),
+                Err(old @ (Holdback::OldNode(_) | Holdback::OldReplicator(_))) => return Err(old),
+                Err(holdback) => common = common.and(Err(holdback)),
+            }
+        }
+        common
+    }
+
+    /// The highest level that a member and its replicator support, if that is above the cluster's.
+    fn level_of(&self, now: Time, member: &Member) -> Result<FeatureLevel, Holdback> {
+        let (node, current) = (member.node, self.feature_level());
+        let progress = self
+            .leader_state()
+            .and_then(|leader_state| leader_state.peers.get(&member.id));
+        let is_silent = progress
+            .is_some_and(|progress| now > progress.acknowledged_at + self.config.election_timeout_max);
+        let supports = self.supported_by(member.id).filter(|_| !is_silent);
+        let highest = supports.ok_or(Holdback::NoAnswer(node))?.max();
+        if highest <= current || !highest.is_used() {
+            return Err(Holdback::OldNode(node));
+        }
+        if current >= FeatureLevel::ATTRIBUTES || self.has(Bug::LevelWithoutReplicator) {
+            return Ok(highest);
+        }
+        match progress.map_or(self.replicator_level, |progress| progress.replicator_level) {
+            None => Err(Holdback::NoReplicator(node)),
+            Some(level) if level < FeatureLevel::ATTRIBUTES => Err(Holdback::OldReplicator(node)),
+            Some(_) => Ok(highest),
+        }
     }
 
     /// Whether this member supports the feature level of a message. If not, it neither responds, nor votes, nor appends

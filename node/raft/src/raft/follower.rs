@@ -290,6 +290,7 @@ impl Raft {
             supports: self.config.supports,
             wants_snapshot: self.wants_snapshot,
             execution_fails: self.execution_fails_since.is_some(),
+            replicator_level: self.replicator_level,
         }
     }
 
@@ -316,6 +317,17 @@ impl Raft {
             follower_state.pending_round.get_or_insert(0);
         }
         self.acknowledge_persisted();
+    }
+
+    /// Sends the leader this follower's state without being asked.
+    pub(super) fn report_to_leader(&mut self) {
+        if let (Some(leader), Role::Follower(_)) = (self.leader, &self.role) {
+            self.send(
+                leader,
+                self.term,
+                Body::AppendEntriesResponse(self.response(0, None)),
+            );
+        }
     }
 
     /// Reports to the leader that more of its entries are on disk.

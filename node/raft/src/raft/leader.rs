@@ -3,13 +3,16 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::mem;
 
+use super::conditions::Conditions;
+use super::feature_level::Raising;
 use super::follower::FollowerState;
 use super::reads::LeaderReads;
+use super::refusals::WaitingRefusal;
 use super::watchdog::first_execution_handover;
 use super::{Progress, Raft, Role};
 use crate::effect::{Effect, ElectedBy, Notice, Refusal, RequestId};
 use crate::entry::Payload;
-use crate::ids::{LogIndex, MemberId};
+use crate::ids::{LogIndex, MemberId, OperationIndex};
 use crate::membership::change::ChangeRefusal;
 use crate::message::Full;
 use crate::planted::Bug;
@@ -35,6 +38,11 @@ pub(super) struct LeaderState {
     /// Requests that wait for the open membership change.
     pub(super) pending_changes: Vec<RequestId>,
     pub(super) reads: LeaderReads,
+    pub(super) conditions: Conditions,
+    /// Final refusals that wait for a commit or a round.
+    pub(super) refusals: Vec<WaitingRefusal>,
+    /// Set while all members support a higher feature level.
+    pub(super) raising: Option<Raising>,
 }
 
 impl LeaderState {
@@ -57,11 +65,20 @@ impl LeaderState {
             pending_proposals: VecDeque::new(),
             pending_changes: Vec::new(),
             reads: LeaderReads::default(),
+            conditions: Conditions::default(),
+            refusals: Vec::new(),
+            raising: None,
         }
     }
 
     pub(super) fn request_heartbeats(&mut self) {
         self.peers.values_mut().for_each(Progress::request_heartbeat);
+    }
+
+    /// Has the next flush send a message to every follower. Returns a number that only that round and later rounds reach.
+    pub(super) fn request_round(&mut self) -> u64 {
+        self.peers.values_mut().for_each(Progress::request_round);
+        self.round + 1
     }
 
     /// When the first follower has to be sent this commit index.
@@ -93,6 +110,19 @@ impl Raft {
     /// Whether the leader has committed an entry of its own term, and with it all earlier entries (Raft 5.4.2).
     pub(super) fn term_has_commit(&self) -> bool {
         self.log.term_at(self.commit) == Some(self.term)
+    }
+
+    /// The latest round that a quorum has acknowledged; 0 if this member does not lead.
+    pub(super) fn round_of_quorum(&self) -> u64 {
+        self.leader_state().map_or(0, |leader_state| {
+            let round_of = |id| {
+                leader_state
+                    .peers
+                    .get(&id)
+                    .map_or(u64::MAX, |progress| progress.acknowledged_round)
+            };
+            self.configuration().quorum_value(|member| round_of(member.id))
+        })
     }
 
     /// When a leader has heard no quorum for the maximum election timeout (check-quorum).
@@ -130,6 +160,11 @@ impl Raft {
             Refusal::LeadershipLost
         };
         for (_, id) in leader_state.pending_proposals {
+            self.effects.push(Effect::Answer(id, Err(refusal.clone())));
+        }
+        let undecided = leader_state.conditions.into_waiting().map(|append| append.id);
+        for id in undecided.chain(leader_state.refusals.iter().map(|waiting| waiting.id)) {
+            let refusal = Refusal::NotAppended("the leader has stepped down before it could decide");
             self.effects.push(Effect::Answer(id, Err(refusal)));
         }
         for id in leader_state.pending_changes {
@@ -143,6 +178,10 @@ impl Raft {
     }
 
     pub(super) fn append_noop(&mut self) {
+        // Another leader may have served clients for any time.
+        if self.log.replicated_state().operation_index > OperationIndex(0) {
+            self.founding = None;
+        }
         self.append_payload(Payload::Noop);
     }
 
@@ -200,6 +239,7 @@ impl Raft {
         }
         self.start_waiting_reads(now);
         self.advance_membership(now, before);
-        self.raise_feature_level();
+        self.settle_refusals();
+        self.raise_feature_level(now);
     }
 }

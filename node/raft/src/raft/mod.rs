@@ -1,5 +1,8 @@
 //! The state machine of one member. Messages, proposals, time and completed writes go in; effects come out.
 
+mod append;
+mod clock;
+mod conditions;
 mod divergence;
 mod election;
 mod execution_mark;
@@ -11,6 +14,7 @@ mod members;
 mod progress;
 mod proposals;
 mod reads;
+mod refusals;
 mod repeats;
 mod replication;
 mod snapshot;
@@ -28,7 +32,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::config::{Config, ELECTION_TIMEOUT_MAX};
 use crate::durability::{Durability, Ticket};
-use crate::effect::{Effect, ElectedBy, Notice, Persist, Refusal, RequestId, StreamId};
+use crate::effect::{Effect, ElectedBy, LookupId, Notice, Persist, Refusal, RequestId, StreamId};
 use crate::entry::{Entry, HardState};
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
@@ -38,8 +42,10 @@ use crate::message::{Body, Full, Message};
 use crate::planted::Bug;
 use raftlog_time::Time;
 
+use clock::Clocks;
 use divergence::DivergenceCheck;
 use election::Votes;
+use feature_level::Founding;
 use follower::FollowerState;
 use leader::LeaderState;
 pub use progress::Progress;
@@ -97,6 +103,13 @@ pub struct Raft {
     corrupt: Option<String>,
     /// A feature level in use by others that this member does not support.
     unsupported_feature_level: Option<FeatureLevel>,
+    /// The highest feature level that the own replicator supports, while it is connected.
+    replicator_level: Option<FeatureLevel>,
+    /// Set while this member belongs to a new cluster whose feature level needs no delay.
+    founding: Option<Founding>,
+    clocks: Clocks,
+    /// The last lookup of subjects, in any term.
+    last_lookup: LookupId,
     /// Streams of proposals: the term in which each began, or `None` once one of its proposals was rejected.
     streams: BTreeMap<StreamId, Option<Term>>,
     repeats: Repeats,
@@ -185,6 +198,10 @@ impl Raft {
             divergence_check: None,
             corrupt: None,
             unsupported_feature_level: None,
+            replicator_level: None,
+            founding: Founding::of(&config, &log, now),
+            clocks: Clocks::default(),
+            last_lookup: 0,
             streams: BTreeMap::new(),
             repeats: Repeats::default(),
             reads: BTreeMap::new(),
@@ -330,6 +347,7 @@ impl Raft {
                     leader_state.request_heartbeats();
                     self.drop_removed_members(now);
                     self.hand_over_if_impaired(now);
+                    self.raise_feature_level(now);
                 }
             }
             _ => {
@@ -362,11 +380,15 @@ impl Raft {
             from,
             term,
             level,
+            wall_clock,
             body,
             ..
         } = message;
         if term > TERM_MAX || !self.supports_message(level, &body) {
             return;
+        }
+        if let Some(wall_clock) = wall_clock {
+            self.clock_heard(now, from, term, wall_clock);
         }
         if self.has(Bug::LevelAtOnce) {
             self.log.force_feature_level(level);
@@ -459,6 +481,12 @@ impl Raft {
         self.broadcast(now);
         self.persist(now);
         self.assert_invariants();
+        let wall_clock = self.clocks.own(now);
+        for effect in &mut self.effects {
+            if let Effect::Send(message) = effect {
+                message.wall_clock = wall_clock;
+            }
+        }
         std::mem::take(&mut self.effects)
     }
 
@@ -582,6 +610,7 @@ impl Raft {
             to,
             term,
             level: self.committed_feature_level(),
+            wall_clock: None,
             body,
         }
     }

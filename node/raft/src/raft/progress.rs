@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::feature::Supports;
+use crate::feature::{FeatureLevel, Supports};
 use crate::ids::{LogIndex, OperationIndex};
 use crate::log::Log;
 use crate::message::{READS_MAX, ReadAnswer};
@@ -30,6 +30,8 @@ pub struct Progress {
     pub acknowledged_at: Time,
     /// Feature levels that it supports, once it has responded to this leader.
     pub supports: Option<Supports>,
+    /// The highest feature level that its replicator supports, while that is connected.
+    pub replicator_level: Option<FeatureLevel>,
     /// Whether it reported that its replicator cannot execute operations.
     pub execution_fails: bool,
     /// When it reported that last.
@@ -118,6 +120,7 @@ impl Progress {
             match_index: LogIndex(0),
             acknowledged_at: now,
             supports: None,
+            replicator_level: None,
             execution_fails: false,
             execution_failed_at: None,
             execution_failed_lately: false,

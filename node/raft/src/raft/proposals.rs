@@ -4,17 +4,20 @@ use std::collections::btree_map::Entry as MapEntry;
 
 use super::{Raft, Role};
 use crate::effect::{Committed, Effect, Proposal, Proposed, Refusal, RequestId, StreamId};
-use crate::entry::{CLIENT_ID_BYTES_MAX, OPERATION_BYTES_MAX, Operation, Payload};
+use crate::entry::{
+    CLIENT_ID_BYTES_MAX, Entry, OPERATION_BYTES_MAX, Operations, Payload, SessionStamp, Submission,
+};
 use crate::ids::{LogIndex, OperationIndex};
 use crate::planted::Bug;
 use crate::session::owner::{self, Foreign, OWNER_BYTES_MAX};
 use crate::session::{self, Verdict};
-use raftlog_time::Time;
+use raftlog_time::{Time, UnixMicros};
 
 /// Sessions that may be opened before the first operation while log space is short: one of them will submit it.
 const SESSIONS_BEFORE_OPERATIONS: usize = 64;
 
-enum Admission {
+#[derive(Clone, Copy)]
+pub(super) enum Admission {
     Append,
     /// A duplicate of that operation.
     Duplicate(OperationIndex),
@@ -48,29 +51,51 @@ impl Raft {
             id,
             stream,
             mut proposed,
+            submitter,
         } = proposal;
-        match self.admit(now, stream, &mut proposed) {
-            Ok(Admission::Append) => {
-                let payload = match proposed {
-                    Proposed::Operation(operation) => Payload::Operation(operation),
-                    Proposed::OpenSession => Payload::SessionOpened,
-                };
-                let at = self.append_payload(payload);
-                self.wait_for_commit(at, id);
+        let payload = match (self.admit(now, stream, &mut proposed), proposed) {
+            (Err(refusal), _) => return self.refuse(id, stream, refusal),
+            (Ok(_), Proposed::OpenSession) => Payload::SessionOpened,
+            (Ok(Admission::Append), Proposed::Operation(operation))
+                if self.log.replicated_state().has_attributes() =>
+            {
+                let submission =
+                    Submission::new(Operations::plain(operation.data), submitter, self.next_time(now));
+                Payload::Submission(Submission {
+                    session: operation.session,
+                    ..submission
+                })
             }
-            Ok(Admission::Duplicate(first)) => self.answer_duplicate(first, id),
-            Ok(Admission::Repeats(first, at)) => {
-                let term = self.term();
-                self.repeats.begin(term, id, stream, first, proposed);
+            (Ok(Admission::Append), Proposed::Operation(operation)) => Payload::Operation(operation),
+            (Ok(admission), Proposed::Operation(operation)) => {
+                return self.take_repeat(id, stream, admission, Operations::plain(operation.data));
+            }
+        };
+        let at = self.append_payload(payload);
+        self.wait_for_commit(at, id);
+    }
+
+    /// Answers operations whose sequence their session has used, or begins to compare them with the first copy.
+    pub(super) fn take_repeat(
+        &mut self,
+        id: RequestId,
+        stream: Option<StreamId>,
+        admission: Admission,
+        operations: Operations,
+    ) {
+        match admission {
+            Admission::Append => unreachable!("new operations are appended"),
+            Admission::Duplicate(first) => self.answer_duplicate(first, id),
+            Admission::Repeats(first, at) => {
+                self.repeats.begin(self.term, id, stream, first, operations);
                 self.effects.push(Effect::ReadFirstCopy { id, at });
             }
-            Ok(Admission::RepeatsCompacted(first)) => {
-                let term = self.term();
-                self.repeats.begin_compacted(term, id, stream, first, &proposed);
+            Admission::RepeatsCompacted(first) => {
+                self.repeats
+                    .begin_compacted(self.term, id, stream, first, &operations);
                 self.effects.push(Effect::HashFirstCopy { id, first });
             }
-            Ok(Admission::Asks(first)) => self.answer_not_compared(first, id),
-            Err(refusal) => self.refuse(id, stream, refusal),
+            Admission::Asks(first) => self.answer_not_compared(first, id),
         }
     }
 
@@ -110,21 +135,19 @@ impl Raft {
                 ));
             }
         }
-        if self.transfer.is_some() {
-            return Err(Refusal::NotAppended("leadership is being handed over"));
-        }
+        self.check_not_transferring()?;
         if let Proposed::Operation(operation) = proposed {
-            match self.check_session(operation)? {
-                Verdict::New => {}
-                Verdict::Duplicate(_) if self.has(Bug::DedupeAtApply) => {}
-                Verdict::Duplicate(first) => return self.compare_with_first(first, operation),
-                Verdict::Forgotten => return Err(Refusal::SequenceForgotten),
-                Verdict::Expired => return Err(self.unknown_session_refusal(now, operation)),
+            if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
+                return Err(Refusal::InvalidOperation("an operation has 1 byte to 1 MiB"));
+            }
+            if let Some(stamp) = &mut operation.session
+                && let Some(admission) =
+                    self.admit_in_session(now, stamp, || Operations::plain(operation.data.clone()))?
+            {
+                return Ok(admission);
             }
         }
-        if let Some(refusal) = self.space_refusal(now) {
-            return Err(refusal);
-        }
+        self.check_room(now)?;
         // A snapshot ends with an operation, so the log cannot be compacted before the first operation. That
         // operation is accepted even if space is short; further sessions are not.
         let replicated_state = self.log.replicated_state();
@@ -133,6 +156,37 @@ impl Raft {
         let has_sessions = replicated_state.sessions.len() >= SESSIONS_BEFORE_OPERATIONS;
         if is_first_needed && has_sessions && matches!(proposed, Proposed::OpenSession) {
             return Err(Refusal::LogFull);
+        }
+        Ok(Admission::Append)
+    }
+
+    pub(super) fn check_not_transferring(&self) -> Result<(), Refusal> {
+        if self.transfer.is_some() {
+            return Err(Refusal::NotAppended("leadership is being handed over"));
+        }
+        Ok(())
+    }
+
+    /// `None` if the sequence is new. `operations` is only called to compare them with a first copy.
+    pub(super) fn admit_in_session(
+        &self,
+        now: Time,
+        stamp: &mut SessionStamp,
+        operations: impl FnOnce() -> Operations,
+    ) -> Result<Option<Admission>, Refusal> {
+        match self.check_session(stamp)? {
+            Verdict::New => Ok(None),
+            Verdict::Duplicate(_) if self.has(Bug::DedupeAtApply) => Ok(None),
+            Verdict::Duplicate(first) => self.compare_with_first(first, stamp, &operations()).map(Some),
+            Verdict::Forgotten => Err(Refusal::SequenceForgotten),
+            Verdict::Expired => Err(self.unknown_session_refusal(now, stamp)),
+        }
+    }
+
+    /// Checks that disks, logs and memory have room for another entry.
+    pub(super) fn check_room(&self, now: Time) -> Result<(), Refusal> {
+        if let Some(refusal) = self.space_refusal(now) {
+            return Err(refusal);
         }
         // Committed entries also stay in memory until the own disk has written them.
         let unwritten = self.log.recent_bytes()
@@ -143,14 +197,13 @@ impl Raft {
         if unwritten || self.log.uncommitted_bytes() >= self.config.uncommitted_bytes_max {
             return Err(Refusal::Backpressure);
         }
-        Ok(Admission::Append)
+        Ok(())
     }
 
     /// The rejection for an unknown session. It has expired, unless a newer leader may have opened it and this leader
     /// has not noticed yet that it was deposed, which a lease rules out.
-    fn unknown_session_refusal(&self, now: Time, operation: &Operation) -> Refusal {
-        let stamp = operation.session.as_ref();
-        let opened = stamp.and_then(|stamp| session::opened_in(&stamp.client_id));
+    fn unknown_session_refusal(&self, now: Time, stamp: &SessionStamp) -> Refusal {
+        let opened = session::opened_in(&stamp.client_id);
         if opened.is_some_and(|term| term > self.term) && !self.has_lease(now) {
             return Refusal::NotAppended("its session was opened by a newer leader or in another cluster");
         }
@@ -158,13 +211,7 @@ impl Raft {
     }
 
     /// Looks the operation up in its session, and gives it the session ID that its entry has to carry.
-    fn check_session(&self, operation: &mut Operation) -> Result<Verdict, Refusal> {
-        if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
-            return Err(Refusal::InvalidOperation("an operation has 1 byte to 1 MiB"));
-        }
-        let Some(stamp) = &mut operation.session else {
-            return Ok(Verdict::New);
-        };
+    fn check_session(&self, stamp: &mut SessionStamp) -> Result<Verdict, Refusal> {
         let (name, owner) = owner::split(&stamp.client_id);
         if name.is_empty() || name.len() > CLIENT_ID_BYTES_MAX || owner.map_or(0, str::len) > OWNER_BYTES_MAX
         {
@@ -193,12 +240,14 @@ impl Raft {
     }
 
     /// Compares an operation with that which its session has appended under the same sequence.
-    fn compare_with_first(&self, first: OperationIndex, operation: &Operation) -> Result<Admission, Refusal> {
+    fn compare_with_first(
+        &self,
+        first: OperationIndex,
+        stamp: &SessionStamp,
+        operations: &Operations,
+    ) -> Result<Admission, Refusal> {
         // Clients look for their last sequence with requests that are never appended, whatever their operation is.
-        let only_asks = operation
-            .session
-            .as_ref()
-            .is_some_and(session::acknowledges_own_sequence);
+        let only_asks = session::acknowledges_own_sequence(stamp);
         // A snapshot does not contain the operations that it covers.
         let Some(at) = self.log.log_index_of(first) else {
             return if only_asks {
@@ -210,7 +259,7 @@ impl Raft {
             };
         };
         match self.log.entry(at) {
-            Some(entry) if entry.has_data(&operation.data) => Ok(Admission::Duplicate(first)),
+            Some(entry) if entry.has_operations(operations) => Ok(Admission::Duplicate(first)),
             _ if only_asks && at <= self.commit => Ok(Admission::Asks(first)),
             _ if only_asks => Err(Refusal::NotAppended(
                 "the operation with its sequence is not committed yet",
@@ -248,7 +297,7 @@ impl Raft {
     }
 
     /// The place of a committed operation.
-    fn first_copy(&self, first: OperationIndex) -> Committed {
+    pub(super) fn first_copy(&self, first: OperationIndex) -> Committed {
         if let Some(at) = self.log.log_index_of(first) {
             return self.committed_at(at);
         }
@@ -258,11 +307,12 @@ impl Raft {
             operation_index: first,
             log_index: base.index,
             term: base.term,
+            time: UnixMicros::default(),
             not_compared: false,
         }
     }
 
-    fn wait_for_commit(&mut self, at: LogIndex, id: RequestId) {
+    pub(super) fn wait_for_commit(&mut self, at: LogIndex, id: RequestId) {
         if at <= self.commit || self.has(Bug::AnsweredAtAppend) {
             self.answer_committed(at, id);
         } else if let Role::Leader(leader_state) = &mut self.role {
@@ -277,8 +327,24 @@ impl Raft {
     }
 
     fn committed_at(&self, at: LogIndex) -> Committed {
+        let (operation_index, time) = if let Some(Entry {
+            operation_index: last,
+            payload: Payload::Submission(submission),
+            ..
+        }) = self.log.entry(at)
+        {
+            (*last + 1 - submission.operations.count(), submission.time)
+        } else {
+            // A new session has no operation, and gets the index of the last operation before it.
+            let before = self.log.operation_index_at(at - 1);
+            (
+                self.log.operation_index_at(at).min(before + 1),
+                UnixMicros::default(),
+            )
+        };
         Committed {
-            operation_index: self.log.operation_index_at(at),
+            operation_index,
+            time,
             log_index: at,
             term: self.log.term_at(at).expect("a committed entry is in the log"),
             not_compared: false,

@@ -81,6 +81,7 @@ impl Raft {
                     supports: self.config.supports,
                     wants_snapshot: self.wants_snapshot,
                     execution_fails: self.execution_fails_since.is_some(),
+                    replicator_level: self.replicator_level,
                 };
                 self.send(leader, self.term, Body::AppendEntriesResponse(response));
             }
@@ -108,14 +109,11 @@ impl Raft {
         if leader_state.reads.len() >= reads_max {
             self.finish_read(reader, None);
         } else if ready {
-            let round = leader_state.round + 1;
+            let round = leader_state.request_round();
             leader_state
                 .reads
                 .confirming
                 .push_back(Read { reader, index, round });
-            for progress in leader_state.peers.values_mut() {
-                progress.request_round();
-            }
         } else {
             leader_state.reads.waiting.push(reader);
         }
@@ -164,20 +162,16 @@ impl Raft {
 
     /// Answers the reads whose round a quorum has acknowledged.
     fn confirm_reads(&mut self) {
-        let Some(leader_state) = self.leader_state() else {
+        if self
+            .leader_state()
+            .is_none_or(|leader_state| leader_state.reads.confirming.is_empty())
+        {
             return;
-        };
-        let acknowledged_round_of = |id| {
-            leader_state
-                .peers
-                .get(&id)
-                .map_or(u64::MAX, |progress| progress.acknowledged_round)
-        };
+        }
         let acknowledged = if self.has(Bug::ReadWithoutQuorum) {
             u64::MAX
         } else {
-            self.configuration()
-                .quorum_value(|member| acknowledged_round_of(member.id))
+            self.round_of_quorum()
         };
         while let Role::Leader(leader_state) = &mut self.role
             && let Some(read) = leader_state

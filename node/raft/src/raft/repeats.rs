@@ -4,11 +4,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use bytes::Bytes;
-
 use super::Raft;
-use crate::effect::{Effect, Proposal, Proposed, Refusal, RequestId, StreamId};
-use crate::entry::{Entry, data_hash};
+use crate::effect::{Effect, Proposal, Refusal, RequestId, StreamId};
+use crate::entry::{Entry, Operations};
 use crate::ids::{OperationIndex, Term};
 use raftlog_time::Time;
 
@@ -20,7 +18,7 @@ const COMPACTED_MAX: usize = 4_096;
 #[derive(Debug, Default)]
 pub(super) struct Repeats {
     /// Those that wait for the disk, with their data.
-    by_request: BTreeMap<RequestId, (Repeat, Bytes)>,
+    by_request: BTreeMap<RequestId, (Repeat, Operations)>,
     /// Those that wait for the replicator, with the hash of their data.
     compacted: BTreeMap<RequestId, (Repeat, u64)>,
     /// The later proposals of each stream with such an operation, in order.
@@ -64,14 +62,12 @@ impl Repeats {
         id: RequestId,
         stream: Option<StreamId>,
         first: OperationIndex,
-        proposed: Proposed,
+        operations: Operations,
     ) {
-        if let Proposed::Operation(operation) = proposed {
-            self.by_request
-                .insert(id, (Repeat { term, stream, first }, operation.data));
-            self.held_back
-                .extend(stream.map(|stream| (stream, VecDeque::new())));
-        }
+        self.by_request
+            .insert(id, (Repeat { term, stream, first }, operations));
+        self.held_back
+            .extend(stream.map(|stream| (stream, VecDeque::new())));
     }
 
     /// An operation waits for the hash of its first copy.
@@ -81,14 +77,12 @@ impl Repeats {
         id: RequestId,
         stream: Option<StreamId>,
         first: OperationIndex,
-        proposed: &Proposed,
+        operations: &Operations,
     ) {
-        if let Proposed::Operation(operation) = proposed {
-            self.compacted
-                .insert(id, (Repeat { term, stream, first }, data_hash(&operation.data)));
-            self.held_back
-                .extend(stream.map(|stream| (stream, VecDeque::new())));
-        }
+        self.compacted
+            .insert(id, (Repeat { term, stream, first }, operations.content_hash()));
+        self.held_back
+            .extend(stream.map(|stream| (stream, VecDeque::new())));
     }
 
     /// The proposals of a stream that had to wait; `None` if there was no reason to wait.
@@ -102,15 +96,22 @@ impl Raft {
     /// compacted meanwhile.
     pub fn first_copy_read(&mut self, now: Time, id: RequestId, entry: Option<&Entry>) {
         self.expire(now);
-        let Some((repeat, data)) = self.repeats.by_request.remove(&id) else {
+        let Some((repeat, operations)) = self.repeats.by_request.remove(&id) else {
             return;
         };
         if entry.is_none() && self.is_leader() && self.term() == repeat.term {
             let first = repeat.first;
-            self.repeats.compacted.insert(id, (repeat, data_hash(&data)));
+            self.repeats
+                .compacted
+                .insert(id, (repeat, operations.content_hash()));
             self.effects.push(Effect::HashFirstCopy { id, first });
         } else {
-            self.answer_repeat(now, id, &repeat, entry.map(|entry| entry.has_data(&data)));
+            self.answer_repeat(
+                now,
+                id,
+                &repeat,
+                entry.map(|entry| entry.has_operations(&operations)),
+            );
         }
     }
 

@@ -197,6 +197,7 @@ impl Raft {
             supports,
             wants_snapshot,
             execution_fails,
+            replicator_level,
         } = response;
         let last = self.log.last().index;
         let from_receipt = self.has(Bug::LeaseFromReceipt);
@@ -214,6 +215,7 @@ impl Raft {
         let acknowledged_round = if from_receipt && round > 0 { now.0 } else { round };
         progress.acknowledge_round(acknowledged_round, now);
         progress.supports = Some(supports);
+        progress.replicator_level = replicator_level;
         progress.report_execution(execution_fails, now);
         if full.refusal().is_some() {
             leader_state.full_members.insert(from, full);
@@ -248,6 +250,7 @@ impl Raft {
         self.advance_commit(now);
         self.confirm_reads_by(round);
         self.advance_transfer();
-        self.raise_feature_level();
+        self.settle_refusals();
+        self.raise_feature_level(now);
     }
 }

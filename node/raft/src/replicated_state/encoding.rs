@@ -3,19 +3,23 @@
 use bytes::{BufMut, Bytes};
 
 use super::{Parent, ReplicatedState};
-use crate::entry::DecodeError;
 use crate::entry::encoding::{
     decode_configuration, decode_joint_configuration, encode_configuration, encode_old_voters, get_flag,
-    get_u8, get_u64,
+    get_u8, get_u32, get_u64,
 };
+use crate::entry::{DecodeError, OPERATIONS_MAX};
 use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, LogIndex, OperationIndex};
+use crate::keys::Keys;
 use crate::session::Sessions;
+use raftlog_time::UnixMicros;
 
 /// Progress of an encoding in pieces. The replicated state must not change meanwhile.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct EncodeProgress {
     begun: bool,
+    /// Number of idempotency keys that are encoded.
+    keys: usize,
     /// Sessions last used up to here are encoded.
     sessions_through: LogIndex,
     ended: bool,
@@ -29,12 +33,18 @@ impl EncodeProgress {
 }
 
 impl ReplicatedState {
-    /// Appends the next piece of the encoding that [`ReplicatedState::encode`] describes: about `bytes` of sessions, or
+    /// Appends the next piece of the encoding that [`ReplicatedState::encode`] describes: about `bytes` of keys or sessions, or
     /// all that remain.
     pub fn encode_piece(&self, encoded: &mut EncodeProgress, bytes: usize, out: &mut Vec<u8>) {
         if !encoded.begun {
             encoded.begun = true;
             self.encode_beginning(out);
+        }
+        if encoded.keys < self.keys.len() {
+            encoded.keys = self.keys.encode_after(encoded.keys, bytes, out);
+            if encoded.keys < self.keys.len() {
+                return;
+            }
         }
         match self.sessions.encode_after(encoded.sessions_through, bytes, out) {
             Some(through) => encoded.sessions_through = through,
@@ -46,7 +56,9 @@ impl ReplicatedState {
     /// executed_through u64`, a joint flag (u8: 0 or 1), the configuration as in its entry, the parent (`cluster u64`,
     /// 0: none; else `operation_index u64, running_hash u64`), and the sessions. Each feature level has a separate
     /// encoding, which begins with the level: a level that needs more fields adds them here, and a member that does
-    /// not support the level never decodes them. The rehearsed level adds `rehearsed u64` before the sessions.
+    /// not support the level never decodes them. Level 3 adds `attributes_from u64, attributes_hash u64, time u64,
+    /// number of keys u32` after the parent, and the idempotency keys between the number of sessions and the sessions. The rehearsed
+    /// level adds `rehearsed u64` after the number of keys.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.encode_piece(&mut EncodeProgress::default(), usize::MAX, out);
     }
@@ -70,6 +82,12 @@ impl ReplicatedState {
                 out.put_u64_le(parent.running_hash);
             }
         }
+        if self.has_attributes() {
+            out.put_u64_le(self.attributes_from.0);
+            out.put_u64_le(self.attributes_hash);
+            out.put_u64_le(self.time.0);
+            out.put_u32_le(u32::try_from(self.keys.len()).expect("keys are bounded"));
+        }
         if self.feature_level >= FeatureLevel::REHEARSED {
             out.put_u64_le(self.rehearsed);
         }
@@ -83,17 +101,21 @@ impl ReplicatedState {
         decoder.finish()
     }
 
-    /// Decodes everything before the sessions, and their number.
-    fn decode_beginning(from: &mut Bytes, at: LogIndex) -> Result<(Self, usize), DecodeError> {
+    /// Decodes everything before the keys and sessions, and their numbers.
+    fn decode_beginning(from: &mut Bytes, at: LogIndex) -> Result<(Self, Missing), DecodeError> {
         let feature_level = FeatureLevel::new(get_u8(from)?).ok_or(DecodeError::Field("feature level"))?;
         if feature_level > FeatureLevel::REHEARSED {
             return Err(DecodeError::FeatureLevel(feature_level));
         }
+        if !feature_level.is_used() {
+            return Err(DecodeError::Field("feature level"));
+        }
+        let has_attributes = feature_level >= FeatureLevel::ATTRIBUTES;
         let operation_index = OperationIndex(get_u64(from)?);
         let running_hash = get_u64(from)?;
         let executed_through = OperationIndex(get_u64(from)?);
-        // Each operation has an entry of its own.
-        if operation_index.0 > at.0 {
+        let per_entry = if has_attributes { OPERATIONS_MAX as u64 } else { 1 };
+        if operation_index.0 > at.0.saturating_mul(per_entry).min(u64::MAX / 2) {
             return Err(DecodeError::Field("operation index"));
         }
         if executed_through > operation_index {
@@ -118,6 +140,23 @@ impl ReplicatedState {
         if parent.is_some_and(|parent| parent.operation_index > operation_index) {
             return Err(DecodeError::Field("parent"));
         }
+        let (attributes_from, attributes_hash, time, keys) = if has_attributes {
+            (
+                OperationIndex(get_u64(from)?),
+                get_u64(from)?,
+                UnixMicros(get_u64(from)?),
+                get_u32(from)? as usize,
+            )
+        } else {
+            Default::default()
+        };
+        let has_none = attributes_from > operation_index;
+        if has_attributes
+            && (!(1..=operation_index.0 + 1).contains(&attributes_from.0)
+                || has_none != (attributes_hash == 0))
+        {
+            return Err(DecodeError::Field("first operation with attributes"));
+        }
         let rehearsed = if feature_level >= FeatureLevel::REHEARSED {
             get_u64(from)?
         } else {
@@ -127,6 +166,10 @@ impl ReplicatedState {
         let replicated_state = Self {
             operation_index,
             running_hash,
+            attributes_hash,
+            attributes_from,
+            time,
+            keys: Keys::default(),
             configuration,
             sessions,
             executed_through,
@@ -134,8 +177,24 @@ impl ReplicatedState {
             feature_level,
             rehearsed,
         };
-        Ok((replicated_state, count))
+        if keys > replicated_state.keys_max() {
+            return Err(DecodeError::Field("number of idempotency keys"));
+        }
+        Ok((
+            replicated_state,
+            Missing {
+                keys,
+                sessions: count,
+            },
+        ))
     }
+}
+
+/// The numbers of keys and sessions that are still to be decoded.
+#[derive(Debug)]
+struct Missing {
+    keys: usize,
+    sessions: usize,
 }
 
 /// Decodes a replicated state from pieces, in the order of [`ReplicatedState::encode`]. The encoding of sessions is much
@@ -145,8 +204,8 @@ pub struct Decoder {
     at: LogIndex,
     /// The end of the last piece, which is incomplete without the next.
     rest: Bytes,
-    /// The state so far, and the number of missing sessions; `None` until everything before the sessions is there.
-    decoded: Result<Option<(ReplicatedState, usize)>, DecodeError>,
+    /// The state so far; `None` until everything before the keys and sessions is there.
+    decoded: Result<Option<(ReplicatedState, Missing)>, DecodeError>,
 }
 
 impl Decoder {
@@ -189,16 +248,32 @@ impl Decoder {
         self.rest = Bytes::copy_from_slice(&from);
     }
 
-    /// Decodes the beginning or a session. Returns false if nothing is missing.
+    /// Decodes the beginning, a key or a session. Returns false if nothing is missing.
     fn decode_next(&mut self, from: &mut Bytes) -> Result<bool, DecodeError> {
         match &mut self.decoded {
             Ok(None) => self.decoded = Ok(Some(ReplicatedState::decode_beginning(from, self.at)?)),
-            Ok(Some((replicated_state, missing @ 1..))) => {
+            Ok(Some((
+                replicated_state,
+                Missing {
+                    keys: missing @ 1.., ..
+                },
+            ))) => {
+                let last = (replicated_state.operation_index, replicated_state.time);
+                replicated_state.keys.decode_next(from, last)?;
+                *missing -= 1;
+            }
+            Ok(Some((
+                replicated_state,
+                Missing {
+                    sessions: missing @ 1..,
+                    ..
+                },
+            ))) => {
                 let operations = replicated_state.operation_index;
                 replicated_state.sessions.decode_next(from, self.at, operations)?;
                 *missing -= 1;
             }
-            Ok(Some((_, 0))) | Err(_) => return Ok(false),
+            Ok(Some(_)) | Err(_) => return Ok(false),
         }
         Ok(true)
     }
@@ -206,8 +281,10 @@ impl Decoder {
     /// The replicated state, after the last piece.
     pub fn finish(self) -> Result<ReplicatedState, DecodeError> {
         match self.decoded? {
-            Some((replicated_state, 0)) if self.rest.is_empty() => Ok(replicated_state),
-            Some((_, 0)) => Err(DecodeError::Long(self.rest.len())),
+            Some((replicated_state, Missing { keys: 0, sessions: 0 })) if self.rest.is_empty() => {
+                Ok(replicated_state)
+            }
+            Some((_, Missing { keys: 0, sessions: 0 })) => Err(DecodeError::Long(self.rest.len())),
             _ => Err(DecodeError::Short),
         }
     }

@@ -1,4 +1,4 @@
-//! The replicated state: sessions, configuration, feature level and running hash after a prefix of the log. It is a
+//! The replicated state: sessions, keys, configuration, feature level, time and hashes after a prefix of the log. It is a
 //! pure function of that prefix, except that members may forget answers of idle sessions. [`crate::log::Log`] keeps it
 //! for the end of the log and rewinds it when entries are truncated.
 
@@ -11,12 +11,14 @@ use std::sync::Arc;
 use thiserror::Error;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
-use crate::entry::{Entry, Payload};
+use crate::entry::{Entry, Hashes, Payload, Submission};
 use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, LogIndex, OperationIndex, Term};
+use crate::keys::{self, KEYS_PER_SESSION, KeyUse, Keys};
 use crate::membership::Configuration;
 use crate::session::{self, Sessions};
 pub use encoding::{Decoder, EncodeProgress};
+use raftlog_time::UnixMicros;
 
 /// Up to this length, a copy of the input costs less than the state of an incremental hash.
 const COPIED_BYTES_MAX: usize = 512;
@@ -56,6 +58,14 @@ pub struct ReplicatedState {
     pub operation_index: OperationIndex,
     /// [`running_hash`] over those operations.
     pub running_hash: u64,
+    /// [`crate::attributes::attributes_hash`] over those operations.
+    pub attributes_hash: u64,
+    /// The first operation with attributes, which may be the next operation; 0 below [`FeatureLevel::ATTRIBUTES`].
+    pub attributes_from: OperationIndex,
+    /// The time of the last operation.
+    pub time: UnixMicros,
+    /// Idempotency keys, at most [`ReplicatedState::keys_max`].
+    pub keys: Keys,
     /// The latest configuration.
     pub configuration: Configuration,
     /// Client sessions.
@@ -75,7 +85,9 @@ pub struct ReplicatedState {
 #[derive(Debug)]
 pub struct Undo {
     operation_index: OperationIndex,
-    running_hash: u64,
+    hashes: Hashes,
+    time: UnixMicros,
+    keys: Option<Box<keys::Undo>>,
     executed_through: OperationIndex,
     feature_level: FeatureLevel,
     rehearsed: u64,
@@ -121,6 +133,11 @@ impl Undo {
         self.session = None;
     }
 
+    /// Keeps the idempotency key on undo: a planted bug.
+    pub(crate) fn forget_key(&mut self) {
+        self.keys = None;
+    }
+
     /// Keeps the feature level of `state` on undo: a planted bug.
     pub(crate) fn keep_feature_level(&mut self, state: &ReplicatedState) {
         self.feature_level = state.feature_level;
@@ -150,6 +167,25 @@ pub enum Mismatch {
         /// The expected value.
         expected: u64,
     },
+    /// All members compute the same hash.
+    #[error("entry {at} has attributes hash {found:016x} where this member computes {expected:016x}")]
+    AttributesHash {
+        /// Log index of the entry.
+        at: LogIndex,
+        /// The value in the entry.
+        found: u64,
+        /// The expected value.
+        expected: u64,
+    },
+    /// A submission of several operations repeats the hashes before it.
+    #[error("entry {0} continues other hashes than this member has")]
+    HashesBefore(LogIndex),
+    /// Time never goes back.
+    #[error("entry {0} has an earlier time than the operation before it")]
+    Time(LogIndex),
+    /// Operations have attributes exactly from their feature level on.
+    #[error("entry {0} has operations in a form that feature level {1} does not use")]
+    Form(LogIndex, FeatureLevel),
     /// A configuration's version is the log index of its entry.
     #[error("entry {at} carries a configuration of version {found}")]
     ConfigurationVersion {
@@ -189,14 +225,38 @@ impl ReplicatedState {
         }
     }
 
-    /// Creates the next entry, with that payload.
-    pub fn next_entry(&self, log_index: LogIndex, term: Term, payload: Payload) -> Entry {
-        let (operation_index, running_hash) = self.index_and_hash(term, &payload);
+    /// Whether operations have attributes from here on.
+    pub fn has_attributes(&self) -> bool {
+        self.feature_level >= FeatureLevel::ATTRIBUTES
+    }
+
+    /// The limit on idempotency keys.
+    pub fn keys_max(&self) -> usize {
+        self.sessions.limit().saturating_mul(KEYS_PER_SESSION)
+    }
+
+    /// Both hashes at the last operation.
+    pub fn hashes(&self) -> Hashes {
+        Hashes {
+            running: self.running_hash,
+            attributes: self.attributes_hash,
+        }
+    }
+
+    /// Creates the next entry, with that payload. A submission gets its hashes here.
+    pub fn next_entry(&self, log_index: LogIndex, term: Term, mut payload: Payload) -> Entry {
+        let (operation_index, hashes) = self.index_and_hashes(term, &payload);
+        if let Payload::Submission(submission) = &mut payload {
+            submission.attributes_hash = hashes.attributes;
+            if submission.operations.count() > 1 {
+                submission.before = self.hashes();
+            }
+        }
         Entry {
             log_index,
             term,
             operation_index,
-            running_hash,
+            running_hash: hashes.running,
             payload,
         }
     }
@@ -204,7 +264,8 @@ impl ReplicatedState {
     /// Checks that an entry continues this prefix.
     pub fn check(&self, entry: &Entry) -> Result<(), Mismatch> {
         let at = entry.log_index;
-        let (operation_index, running_hash) = self.index_and_hash(entry.term, &entry.payload);
+        let (operation_index, hashes) = self.index_and_hashes(entry.term, &entry.payload);
+        let running_hash = hashes.running;
         if entry.operation_index != operation_index {
             return Err(Mismatch::OperationIndex {
                 at,
@@ -220,10 +281,12 @@ impl ReplicatedState {
             });
         }
         match &entry.payload {
+            Payload::Operation(_) if self.has_attributes() => Err(Mismatch::Form(at, self.feature_level)),
+            Payload::Submission(submission) => self.check_submission(at, submission, hashes.attributes),
             Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } if c.version != at => {
                 Err(Mismatch::ConfigurationVersion { at, found: c.version })
             }
-            &Payload::FeatureLevel(to) if to <= self.feature_level => {
+            &Payload::FeatureLevel(to) if to <= self.feature_level || !to.is_used() => {
                 let from = self.feature_level;
                 Err(Mismatch::FeatureLevel { at, from, to })
             }
@@ -237,16 +300,37 @@ impl ReplicatedState {
         }
     }
 
-    fn index_and_hash(&self, term: Term, payload: &Payload) -> (OperationIndex, u64) {
+    fn check_submission(&self, at: LogIndex, submission: &Submission, expected: u64) -> Result<(), Mismatch> {
+        let found = submission.attributes_hash;
+        if !self.has_attributes() {
+            Err(Mismatch::Form(at, self.feature_level))
+        } else if found != expected {
+            Err(Mismatch::AttributesHash { at, found, expected })
+        } else if submission.operations.count() > 1 && submission.before != self.hashes() {
+            Err(Mismatch::HashesBefore(at))
+        } else if submission.time < self.time {
+            Err(Mismatch::Time(at))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn index_and_hashes(&self, term: Term, payload: &Payload) -> (OperationIndex, Hashes) {
+        let before = self.hashes();
         match payload {
             Payload::Operation(operation) => {
                 let index = self.operation_index + 1;
+                let running = running_hash(before.running, index, term, &operation.data);
+                (index, Hashes { running, ..before })
+            }
+            Payload::Submission(submission) => {
+                let hashes = submission.hashes(self.operation_index, term, before).last();
                 (
-                    index,
-                    running_hash(self.running_hash, index, term, &operation.data),
+                    self.operation_index + submission.operations.count(),
+                    hashes.unwrap_or(before),
                 )
             }
-            _ => (self.operation_index, self.running_hash),
+            _ => (self.operation_index, before),
         }
     }
 
@@ -254,7 +338,9 @@ impl ReplicatedState {
     pub fn apply(&mut self, entry: &Entry) -> Undo {
         let mut undo = Undo {
             operation_index: self.operation_index,
-            running_hash: self.running_hash,
+            hashes: self.hashes(),
+            time: self.time,
+            keys: None,
             executed_through: self.executed_through,
             feature_level: self.feature_level,
             rehearsed: self.rehearsed,
@@ -272,6 +358,19 @@ impl ReplicatedState {
                     self.sessions
                         .append(stamp, entry.log_index, entry.operation_index)
                 });
+            }
+            Payload::Submission(submission) => {
+                let (first, time) = (self.operation_index + 1, submission.time);
+                let stamp = submission.session.as_ref();
+                undo.session = stamp.map(|stamp| self.sessions.append(stamp, entry.log_index, first));
+                if submission.key.is_some() || !self.keys.is_empty() {
+                    let used = submission
+                        .key
+                        .as_deref()
+                        .map(|&stamp| KeyUse { stamp, first, time });
+                    undo.keys = self.keys.apply(time, used, self.keys_max());
+                }
+                (self.time, self.attributes_hash) = (time, submission.attributes_hash);
             }
             Payload::Configuration(configuration) => {
                 undo.configuration = Some(std::mem::replace(&mut self.configuration, configuration.clone()));
@@ -297,7 +396,12 @@ impl ReplicatedState {
                 let sessions = std::mem::replace(&mut self.sessions, none);
                 undo.recovered = Some(Box::new((sessions, self.parent.replace(parent))));
             }
-            Payload::FeatureLevel(level) => self.feature_level = *level,
+            Payload::FeatureLevel(level) => {
+                if !self.has_attributes() && *level >= FeatureLevel::ATTRIBUTES {
+                    self.attributes_from = self.operation_index + 1;
+                }
+                self.feature_level = *level;
+            }
         }
         self.operation_index = entry.operation_index;
         self.running_hash = entry.running_hash;
@@ -308,9 +412,7 @@ impl ReplicatedState {
     /// entries. Both then share most of the memory that sessions take.
     pub fn follow(&mut self, entry: &Entry, later: &Self) {
         self.apply(entry);
-        if let Payload::Operation(operation) = &entry.payload
-            && let Some(stamp) = &operation.session
-        {
+        if let Some(stamp) = entry.session() {
             self.sessions.share_answers(&stamp.client_id, &later.sessions);
         }
         while self.sessions.forget_answers(entry.log_index).is_some() {}
@@ -319,10 +421,17 @@ impl ReplicatedState {
     /// Undoes the latest [`ReplicatedState::apply`] that has not been undone.
     pub fn revert(&mut self, undo: Undo) {
         self.operation_index = undo.operation_index;
-        self.running_hash = undo.running_hash;
+        (self.running_hash, self.attributes_hash) = (undo.hashes.running, undo.hashes.attributes);
+        self.time = undo.time;
         self.executed_through = undo.executed_through;
         self.feature_level = undo.feature_level;
         self.rehearsed = undo.rehearsed;
+        if !self.has_attributes() {
+            self.attributes_from = OperationIndex(0);
+        }
+        if let Some(keys) = undo.keys {
+            self.keys.revert(&keys);
+        }
         if let Some(configuration) = undo.configuration {
             self.configuration = configuration;
         }

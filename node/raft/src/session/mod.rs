@@ -147,6 +147,11 @@ impl Sessions {
         );
     }
 
+    /// The limit on their number.
+    pub(crate) fn limit(&self) -> usize {
+        self.limit
+    }
+
     /// Number of sessions.
     pub fn len(&self) -> usize {
         self.by_id.len()

@@ -1,5 +1,6 @@
 //! Routes events to the parts of the replicator, and coordinates those parts.
 
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_raft::planted::Planted;
 use raftlog_storage::{Disk, OpenError, WalEvent};
@@ -192,6 +193,8 @@ impl Replicator {
             needs_state: self.execution.attachment().needs_state(),
             on_leader: self.execution.is_on_leader(),
             client_port: self.config.client_port,
+            feature_level: FeatureLevel::LATEST,
+            retain_all: false,
         }
     }
 
@@ -204,6 +207,7 @@ impl Replicator {
             executed_index: self.execution.executed().index,
             durable_executed_index: self.execution.durable_executed(on_disk).index,
             leading_term: self.execution.leader_term(),
+            first_index: OperationIndex(0),
         }
     }
 
@@ -358,7 +362,7 @@ impl Replicator {
         let (has_started, committed) = (self.link.started().is_some(), self.log.commit().index);
         let effects = &mut self.effects;
         match message {
-            ToReplicator::Start { action, commit } => self.start(action, commit)?,
+            ToReplicator::Start { action, commit, .. } => self.start(action, commit)?,
             ToReplicator::Feed { operations, commit } => {
                 let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
                 self.commit_to(commit.min(agreed));

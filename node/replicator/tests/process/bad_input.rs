@@ -215,6 +215,7 @@ async fn an_invalid_feed_ends_only_its_stream() {
         term: 1,
         running_hash: hash(index, &data),
         data: data.into(),
+        ..Default::default()
     };
     for (what, message) in [
         ("an empty operation", vec![operation(1, Vec::new())]),

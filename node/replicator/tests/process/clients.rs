@@ -61,6 +61,7 @@ fn stale(from_index: u64, to_index: u64) -> ReadRequest {
         from_index,
         to_index,
         allow_stale: true,
+        ..Default::default()
     }
 }
 
@@ -143,7 +144,7 @@ async fn a_read_waits_for_the_commit_index_of_the_cluster() {
     let program = Program::start(directory.path());
     let mut client = program.operation_log().await;
     let all = ReadRequest::default();
-    let status = client.read(all).await.unwrap_err();
+    let status = client.read(all.clone()).await.unwrap_err();
     assert_eq!(
         (status.code(), reason_of(&status).as_deref()),
         (Code::Unavailable, Some(reason::NO_LEADER))
@@ -160,13 +161,15 @@ async fn a_read_waits_for_the_commit_index_of_the_cluster() {
     node.feed(&log.0, 1).await;
     node.progress(|progress| progress.executed_index == 1).await;
     let mut other = client.clone();
-    let read = tokio::spawn(async move { read_all(other.read(all).await?.into_inner()).await });
+    let request = all.clone();
+    let read = tokio::spawn(async move { read_all(other.read(request).await?.into_inner()).await });
     node.answer_read_index(None).await;
     let refused = read.await.unwrap().unwrap_err();
     assert_eq!(reason_of(&refused).as_deref(), Some(reason::NO_LEADER));
 
     let mut other = client.clone();
-    let read = tokio::spawn(async move { read_all(other.read(all).await?.into_inner()).await });
+    let request = all.clone();
+    let read = tokio::spawn(async move { read_all(other.read(request).await?.into_inner()).await });
     // The leader has committed 3, and this replicator learns that later.
     node.answer_read_index(Some(3)).await;
     node.feed(&[], 3).await;

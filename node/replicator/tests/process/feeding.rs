@@ -222,6 +222,7 @@ async fn a_log_with_a_different_history_stops_the_replicator_with_the_index() {
             let cut = Start {
                 action: Some(start::Action::CutTo(1)),
                 commit_index: 1,
+                attributes_from: 0,
             };
             node.say(Message::Start(cut)).await;
         }

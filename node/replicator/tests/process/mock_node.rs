@@ -43,6 +43,7 @@ impl Log {
             term: 1,
             running_hash,
             data,
+            ..Default::default()
         });
     }
 
@@ -160,6 +161,7 @@ impl MockNode {
         node.say(Message::Start(Start {
             action: Some(start::Action::ResumeFrom(resume_from)),
             commit_index: commit,
+            attributes_from: 0,
         }))
         .await;
         (node, position)
@@ -261,6 +263,7 @@ impl MockNode {
         self.say(Message::Start(Start {
             action: Some(start::Action::Restore(snapshot)),
             commit_index,
+            attributes_from: 0,
         }))
         .await;
         for at in 0..bytes {

@@ -25,6 +25,7 @@ async fn snapshot_of(log: &Log) -> SnapshotChunk {
         index: end,
         term: last.term,
         running_hash: last.running_hash,
+        attributes_hash: 0,
     };
     let snapshot = chunk.snapshot.unwrap();
     assert_eq!((chunk.id, chunk.offset, snapshot.place), (7, 0, Some(expected)));
@@ -42,6 +43,7 @@ fn stale(from_index: u64) -> ReadRequest {
         from_index,
         to_index: 0,
         allow_stale: true,
+        ..Default::default()
     }
 }
 

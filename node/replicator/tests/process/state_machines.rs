@@ -317,6 +317,7 @@ async fn restore(node: &MockNode, of: Snapshot, bytes: &[u8]) {
     node.say(Message::Start(Start {
         action: Some(start::Action::Restore(of)),
         commit_index: of.place.unwrap().index,
+        attributes_from: 0,
     }))
     .await;
     let mut offset = 0;
@@ -343,6 +344,7 @@ async fn open_until_it_needs_state(pod: &Pod) -> MockNode {
         node.say(Message::Start(Start {
             action: Some(start::Action::ResumeFrom(resume_from)),
             commit_index: 0,
+            attributes_from: 0,
         }))
         .await;
         node.ended().await;
@@ -413,6 +415,7 @@ async fn a_state_machine_without_state_gets_it_from_the_log_or_a_snapshot() {
     node.say(Message::Start(Start {
         action: Some(start::Action::ResumeFrom(201)),
         commit_index: 200,
+        attributes_from: 0,
     }))
     .await;
     node.progress(|progress| progress.executed_index == 200).await;

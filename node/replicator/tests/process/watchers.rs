@@ -51,6 +51,7 @@ async fn assert_only_watches_are_refused(program: &Program, last: u64) {
         from_index: last,
         to_index: last,
         allow_stale: true,
+        ..Default::default()
     };
     let mut read = program
         .operation_log()

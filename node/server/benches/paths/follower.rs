@@ -64,6 +64,7 @@ impl Appends {
             term: TERM,
             level: FeatureLevel::FIRST,
             body: Body::AppendEntries(request),
+            wall_clock: None,
         }
     }
 

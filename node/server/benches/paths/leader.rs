@@ -1,6 +1,7 @@
 //! The work of the leader of five members for one operation, in two parts: from the proposal to the messages and the write, and from the
 //! acknowledgements to the response.
 
+use raftlog_raft::attributes::Submitter;
 use std::hint::black_box;
 use std::time::Duration;
 
@@ -92,6 +93,7 @@ impl Leader {
             id: self.proposed,
             stream: None,
             proposed: Proposed::Operation(self.operations.next()),
+            submitter: Submitter::default(),
         }
     }
 
@@ -109,6 +111,7 @@ fn from(member: u64, body: Body) -> Message {
         term: TERM,
         level: FeatureLevel::FIRST,
         body,
+        wall_clock: None,
     }
 }
 
@@ -141,6 +144,7 @@ fn responses(effects: Vec<Effect>) -> Responses {
                     supports: Supports::default(),
                     wants_snapshot: None,
                     execution_fails: false,
+                    replicator_level: None,
                 };
                 responses
                     .messages

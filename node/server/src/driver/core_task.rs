@@ -1,6 +1,7 @@
 //! The core task, which alone owns the node. It takes commands and completed disk operations in batches, and carries out the node's
 //! outputs after each batch. Between batches it sleeps until there is something to take, or until the node's deadline.
 
+use raftlog_raft::attributes::Submitter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -200,6 +201,7 @@ impl Core {
                     id,
                     stream: None,
                     proposed,
+                    submitter: Submitter::default(),
                 });
             }
             Command::SubmitStream {
@@ -213,7 +215,12 @@ impl Core {
                         answers: answers.clone(),
                     });
                     let proposed = Proposed::Operation(operation);
-                    self.proposals.push(Proposal { id, stream, proposed });
+                    self.proposals.push(Proposal {
+                        id,
+                        stream,
+                        proposed,
+                        submitter: Submitter::default(),
+                    });
                 }
             }
             other => {
@@ -383,6 +390,9 @@ impl Core {
                 }
             }
             Output::Send(message) => self.send(message),
+            Output::LookUpSubjects { id, .. } => {
+                self.follow_up.push(Input::SubjectsFound { id, found: None })
+            }
             Output::InstallSnapshot(message) => self.install_snapshot(message),
             Output::InstallSnapshotResponse(response) => self.respond_to_snapshot(response),
             Output::Answer { id, result } => self.answer(id, result),
@@ -470,6 +480,7 @@ impl Core {
             to,
             term,
             level,
+            wall_clock: _,
             body,
         } = message;
         let envelope = Envelope {

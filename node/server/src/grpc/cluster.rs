@@ -217,6 +217,7 @@ impl Cluster for ClusterService {
             index: place.index.0,
             term: place.term.0,
             running_hash: place.running_hash,
+            attributes_hash: 0,
         }))
     }
 

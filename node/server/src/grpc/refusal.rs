@@ -14,7 +14,12 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
     match refusal {
         Refusal::NotLeader { leader } => no_leader(leader.as_ref()),
         Refusal::NotAppended(why) => error::status(Code::Unavailable, reason::NOT_APPENDED, why),
-        Refusal::Backpressure => backpressure(),
+        Refusal::FeatureUnavailable(_)
+        | Refusal::ConditionFailed { .. }
+        | Refusal::ConditionTooOld { .. }
+        | Refusal::KeyReused(_)
+        | Refusal::KeysFull
+        | Refusal::Backpressure => backpressure(),
         Refusal::DiskFull => error::status(
             Code::ResourceExhausted,
             reason::DISK_FULL,
@@ -297,6 +302,8 @@ pub(crate) fn bootstrap(refusal: BootstrapRefusal) -> Status {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_raft::feature::FeatureLevel;
+
     use raftlog_raft::ids::LogIndex;
     use std::sync::Arc;
 
@@ -358,6 +365,8 @@ mod tests {
                 progress,
                 executor,
                 client_port: 6001,
+                feature_level: Some(FeatureLevel::LATEST),
+                retain_all: false,
             };
             let status = not_executed_in_time(OperationIndex(9), "r", &replicator);
             assert_eq!(

@@ -102,6 +102,8 @@ fn extend(runs: &mut Vec<IndexRun>, index: u64) {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_time::UnixMicros;
+
     use super::*;
     use raftlog_raft::ids::LogIndex;
 
@@ -111,6 +113,7 @@ mod tests {
             log_index: LogIndex(index),
             term: Term(2),
             not_compared: false,
+            time: UnixMicros(0),
         });
         StreamResult { position, result }
     }

@@ -218,7 +218,15 @@ pub(crate) mod tests {
                 },
                 executor: None,
                 client_port: 6001,
+                feature_level: Some(FeatureLevel::LATEST),
+                retain_all: false,
             },
+            feature_level_holdback: None,
+            is_founding: false,
+            attributes_from: OperationIndex(0),
+            attributes_hash: 0,
+            keys: raftlog_core::KeyUse::default(),
+            conditions: raftlog_core::ConditionUse::default(),
             elected_by: None,
             disks: raftlog_core::Disks::default(),
             kept: raftlog_core::RetainedLog::default(),
@@ -253,6 +261,8 @@ pub(crate) mod tests {
             supports: None,
             execution_fails: true,
             log_kept_entries: 4_096,
+            clock_offset_micros: None,
+            replicator_level: None,
         }
     }
 

@@ -40,6 +40,7 @@ pub(super) fn header(cluster: ClusterId, from: MemberId, to: MemberId) -> v1::He
         to_member: to.get(),
         feature_level: 0,
         accepts_identities: true,
+        wall_clock_micros: 0,
     }
 }
 
@@ -93,6 +94,7 @@ pub(crate) fn request_vote_from_wire(
         term: term(request.term)?,
         level: level_from_wire(request.header.as_ref())?,
         body: Body::RequestVote(body),
+        wall_clock: None,
     })
 }
 
@@ -132,6 +134,7 @@ pub(crate) fn vote_from_wire(
         term: Term(response.term),
         level: level_from_wire(response.header.as_ref())?,
         body,
+        wall_clock: None,
     })
 }
 
@@ -155,6 +158,7 @@ pub(crate) fn timeout_now_from_wire(
         term: term(request.term)?,
         level: level_from_wire(request.header.as_ref())?,
         body: Body::TimeoutNow,
+        wall_clock: None,
     })
 }
 
@@ -184,6 +188,7 @@ pub(crate) fn compare_hash_from_wire(
         term: Term(0),
         level: level_from_wire(request.header.as_ref())?,
         body: Body::Compare(theirs),
+        wall_clock: None,
     })
 }
 
@@ -213,6 +218,7 @@ pub(crate) fn compared_from_wire(
         term: Term(0),
         level: level_from_wire(response.header.as_ref())?,
         body: Body::Compared(theirs),
+        wall_clock: None,
     })
 }
 
@@ -247,6 +253,7 @@ pub(crate) fn append_entries_to_wire(
         minimum_election_timeout_micros: u64::try_from(micros).unwrap_or(u64::MAX),
         bootstrap: Vec::new(),
         previous_running_hash: append.previous_hash,
+        packed_entries: bytes::Bytes::new(),
     }
 }
 
@@ -297,6 +304,7 @@ pub(crate) fn append_entries_from_wire(
         term,
         level,
         body: Body::AppendEntries(body),
+        wall_clock: None,
     })
 }
 
@@ -324,6 +332,9 @@ pub(crate) fn append_response_to_wire(
         feature_level_max: response.supports.max().get().into(),
         wants_snapshot_behind: response.wants_snapshot.map(u64::from),
         execution_fails: response.execution_fails,
+        history_after_log_index: 0,
+        replicator_feature_level: 0,
+        retain_all: false,
     }
 }
 
@@ -359,6 +370,7 @@ pub(crate) fn append_response_from_wire(
         supports: supports_from_wire(response.feature_level_min, response.feature_level_max)?,
         wants_snapshot: response.wants_snapshot_behind.map(LogIndex),
         execution_fails: response.execution_fails,
+        replicator_level: None,
     };
     Ok(Message {
         from,
@@ -366,6 +378,7 @@ pub(crate) fn append_response_from_wire(
         term: Term(response.term),
         level,
         body: Body::AppendEntriesResponse(body),
+        wall_clock: None,
     })
 }
 
@@ -518,7 +531,7 @@ mod tests {
             let wire = v1::AppendEntriesRequest::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(
                 append_entries_from_wire(from, to, wire),
-                Ok(Message { from, to, term: Term(TERM), level: LEVEL, body: Body::AppendEntries(append) })
+                Ok(Message { from, to, term: Term(TERM), level: LEVEL, body: Body::AppendEntries(append),wall_clock: None, })
             );
         }
 
@@ -561,6 +574,7 @@ mod tests {
             term: Term(TERM),
             level: LEVEL,
             body: Body::RequestVote(vote),
+            wall_clock: None,
         };
         let wire = request_vote_to_wire(envelope(), vote);
         assert_eq!(request_vote_from_wire(from, to, &wire), Ok(message));
@@ -576,6 +590,7 @@ mod tests {
                 term: Term(TERM),
                 level: LEVEL,
                 body,
+                wall_clock: None,
             };
             assert_eq!(vote_from_wire(from, to, &wire), Ok(message));
         }
@@ -589,6 +604,7 @@ mod tests {
             term: Term(0),
             level: LEVEL,
             body,
+            wall_clock: None,
         };
         let wire = compare_hash_to_wire(envelope(), comparison);
         let read = compare_hash_from_wire(from, to, &wire);
@@ -619,6 +635,7 @@ mod tests {
                 supports: Supports::REHEARSAL,
                 wants_snapshot: conflict.map(|conflict| conflict.previous),
                 execution_fails: conflict.is_some(),
+                replicator_level: None,
             };
             let wire = append_response_to_wire(envelope(), response.clone());
             let body = Body::AppendEntriesResponse(response);
@@ -629,7 +646,8 @@ mod tests {
                     to,
                     term: Term(TERM),
                     level: LEVEL,
-                    body
+                    body,
+                    wall_clock: None,
                 })
             );
         }

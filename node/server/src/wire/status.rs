@@ -33,6 +33,9 @@ pub(crate) fn status_to_wire(
         feature_level_min: member.supports.map_or(0, |supports| supports.min().get().into()),
         feature_level_max: member.supports.map_or(0, |supports| supports.max().get().into()),
         execution_fails: member.execution_fails,
+        clock_offset_micros: None,
+        replicator_feature_level: 0,
+        retain_all: false,
     });
     let unreachable = status.unreachable.iter().map(|member| v1::UnreachableMember {
         member_id: member.member_id.get(),
@@ -49,6 +52,9 @@ pub(crate) fn status_to_wire(
         executor: status.replicator.executor.as_deref().cloned(),
         client_address: config.replicator_address(status.replicator.client_port),
         backlog,
+        feature_level_max: 0,
+        first_index: 0,
+        retain_all: false,
     };
     let snapshot_failure = status
         .snapshot_failure
@@ -109,6 +115,7 @@ pub(crate) fn status_to_wire(
         certificate_expires: security.expires().unwrap_or_default(),
         access_rules: guard.has_rules(),
         security_problem: guard.problem().unwrap_or_default(),
+        ..Default::default()
     }
 }
 

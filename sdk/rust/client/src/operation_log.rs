@@ -201,6 +201,7 @@ impl OperationLog {
                 from_index: index,
                 to_index: index,
                 allow_stale: true,
+                ..Default::default()
             };
             let message = client.read(range).await?.into_inner().message().await?;
             let mut operations = message.unwrap_or_default().operations.into_iter();
@@ -575,6 +576,8 @@ impl Watch {
                         resume_token: self.resume_token.clone().unwrap_or_default(),
                         keep_alive: !until_current,
                         archiver: self.is_archiver,
+                        subject_prefixes: Vec::new(),
+                        subjects: Vec::new(),
                     })
                     .await?
                     .into_inner(),
@@ -588,6 +591,7 @@ impl Watch {
                         from_index: next_index,
                         to_index,
                         allow_stale,
+                        ..Default::default()
                     })
                     .await?
                     .into_inner(),

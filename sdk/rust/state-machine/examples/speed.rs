@@ -67,6 +67,7 @@ impl Stream {
             index,
             term: 1,
             data: self.data.clone(),
+            ..Default::default()
         });
         let operations = operations.collect();
         self.sent += count;

@@ -236,6 +236,7 @@ mod tests {
                     index,
                     term: 1,
                     data: Bytes::new(),
+                    ..Default::default()
                 })
                 .collect(),
         };

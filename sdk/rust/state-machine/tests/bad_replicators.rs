@@ -147,6 +147,7 @@ impl Stream {
             index,
             term: 1,
             data: Bytes::from_static(data.as_bytes()),
+            ..Default::default()
         });
         let operations = operations.collect();
         self.send(apply_request::Message::Operations(ApplyOperations { operations }))

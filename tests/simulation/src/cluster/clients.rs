@@ -187,6 +187,11 @@ impl Cluster {
                 Refusal::NotAppended(_)
                 | Refusal::InvalidOperation(_)
                 | Refusal::SequenceReused(_)
+                | Refusal::FeatureUnavailable(_)
+                | Refusal::ConditionFailed { .. }
+                | Refusal::ConditionTooOld { .. }
+                | Refusal::KeyReused(_)
+                | Refusal::KeysFull
                 | Refusal::ForeignSession => Seen::RefusedNotAppended,
                 Refusal::Backpressure => Seen::RefusedBackpressure,
                 Refusal::DiskFull => Seen::RefusedDiskFull,

@@ -1,5 +1,6 @@
 //! Delivers events to nodes, and carries out their outputs.
 
+use raftlog_raft::attributes::Submitter;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +9,7 @@ use raftlog_core::{
 };
 use raftlog_raft::Raft;
 use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
-use raftlog_raft::entry::data_hash;
+use raftlog_raft::entry::ContentHash;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::{AppendEntries, Body, Message, VoteAnswer};
@@ -180,6 +181,7 @@ impl Cluster {
                 id,
                 stream: None,
                 proposed,
+                submitter: Submitter::default(),
             };
             process.node.handle(now, Input::Submit(vec![proposal]));
         }
@@ -233,10 +235,12 @@ impl Cluster {
                 Happening::Bootstrap(cluster_id, to_member, members),
             ),
             Output::Replicator(message) => self.send_to_replicator(number, message),
+            Output::LookUpSubjects { .. } => unreachable!("no client has conditions"),
             Output::HashOperation { id, index } => {
                 // Every other time, the replicator has dropped the operation.
                 let held = self.invariants.operation(index).filter(|_| id % 2 == 0);
-                let hash = held.map(|operation| data_hash(&operation.data));
+                let hash =
+                    held.map(|operation| ContentHash::from_iter([(&[][..], &operation.data[..])]).get());
                 let now = self.shown(number);
                 if let Some(process) = &mut self.pod(number).node {
                     process.node.handle(now, Input::OperationHashed { id, hash });

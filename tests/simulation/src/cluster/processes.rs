@@ -150,6 +150,9 @@ impl Cluster {
             supports: self.pods[&number].supports,
             bounds: self.options.bounds,
             planted: self.options.planted,
+            feature_level_delay: Duration::from_mins(10),
+            founding_wait: Duration::ZERO,
+            retain_all: false,
         }
     }
 

@@ -57,6 +57,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) ->
                 term,
                 running_hash: place.running_hash,
                 data,
+                ..Default::default()
             };
             logged_operation::print(&operation, None, &mut output, &mut records)?;
         }

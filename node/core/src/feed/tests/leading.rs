@@ -23,6 +23,7 @@ fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Progr
         executed_index,
         durable_executed_index: executed_index,
         leading_term,
+        first_index: OperationIndex(0),
     }
 }
 

@@ -5,6 +5,7 @@ mod leading;
 mod start;
 
 use raftlog_raft::entry::{Operation, Payload};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use raftlog_raft::log::Log;
 use raftlog_raft::planted::Planted;
@@ -61,6 +62,7 @@ fn place(log: &Log, index: OperationIndex) -> OperationPosition {
         index,
         term: entry.term,
         running_hash: entry.running_hash,
+        attributes_hash: 0,
     })
 }
 
@@ -70,6 +72,7 @@ fn other_place(index: OperationIndex) -> OperationPosition {
         index,
         term: Term(1),
         running_hash: 7,
+        attributes_hash: 0,
     }
 }
 
@@ -89,6 +92,8 @@ fn position(last: OperationPosition, commit: OperationPosition) -> Position {
         needs_state: false,
         on_leader: false,
         client_port: 0,
+        feature_level: FeatureLevel::LATEST,
+        retain_all: false,
     }
 }
 

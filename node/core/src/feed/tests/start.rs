@@ -90,6 +90,7 @@ fn replicator_continues_after_the_last_operation_that_both_logs_share() {
         let start = Step::Send(ToReplicator::Start {
             action,
             commit: OperationIndex(5),
+            attributes_from: OperationIndex(0),
         });
         assert_eq!(steps.first(), Some(&start), "{name}");
     }
@@ -236,7 +237,8 @@ fn replicator_waits_while_the_node_has_another_uncommitted_operation() {
         steps,
         [Step::Send(ToReplicator::Start {
             action,
-            commit: OperationIndex(2)
+            commit: OperationIndex(2),
+            attributes_from: OperationIndex(0),
         })]
     );
     assert_eq!(feed.waits_for(), Some(OperationIndex(3)));
@@ -271,6 +273,7 @@ fn last_and_commit_place_are_compared_after_both_have_left_memory() {
     let start = Step::Send(ToReplicator::Start {
         action,
         commit: OperationIndex(5),
+        attributes_from: OperationIndex(0),
     });
     assert_eq!(steps.first(), Some(&start));
 }

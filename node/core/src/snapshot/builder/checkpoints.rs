@@ -17,6 +17,8 @@ const PER_SNAPSHOT: u64 = 32;
 const KEPT_MAX: usize = 4;
 /// Sessions that take more memory are not copied: that would delay commits.
 const SESSION_BYTES_MAX: usize = 512 << 10;
+/// Likewise for the number of idempotency keys.
+const KEYS_MAX: usize = 8_192;
 
 /// The replicated state after some recent entries, oldest first. The entries may be uncommitted.
 #[derive(Debug, Default)]
@@ -49,7 +51,9 @@ impl Checkpoints {
         let entries = last.index.since(previous);
         let is_due = entries > interval.entries / PER_SNAPSHOT
             || log_size.between(previous, last.index) > interval.bytes / PER_SNAPSHOT;
-        let is_cheap = state.sessions.len() as u64 <= entries && state.sessions.bytes() <= SESSION_BYTES_MAX;
+        let is_cheap = state.sessions.len() as u64 <= entries
+            && state.sessions.bytes() <= SESSION_BYTES_MAX
+            && state.keys.len() <= KEYS_MAX;
         if is_due && is_cheap && self.0.len() < KEPT_MAX {
             self.0.push_back((last, state.clone()));
         }

@@ -16,6 +16,7 @@ use std::time::Duration;
 use raftlog_raft::effect::RequestId;
 use raftlog_raft::entry::Entry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_raft::keys::Keys;
 use raftlog_raft::log::Log;
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::planted::{Bug, Planted};
@@ -351,6 +352,12 @@ impl SnapshotBuilder {
                 place.index, place.term
             ));
         }
+        if !log.ends_entry(place.index) {
+            return Err(format!(
+                "its snapshot ends with operation {}, inside a submission",
+                place.index
+            ));
+        }
         let last = LogPosition {
             index: last,
             term: log.term_at(last).unwrap_or(term),
@@ -392,6 +399,9 @@ impl SnapshotBuilder {
                 "the replicator has executed other operations than are committed here",
             );
             return Err(why);
+        }
+        if self.planted.has(Bug::KeysNotInSnapshot) {
+            self.replicated_state.keys = Keys::default();
         }
         if self.planted.has(Bug::SessionsNotInSnapshot) {
             self.replicated_state.sessions = self.replicated_state.sessions.cleared();

@@ -113,7 +113,9 @@ impl SnapshotWriter {
             (self.last.index, place.index),
             "the replicated state is at the operation of the replicator's state"
         );
-        if replicated_state.running_hash == place.running_hash {
+        if (replicated_state.running_hash, replicated_state.attributes_hash)
+            == (place.running_hash, place.attributes_hash)
+        {
             return Ok(());
         }
         Err(format!(

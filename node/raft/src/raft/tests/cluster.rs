@@ -1,6 +1,7 @@
 //! A cluster in one thread, whose messages, disks and clock the test controls.
 
 use super::*;
+use crate::attributes::Submitter;
 
 pub(super) fn member(n: u64, voters: u64, config: Config, disk: &Disk, now: Time) -> Raft {
     let (base, replicated_state) = disk.beginning(voters);
@@ -68,6 +69,8 @@ pub(super) struct Cluster {
     pub(super) lost: fn(&Message) -> bool,
     /// Members whose disks complete no writes, with their pending writes.
     pub(super) stalled: BTreeMap<u64, Vec<Persist>>,
+    /// Lookups of subjects that no replicator has answered.
+    pub(super) lookups: Vec<(u64, crate::ids::OperationIndex, Vec<crate::effect::Condition>)>,
     pub(super) answers: BTreeMap<RequestId, Result<Committed, Refusal>>,
     pub(super) transferred: BTreeMap<RequestId, Result<MemberId, TransferRefusal>>,
     pub(super) changed: BTreeMap<RequestId, Result<Configuration, ChangeRefusal>>,
@@ -98,6 +101,7 @@ impl Cluster {
             apart: BTreeSet::new(),
             lost: |_| false,
             stalled: BTreeMap::new(),
+            lookups: Vec::new(),
             answers: BTreeMap::new(),
             transferred: BTreeMap::new(),
             changed: BTreeMap::new(),
@@ -204,6 +208,11 @@ impl Cluster {
                 Effect::Answer(id, result) => {
                     assert_eq!(self.answers.insert(id, result), None, "answered twice");
                 }
+                Effect::LookUpSubjects {
+                    id,
+                    through,
+                    conditions,
+                } => self.lookups.push((id, through, conditions)),
                 Effect::Transferred(id, result) => assert_eq!(self.transferred.insert(id, result), None),
                 Effect::MembershipChanged(id, result) => {
                     assert_eq!(self.changed.insert(id, result), None, "answered twice");
@@ -330,6 +339,7 @@ impl Cluster {
                 id: request,
                 stream: None,
                 proposed,
+                submitter: Submitter::default(),
             },
         );
         self.flush(n);

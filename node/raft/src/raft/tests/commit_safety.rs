@@ -56,6 +56,7 @@ fn s5_4_corrupt_follower_is_repaired_before_it_votes_unconditionally() {
         term,
         level: FeatureLevel::FIRST,
         body: Body::RequestVote(request),
+        wall_clock: None,
     };
     let now = cluster.now;
     cluster.raft(corrupt).message(now, message);

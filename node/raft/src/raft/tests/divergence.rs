@@ -1,6 +1,7 @@
 //! Members whose running hashes differ: only the member that contradicts a quorum stops.
 
 use super::*;
+use crate::attributes::Submitter;
 use crate::message::Comparison;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -216,6 +217,7 @@ fn no_member_stops_because_of_the_leaders_hash_alone() {
                 id: request,
                 stream: None,
                 proposed,
+                submitter: Submitter::default(),
             };
             cluster.raft(leader).propose(now, proposal);
             cluster.flush(leader);
@@ -259,6 +261,7 @@ fn hashes_are_requested_once_per_heartbeat_interval() {
                 term: Term(0),
                 level: FeatureLevel::FIRST,
                 body: Body::Compare(lie),
+                wall_clock: None,
             },
         );
         cluster.flush(other);

@@ -33,6 +33,7 @@ fn s5_2_voter_votes_once_per_term_even_after_a_restart() {
             transfer: true,
             last: LogPosition::default(),
         }),
+        wall_clock: None,
     };
     let now = cluster.now;
     cluster.raft(3).message(now, ask(1));
@@ -131,6 +132,7 @@ fn s5_2_vote_counts_only_in_the_term_of_its_hard_state() {
             term: Term(2),
             level: FeatureLevel::FIRST,
             body: Body::RequestVote(request),
+            wall_clock: None,
         },
     );
     let effects = raft.flush(now);
@@ -164,6 +166,7 @@ fn t4_2_3_restarted_voter_ignores_candidates_at_first() {
             term,
             level: FeatureLevel::FIRST,
             body: Body::RequestVote(request),
+            wall_clock: None,
         };
         let now = cluster.now;
         cluster.raft(followers[0]).message(now, message);
@@ -201,6 +204,7 @@ fn t4_2_3_voter_caps_the_timeout_that_a_leader_states() {
         term,
         level: FeatureLevel::FIRST,
         body: Body::AppendEntries(request),
+        wall_clock: None,
     };
     let now = cluster.now;
     cluster.raft(follower).message(now, message);

@@ -1,6 +1,7 @@
 //! Log replication (Raft 5.3).
 
 use super::*;
+use crate::attributes::Submitter;
 use crate::ids::OperationIndex;
 
 #[test]
@@ -146,6 +147,7 @@ fn s5_3_lost_messages_are_sent_again() {
             id: 1,
             stream: None,
             proposed,
+            submitter: Submitter::default(),
         },
     );
     cluster.flush(leader);
@@ -236,6 +238,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
             term,
             level: FeatureLevel::FIRST,
             body: Body::AppendEntries(request),
+            wall_clock: None,
         };
         cluster.raft(follower).message(now, message);
         cluster.flush(follower);
@@ -266,6 +269,7 @@ fn s5_3_follower_rejects_entries_that_no_leader_can_have_sent() {
             term,
             level: FeatureLevel::FIRST,
             body: Body::AppendEntries(request),
+            wall_clock: None,
         }
     };
     let (now, last) = (cluster.now, held[held.len() - 1].log_index);
@@ -317,6 +321,7 @@ fn s5_3_new_leader_clears_the_rejection_of_an_earlier_leader() {
             term,
             level: FeatureLevel::FIRST,
             body,
+            wall_clock: None,
         };
         let now = cluster.now;
         cluster.raft(follower).message(now, message);
@@ -351,6 +356,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
             supports: Supports::default(),
             wants_snapshot: None,
             execution_fails: false,
+            replicator_level: None,
         })
     };
     for (term, body) in [(term, response(Some(conflict))), (Term::MAX, response(None))] {
@@ -360,6 +366,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
             term,
             level: FeatureLevel::FIRST,
             body,
+            wall_clock: None,
         };
         let now = cluster.now;
         cluster.raft(leader).message(now, message);

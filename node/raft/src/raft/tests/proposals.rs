@@ -1,6 +1,7 @@
 //! Admission of proposals: order within a stream, and limits.
 
 use super::*;
+use crate::attributes::Submitter;
 
 #[test]
 fn rejected_operation_ends_its_stream() {
@@ -18,6 +19,7 @@ fn rejected_operation_ends_its_stream() {
                 id: request,
                 stream: Some(5),
                 proposed,
+                submitter: Submitter::default(),
             },
         );
         cluster.flush(leader);

@@ -1,6 +1,7 @@
 //! Linearizable reads by ReadIndex (thesis 6.4).
 
 use super::*;
+use crate::attributes::Submitter;
 use crate::ids::OperationIndex;
 
 #[test]
@@ -104,6 +105,7 @@ fn t6_4_response_to_a_read_before_a_restart_is_not_reused() {
             id: 1,
             stream: None,
             proposed,
+            submitter: Submitter::default(),
         },
     );
     cluster.flush(leader);

@@ -1,6 +1,7 @@
 //! Exactly-once sessions (thesis 6.3).
 
 use super::*;
+use crate::attributes::Submitter;
 use crate::ids::OperationIndex;
 
 /// A deposed leader that does not know of its successor must not report the successor's new session as expired.
@@ -147,6 +148,7 @@ fn stream_ends_at_a_sequence_of_another_operation() {
                 id: request,
                 stream: Some(stream),
                 proposed,
+                submitter: Submitter::default(),
             };
             cluster.raft(leader).propose(now, proposal);
         }
@@ -178,6 +180,7 @@ fn proposals_of_a_closed_stream_are_answered() {
             id: request,
             stream: Some(1),
             proposed,
+            submitter: Submitter::default(),
         };
         cluster.raft(leader).propose(now, proposal);
     }
@@ -208,6 +211,7 @@ fn leader_that_lost_its_leadership_answers_no_repeated_sequence() {
             id: 2,
             stream: None,
             proposed,
+            submitter: Submitter::default(),
         },
     );
     let effects = raft.flush(now);
@@ -263,9 +267,9 @@ fn session_keeps_its_owner_and_earlier_answers_across_leaders() {
             // These IDs are sorted next to that of the owned session.
             ("shop\0", Some("b"), 1, Ok(3)),
             ("shop\0by", Some("b"), 1, Ok(4)),
-            (&name, Some("b"), 2, foreign),
-            (&name, Some("b"), 3, foreign),
-            (&name, Some(""), 3, foreign),
+            (&name, Some("b"), 2, foreign.clone()),
+            (&name, Some("b"), 3, foreign.clone()),
+            (&name, Some(""), 3, foreign.clone()),
             (&name, Some("a"), 1, Ok(1)),
             (&name, None, 2, Ok(2)),
             (&name, None, 3, Ok(5)),
@@ -304,16 +308,22 @@ fn sequence_of_a_compacted_operation_is_compared_with_the_copy_of_the_replicator
                 session: Some(stamp(sequence)),
             });
             let stream = Some(1);
-            cluster
-                .raft(leader)
-                .propose(now, Proposal { id, stream, proposed });
+            cluster.raft(leader).propose(
+                now,
+                Proposal {
+                    id,
+                    stream,
+                    proposed,
+                    submitter: Submitter::default(),
+                },
+            );
         }
         cluster.run(Duration::from_secs(1));
         assert_eq!(cluster.hashes_requested, [(11, 1)]);
         assert_eq!(cluster.answers.len(), 1, "the stream waits");
         let (now, hash) = (
             cluster.now,
-            copy.map(|copy| crate::entry::data_hash(copy.as_bytes())),
+            copy.map(|copy| xxhash_rust::xxh3::xxh3_64(copy.as_bytes())),
         );
         cluster.raft(leader).first_copy_hashed(now, 11, hash);
         cluster.flush(leader);

@@ -491,6 +491,7 @@ fn s7_follower_skips_entries_that_its_snapshot_covers() {
         term: Term(3),
         level: FeatureLevel::FIRST,
         body: Body::AppendEntries(request),
+        wall_clock: None,
     };
     raft.message(Time(1), message);
     let effects = raft.flush(Time(1));

@@ -165,6 +165,7 @@ fn member_with_a_stalled_disk_does_not_campaign() {
         term,
         level: FeatureLevel::FIRST,
         body: Body::TimeoutNow,
+        wall_clock: None,
     };
     cluster.raft(slow).message(now, take_over);
     cluster.flush(slow);

@@ -84,6 +84,7 @@ impl DurableState {
                 index: OperationIndex(next()?),
                 term: Term(next()?),
                 running_hash: next()?,
+                attributes_hash: 0,
             })
         };
         let (commit, executed) = (place()?, place()?);
@@ -129,6 +130,7 @@ mod tests {
             index: OperationIndex(index),
             term: Term(1),
             running_hash: 11 * index,
+            attributes_hash: 0,
         }
     }
 

@@ -44,6 +44,7 @@ impl Record for OperationRecord {
             term: Term(term),
             running_hash,
             data: from,
+            attributes: None,
         }))
     }
 }
@@ -59,6 +60,7 @@ mod tests {
             term: Term(3),
             running_hash: 99,
             data: Bytes::from_static(b"\0x\xff"),
+            attributes: None,
         });
         let mut bytes = Vec::new();
         record.encode(&mut bytes);

@@ -261,6 +261,7 @@ mod tests {
                 term: Term(1),
                 running_hash: 0,
                 data: "op".into(),
+                attributes: None,
             };
             operation.running_hash = operation.expected_hash(previous);
             log.push(operation);

@@ -132,6 +132,7 @@ mod tests {
                 term: Term(1),
                 running_hash: index,
                 data: Bytes::from_static(b"x"),
+                attributes: None,
             });
         }
         tail

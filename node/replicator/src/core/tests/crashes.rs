@@ -116,6 +116,7 @@ impl Cluster {
             message: ToReplicator::Start {
                 action,
                 commit: OperationIndex(self.commit),
+                attributes_from: OperationIndex(0),
             },
         });
         self.stream = Some(stream);

@@ -106,6 +106,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
         message: ToReplicator::Start {
             action: StartAction::ResumeFrom(fed + 1),
             commit: fed,
+            attributes_from: OperationIndex(0),
         },
     });
     assert!(!rig.core.takes_feed() && rig.core.readiness().ready);
@@ -117,6 +118,7 @@ fn unexecuted_operations_are_limited_and_uncommitted_operations_do_not_count() {
         message: ToReplicator::Start {
             action: StartAction::ResumeFrom(fed + 1),
             commit: fed + 1_000,
+            attributes_from: OperationIndex(0),
         },
     });
     assert!(!rig.core.takes_feed() && rig.core.readiness().ready);

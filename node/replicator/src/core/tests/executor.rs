@@ -156,6 +156,7 @@ fn state_machine_continues_after_its_own_state_after_crashes() {
                 message: ToReplicator::Start {
                     action: StartAction::ResumeFrom(next),
                     commit: next - 1,
+                    attributes_from: OperationIndex(0),
                 },
             });
             rig.feed(stream, &ours[usize::try_from(next.0 - 1).unwrap()..], 9);
@@ -240,6 +241,7 @@ fn state_of_another_cluster_is_refused_unless_it_is_the_parent() {
             message: ToReplicator::Start {
                 action: StartAction::ResumeFrom(OperationIndex(1)),
                 commit: OperationIndex(0),
+                attributes_from: OperationIndex(0),
             },
         });
         rig.feed(stream, &ours, 5);
@@ -274,6 +276,7 @@ fn executor_learns_of_a_recovered_cluster_before_its_operations() {
         message: ToReplicator::Start {
             action: StartAction::ResumeFrom(OperationIndex(3)),
             commit: OperationIndex(2),
+            attributes_from: OperationIndex(0),
         },
     });
     rig.feed(stream, &ours[2..], 4);
@@ -345,6 +348,7 @@ fn lost_state_is_restored_from_a_snapshot_if_the_log_is_compacted() {
         message: ToReplicator::Start {
             action: StartAction::ResumeFrom(OperationIndex(51)),
             commit: OperationIndex(50),
+            attributes_from: OperationIndex(0),
         },
     });
     attach(&mut rig, 40, Some(cluster(1)));
@@ -377,6 +381,7 @@ fn executor_that_disconnects_during_a_restore_ends_the_stream() {
         message: ToReplicator::Start {
             action,
             commit: OperationIndex(50),
+            attributes_from: OperationIndex(0),
         },
     });
     assert!(closed(&rig.take_others()).is_none());
@@ -407,6 +412,7 @@ fn executor_stores_a_snapshot_before_the_log_begins_with_it() {
         index: OperationIndex(8),
         term: Term(4),
         running_hash: 88,
+        attributes_hash: 0,
     };
     let mut rig = Rig::with(state_machine(), 1);
     let stream = rig.started(StartAction::Restore(StateSnapshot { place, size: 5 }), 8);
@@ -456,6 +462,7 @@ fn interrupted_restore_is_aborted_and_repeated() {
         index: OperationIndex(8),
         term: Term(4),
         running_hash: 88,
+        attributes_hash: 0,
     };
     let breaks: [(&str, Breaks, bool); 4] = [
         (
@@ -523,6 +530,7 @@ fn slow_executor_delays_the_chunks_of_a_snapshot() {
         index: OperationIndex(8),
         term: Term(4),
         running_hash: 88,
+        attributes_hash: 0,
     };
     let mut rig = Rig::with(state_machine(), 1);
     let size = 2 + 40 * (1 << 20);

@@ -375,6 +375,7 @@ fn restored_operations_are_not_executed_even_after_a_crash() {
     let message = ToReplicator::Start {
         action: StartAction::ResumeFrom(OperationIndex(7)),
         commit: OperationIndex(6),
+        attributes_from: OperationIndex(0),
     };
     rig.handle(Event::Received { stream, message });
     assert_eq!(executed(&mut rig), [5, 6]);

@@ -239,6 +239,7 @@ fn recovered_cluster_accepts_only_the_log_of_its_parent() {
                 message: ToReplicator::Start {
                     action,
                     commit: OperationIndex(committed),
+                    attributes_from: OperationIndex(0),
                 },
             });
             assert_eq!(rig.core.position().cluster_id, Some(cluster), "{name}");
@@ -299,6 +300,7 @@ fn new_member_id_is_recorded() {
         message: ToReplicator::Start {
             action: StartAction::ResumeFrom(OperationIndex(3)),
             commit: OperationIndex(2),
+            attributes_from: OperationIndex(0),
         },
     });
     let before = Some(member(11));
@@ -327,6 +329,7 @@ fn messages_on_a_replaced_stream_are_ignored() {
         message: ToReplicator::Start {
             action: StartAction::CutTo(OperationIndex(0)),
             commit: OperationIndex(0),
+            attributes_from: OperationIndex(0),
         },
     });
     rig.handle(Event::NodeClosed { stream: old });
@@ -346,6 +349,7 @@ fn node_that_catches_up_starts_the_stream_again() {
         message: ToReplicator::Start {
             action: StartAction::ResumeFrom(OperationIndex(4)),
             commit: OperationIndex(3),
+            attributes_from: OperationIndex(0),
         },
     });
     rig.feed(stream, &ours[3..], 4);
@@ -374,6 +378,7 @@ fn replicator_is_ready_with_the_operations_committed_at_its_start() {
         message: ToReplicator::Start {
             action: StartAction::ResumeFrom(OperationIndex(1)),
             commit: OperationIndex(2),
+            attributes_from: OperationIndex(0),
         },
     });
     reasons.push(rig.core.readiness());

@@ -35,6 +35,7 @@ pub(super) fn follows(previous: OperationPosition, term: u64, data: impl Into<By
         term: Term(term),
         running_hash,
         data,
+        attributes: None,
     }
 }
 
@@ -264,6 +265,7 @@ impl Rig {
             message: ToReplicator::Start {
                 action,
                 commit: OperationIndex(commit),
+                attributes_from: OperationIndex(0),
             },
         });
         stream

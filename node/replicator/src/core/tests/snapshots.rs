@@ -16,6 +16,7 @@ const PLACE_8: OperationPosition = OperationPosition {
     index: OperationIndex(8),
     term: Term(4),
     running_hash: 88,
+    attributes_hash: 0,
 };
 
 fn restore(place: OperationPosition) -> StartAction {
@@ -383,6 +384,7 @@ fn start_during_a_restore_is_refused() {
         message: ToReplicator::Start {
             action: StartAction::ResumeFrom(OperationIndex(1)),
             commit: OperationIndex(0),
+            attributes_from: OperationIndex(0),
         },
     });
     assert!(refused(&mut rig).is_some());
@@ -649,7 +651,11 @@ impl Life {
             };
             self.rig.handle(Event::Received {
                 stream,
-                message: ToReplicator::Start { action, commit },
+                message: ToReplicator::Start {
+                    action,
+                    commit,
+                    attributes_from: OperationIndex(0),
+                },
             });
             if last >= OperationIndex(base as u64) {
                 return stream;

@@ -98,6 +98,7 @@ mod tests {
             term: Term(1),
             running_hash: 0,
             data: "op".into(),
+            attributes: None,
         };
         core::Run {
             operations: vec![operation],

@@ -205,6 +205,7 @@ mod tests {
             term: Term(1),
             running_hash: 0,
             data: data.clone(),
+            attributes: None,
         });
         operations.collect()
     }

@@ -126,6 +126,7 @@ mod tests {
                 term: Term(1),
                 running_hash: 0,
                 data: vec![b'x'; bytes].into(),
+                attributes: None,
             };
             Ok((vec![operation], OperationIndex(9)))
         };

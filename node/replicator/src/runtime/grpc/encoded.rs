@@ -212,6 +212,7 @@ impl Buffers {
         let message = ReadResponse {
             operations: operations.into_iter().map(wire::logged).collect(),
             commit_index: 0,
+            searched_through: None,
         };
         let bytes = message.encode_to_vec();
         drop(permit.split(ENCODED_BYTES_MAX.saturating_sub(bytes.len())));

@@ -12,7 +12,7 @@ use raftlog_proto::v1::{
     HashOperationsRequest, HashOperationsResponse, ReplicateLogRequest, ReplicateLogResponse,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
-use raftlog_raft::entry::data_hash;
+use raftlog_raft::entry::ContentHash;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::{Hello, Progress, ToReplicator};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -117,7 +117,10 @@ impl Replicator for ReplicatorService {
             let fetched = self.handle.look_up(OperationIndex(index)).await;
             let fetched = fetched.map_err(|_| wire::stopping())?;
             for operation in fetched.into_iter().flat_map(|(operations, _)| operations) {
-                hashes.insert(operation.index.0, data_hash(&operation.data));
+                hashes.insert(
+                    operation.index.0,
+                    ContentHash::from_iter([(&[][..], &operation.data[..])]).get(),
+                );
             }
         }
         Ok(Response::new(HashOperationsResponse { hashes }))

@@ -220,6 +220,7 @@ impl Sending {
             operations: Vec::new(),
             commit_index: commit.0,
             resume_token: self.token.map_or_else(String::new, |token| token.to_string()),
+            searched_through: None,
         };
         fields.encode_to_vec()
     }

@@ -17,6 +17,7 @@ pub(in crate::runtime) fn logged(operation: Operation) -> v1::LoggedOperation {
         term: operation.term.0,
         data: operation.data,
         running_hash: operation.running_hash,
+        ..Default::default()
     }
 }
 
@@ -35,6 +36,7 @@ pub(in crate::runtime) fn log_status(
         disconnected_milliseconds: u64::try_from(disconnected.as_millis()).unwrap_or(u64::MAX),
         dropped_index: dropped.index.0,
         dropped_hash: dropped.running_hash,
+        ..Default::default()
     }
 }
 

@@ -76,6 +76,7 @@ mod tests {
             term: Term(1),
             running_hash: 0,
             data: Bytes::from_static(b"operation-1"),
+            attributes: None,
         };
         for (line, expected) in [
             (

@@ -160,6 +160,7 @@ mod tests {
             term: Term(7),
             running_hash: 0,
             data: vec![b'x'; bytes].into(),
+            attributes: None,
         }
     }
 

@@ -311,6 +311,7 @@ fn applied(operation: Operation) -> AppliedOperation {
         index: index.0,
         term: term.0,
         data,
+        ..Default::default()
     }
 }
 

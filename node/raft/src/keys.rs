@@ -1,0 +1,211 @@
+//! Idempotency keys: the index and time of the submission that used each key.
+//!
+//! Like sessions, keys are part of the replicated state: they depend on the log alone, and every change can be undone. Their age is
+//! measured in the times of submissions, so that all members forget a key at the same entry.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes};
+
+use crate::entry::DecodeError;
+use crate::entry::encoding::get_u64;
+use crate::ids::OperationIndex;
+use raftlog_time::UnixMicros;
+
+/// Keys that are kept for each session that is kept, so 500,000 in binaries. Tests lower both limits together.
+pub const KEYS_PER_SESSION: usize = 5;
+/// A key is forgotten at this age.
+pub const KEY_AGE_MAX: Duration = Duration::from_hours(24);
+/// No key is evicted before this age: a leader refuses new keys instead.
+pub const KEY_AGE_MIN: Duration = Duration::from_mins(1);
+
+/// 128 bits of a cryptographic hash.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Digest(pub [u64; 2]);
+
+/// The idempotency key of a submission.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyStamp {
+    /// Hash of the key and of the client's identity.
+    pub key: Digest,
+    /// Hash of the data, subjects and headers.
+    pub content: Digest,
+}
+
+impl KeyStamp {
+    pub(crate) fn encode(&self, out: &mut Vec<u8>) {
+        for half in [self.key.0, self.content.0].as_flattened() {
+            out.put_u64_le(*half);
+        }
+    }
+
+    pub(crate) fn decode(from: &mut Bytes) -> Result<Self, DecodeError> {
+        Ok(Self {
+            key: Digest([get_u64(from)?, get_u64(from)?]),
+            content: Digest([get_u64(from)?, get_u64(from)?]),
+        })
+    }
+}
+
+/// The submission that used a key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct KeyUse {
+    /// Its key and content.
+    pub stamp: KeyStamp,
+    /// The index of its first operation.
+    pub first: OperationIndex,
+    /// Its time.
+    pub time: UnixMicros,
+}
+
+/// All keys of a cluster.
+#[derive(Debug, Clone, Default)]
+pub struct Keys {
+    /// In the order of the log, so that indexes ascend and times never go back.
+    uses: VecDeque<KeyUse>,
+    /// The number of each use, which counts from `first_number` and wraps. It has exactly the keys of `uses`.
+    numbers: BTreeMap<Digest, u32>,
+    first_number: u32,
+}
+
+/// The rest follows from them.
+impl PartialEq for Keys {
+    fn eq(&self, other: &Self) -> bool {
+        self.uses == other.uses
+    }
+}
+
+impl Eq for Keys {}
+
+/// The undo record of one [`Keys::apply`].
+#[derive(Debug)]
+pub(crate) struct Undo {
+    /// Oldest first.
+    forgotten: Vec<KeyUse>,
+    has_inserted: bool,
+}
+
+impl Keys {
+    /// Number of keys.
+    pub fn len(&self) -> usize {
+        self.uses.len()
+    }
+
+    /// Whether there is no key.
+    pub fn is_empty(&self) -> bool {
+        self.uses.is_empty()
+    }
+
+    /// The time of the oldest key.
+    pub fn oldest(&self) -> Option<UnixMicros> {
+        self.uses.front().map(|oldest| oldest.time)
+    }
+
+    /// The use of a key that a submission at `time` would repeat.
+    pub fn get(&self, key: Digest, time: UnixMicros) -> Option<&KeyUse> {
+        let at = self.numbers.get(&key)?.wrapping_sub(self.first_number);
+        self.uses
+            .get(at as usize)
+            .filter(|used| time - used.time < KEY_AGE_MAX)
+    }
+
+    /// Whether a new key at `time` would evict no key that is younger than [`KEY_AGE_MIN`].
+    pub(crate) fn has_room(&self, time: UnixMicros, limit: usize) -> bool {
+        self.len() < limit || self.oldest().is_some_and(|oldest| time - oldest >= KEY_AGE_MIN)
+    }
+
+    /// Applies a submission at `time`, with the use of its key if it has a key. Returns `None` if nothing has changed.
+    pub(crate) fn apply(
+        &mut self,
+        time: UnixMicros,
+        used: Option<KeyUse>,
+        limit: usize,
+    ) -> Option<Box<Undo>> {
+        let mut forgotten = Vec::new();
+        while self.oldest().is_some_and(|oldest| time - oldest >= KEY_AGE_MAX) {
+            forgotten.extend(self.pop_oldest());
+        }
+        // No leader appends a key twice. If an entry repeats a key nevertheless, the first use stays.
+        let used = used.filter(|used| !self.numbers.contains_key(&used.stamp.key));
+        if let Some(used) = used {
+            if self.len() >= limit {
+                forgotten.extend(self.pop_oldest());
+            }
+            self.push(used);
+        }
+        let has_inserted = used.is_some();
+        (has_inserted || !forgotten.is_empty()).then(|| {
+            Box::new(Undo {
+                forgotten,
+                has_inserted,
+            })
+        })
+    }
+
+    /// Undoes the latest change that has not been undone.
+    pub(crate) fn revert(&mut self, undo: &Undo) {
+        if let Some(used) = self.uses.pop_back_if(|_| undo.has_inserted) {
+            self.numbers.remove(&used.stamp.key);
+        }
+        for &used in undo.forgotten.iter().rev() {
+            self.first_number = self.first_number.wrapping_sub(1);
+            self.numbers.insert(used.stamp.key, self.first_number);
+            self.uses.push_front(used);
+        }
+    }
+
+    fn push(&mut self, used: KeyUse) {
+        let at = u32::try_from(self.len()).expect("keys are bounded");
+        self.numbers
+            .insert(used.stamp.key, self.first_number.wrapping_add(at));
+        self.uses.push_back(used);
+    }
+
+    fn pop_oldest(&mut self) -> Option<KeyUse> {
+        let oldest = self.uses.pop_front()?;
+        self.numbers.remove(&oldest.stamp.key);
+        self.first_number = self.first_number.wrapping_add(1);
+        Some(oldest)
+    }
+
+    /// Appends the keys after the first `done` until they take `bytes`, and returns how many are done then. Each is encoded as the hashes of
+    /// key and content, `first u64, time u64`.
+    pub(crate) fn encode_after(&self, mut done: usize, bytes: usize, out: &mut Vec<u8>) -> usize {
+        let most = out.len().saturating_add(bytes);
+        for used in self.uses.range(done..) {
+            used.stamp.encode(out);
+            out.put_u64_le(used.first.0);
+            out.put_u64_le(used.time.0);
+            done += 1;
+            if out.len() >= most {
+                break;
+            }
+        }
+        done
+    }
+
+    /// Decodes the next key of a log that ends with that operation and time.
+    pub(crate) fn decode_next(
+        &mut self,
+        from: &mut Bytes,
+        last: (OperationIndex, UnixMicros),
+    ) -> Result<(), DecodeError> {
+        let used = KeyUse {
+            stamp: KeyStamp::decode(from)?,
+            first: OperationIndex(get_u64(from)?),
+            time: UnixMicros(get_u64(from)?),
+        };
+        let (index, time) = self
+            .uses
+            .back()
+            .map(|previous| (previous.first, previous.time))
+            .unwrap_or_default();
+        let is_in_order = index < used.first && used.first <= last.0 && (time..=last.1).contains(&used.time);
+        if !is_in_order || self.numbers.contains_key(&used.stamp.key) {
+            return Err(DecodeError::Field("idempotency key"));
+        }
+        self.push(used);
+        Ok(())
+    }
+}
