@@ -153,7 +153,7 @@ impl Node {
         let is_deferred = || !self.deferred.is_empty() || member.is_founding_leader(now);
         match input {
             Input::Submit(_) | Input::Append(_) | Input::StreamClosed(_) if is_deferred() => {
-                self.deferred.push(input)
+                self.deferred.push(input);
             }
             Input::Append(request) => member.raft_mut().append(now, request),
             Input::WallClock(wall_clock) => member.raft_mut().set_wall_clock(now, wall_clock),

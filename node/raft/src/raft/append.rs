@@ -57,7 +57,7 @@ impl Raft {
                 Ok(Outcome::Admitted(admission)) => self.take_repeat(id, None, admission, append.operations),
                 Ok(Outcome::Repeats(used)) => self.answer_key(id, used),
                 Ok(Outcome::Decided(Decision { refusal, rests_on })) => {
-                    self.refuse_for_good(now, id, refusal, rests_on)
+                    self.refuse_for_good(now, id, refusal, rests_on);
                 }
                 Err(refusal) => self.refuse(id, None, refusal),
             }

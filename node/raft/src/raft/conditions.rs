@@ -206,7 +206,7 @@ impl Raft {
                     }));
                 }
                 Change::Dropped(first_index) => {
-                    verdict = verdict.map(|_| refused(Refusal::ConditionTooOld { first_index }))
+                    verdict = verdict.map(|_| refused(Refusal::ConditionTooOld { first_index }));
                 }
                 Change::Unknown => {
                     verdict = Err(Refusal::NotAppended(

@@ -391,7 +391,7 @@ impl Core {
             }
             Output::Send(message) => self.send(message),
             Output::LookUpSubjects { id, .. } => {
-                self.follow_up.push(Input::SubjectsFound { id, found: None })
+                self.follow_up.push(Input::SubjectsFound { id, found: None });
             }
             Output::InstallSnapshot(message) => self.install_snapshot(message),
             Output::InstallSnapshotResponse(response) => self.respond_to_snapshot(response),
