@@ -209,3 +209,65 @@ impl Keys {
         Ok(())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const LIMIT: usize = 3;
+    const MINUTE: u64 = 60_000_000;
+
+    fn used(key: u64, first: u64, minute: u64) -> KeyUse {
+        KeyUse {
+            stamp: KeyStamp {
+                key: Digest([key, 0]),
+                content: Digest([0, 0]),
+            },
+            first: OperationIndex(first),
+            time: UnixMicros(minute * MINUTE),
+        }
+    }
+
+    #[test]
+    fn a_key_stays_for_a_minute_and_at_most_for_a_day() {
+        let mut keys = Keys::default();
+        for key in 1..=3 {
+            keys.apply(UnixMicros(MINUTE), Some(used(key, key, 1)), LIMIT);
+        }
+        let has_room = [2 * MINUTE - 1, 2 * MINUTE].map(|time| keys.has_room(UnixMicros(time), LIMIT));
+        assert_eq!(has_room, [false, true]);
+        let end = (24 * 60 + 1) * MINUTE;
+        let is_known = [end - 1, end].map(|time| keys.get(Digest([1, 0]), UnixMicros(time)).is_some());
+        assert_eq!(is_known, [true, false]);
+        keys.apply(UnixMicros(end), None, LIMIT);
+        assert!(keys.is_empty());
+    }
+
+    proptest! {
+        #[test]
+        fn every_change_is_undone_and_every_state_is_decoded(steps in prop::collection::vec((0..6u64, 0..900u64), 1..30)) {
+            let (mut keys, mut minute, mut history) = (Keys::default(), 0, Vec::new());
+            for ((key, later), first) in steps.into_iter().zip(1..) {
+                minute += later;
+                let (before, used) = (keys.clone(), used(key, first, minute));
+                history.push((before, keys.apply(used.time, Some(used), LIMIT)));
+                prop_assert!(keys.len() <= LIMIT && keys.get(used.stamp.key, used.time).is_some());
+                let (mut bytes, mut decoded) = (Vec::new(), Keys::default());
+                keys.encode_after(0, usize::MAX, &mut bytes);
+                let mut from = Bytes::from(bytes);
+                while !from.is_empty() {
+                    decoded.decode_next(&mut from, (used.first, used.time)).unwrap();
+                }
+                prop_assert_eq!(&decoded, &keys);
+            }
+            for (before, undo) in history.into_iter().rev() {
+                if let Some(undo) = undo {
+                    keys.revert(&undo);
+                }
+                prop_assert_eq!((&keys, &keys.numbers), (&before, &before.numbers));
+            }
+        }
+    }
+}

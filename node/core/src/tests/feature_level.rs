@@ -9,18 +9,30 @@ use raftlog_storage::{Disk as _, OpenError};
 
 use super::follower::invitation;
 use super::node::{TestNode, config, empty_disk, waiting_config};
-use crate::NodeConfig;
+use crate::{FromReplicator, Input, NodeConfig, Position, ReplicatorEvent};
 
-const REFUSAL: &str = "the cluster is at feature level 2, which cannot be lowered, and this version supports level 1: run a version that \
-                       supports level 2";
+const REFUSAL: &str = "the cluster is at feature level 4, which cannot be lowered, and this version supports levels 1 to 3: run a version \
+                       that supports level 4";
 
 fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
     let config = NodeConfig {
         supports,
+        feature_level_delay: Duration::ZERO,
         ..config(1)
     };
     let mut node = TestNode::open(config, disk.clone())?;
     node.run(Duration::from_secs(10));
+    if supports.max() == FeatureLevel::REHEARSED {
+        let position = Position {
+            feature_level: FeatureLevel::LATEST,
+            ..Position::default()
+        };
+        node.handle(Input::Replicator(ReplicatorEvent::Opened));
+        node.handle(Input::Replicator(ReplicatorEvent::Received(
+            FromReplicator::Position(position),
+        )));
+        node.run(Duration::from_secs(1));
+    }
     Ok(node)
 }
 
@@ -34,7 +46,7 @@ fn later_version_raises_the_feature_level_permanently() {
     assert_eq!(level(&earlier), Some(FeatureLevel::FIRST));
     let later = start(&earlier.disk, Supports::REHEARSAL).unwrap();
     assert_eq!(level(&later), Some(FeatureLevel::REHEARSED));
-    let line = "Leader Node 1 raises the cluster's feature level from 1 to 2, as every member supports it";
+    let line = "Leader Node 1 raises the cluster's feature level from 1 to 4, as every member supports it";
     assert!(
         later.notices.iter().any(|notice| notice == line),
         "{:?}",
@@ -57,7 +69,7 @@ fn version_that_dropped_the_level_names_the_version_to_run_first() {
     let refused = start(&node.disk, Supports::new(min, max).unwrap());
     let refused = refused.err().unwrap().to_string();
     assert!(
-        refused.contains("first run a version that supports both 1 and 2 on all nodes"),
+        refused.contains("first run a version that supports both 1 and 4 on all nodes"),
         "{refused}"
     );
 }

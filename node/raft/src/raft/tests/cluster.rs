@@ -122,6 +122,20 @@ impl Cluster {
         cluster
     }
 
+    /// Connects a current replicator to every member, without which the feature level stays 1.
+    pub(super) fn with_replicators(mut self) -> Self {
+        for n in 1..=self.voters {
+            self.connect_replicator(n, Some(FeatureLevel::LATEST));
+        }
+        self
+    }
+
+    pub(super) fn connect_replicator(&mut self, n: u64, level: Option<FeatureLevel>) {
+        let now = self.now;
+        self.raft(n).set_replicator_level(now, level);
+        self.flush(n);
+    }
+
     /// Starts a new member, which knows only the configuration of bootstrap.
     pub(super) fn start(&mut self, n: u64, config: Config) {
         let raft = member(n, self.voters, config, &Disk::default(), self.now);

@@ -15,21 +15,26 @@ impl Cluster {
         Self::with(voters, |config| {
             if later.contains(&config.id.get()) {
                 config.supports = Supports::REHEARSAL;
+            } else {
+                config.supports = Supports::UNSTATED;
             }
+            config.feature_level_delay = Duration::ZERO;
         })
+        .with_replicators()
     }
 
     /// Restarts a member with the version that supports these levels.
-    fn install_version(&mut self, n: u64, supports: Supports) {
+    pub(super) fn install_version(&mut self, n: u64, supports: Supports) {
         let config = Config {
             supports,
             ..self.members[&n].config().clone()
         };
         let raft = member(n, self.voters, config, &self.disks[&n], self.now);
         self.members.insert(n, raft);
+        self.connect_replicator(n, Some(FeatureLevel::LATEST));
     }
 
-    fn levels(&self) -> Vec<FeatureLevel> {
+    pub(super) fn levels(&self) -> Vec<FeatureLevel> {
         self.members.values().map(Raft::committed_feature_level).collect()
     }
 
@@ -79,7 +84,7 @@ fn leader_raises_the_level_once_all_members_support_it() {
     }
     let notices: Vec<String> = cluster.notices.iter().map(ToString::to_string).collect();
     let line = format!(
-        "Leader Node {leader} raises the cluster's feature level from 1 to 2, as every member supports it"
+        "Leader Node {leader} raises the cluster's feature level from 1 to 4, as every member supports it"
     );
     assert_eq!(notices.iter().filter(|notice| **notice == line).count(), 1);
     for n in 1..=3 {
@@ -101,19 +106,16 @@ fn single_member_raises_the_level() {
 }
 
 #[test]
-fn leader_of_the_latest_version_raises_nothing() {
-    let mut cluster = Cluster::new(3);
-    cluster.elect();
-    cluster.run(5 * SECOND);
-    assert_eq!(cluster.levels(), [FeatureLevel::LATEST; 3]);
-    assert_eq!(cluster.raised_at(1), None);
-}
-
-#[test]
 fn learners_count_for_the_level_and_removed_members_do_not() {
     let mut cluster = Cluster::of_versions(3, &[1, 2]);
     let leader = cluster.elect();
-    cluster.start(4, Config::new(id(4)));
+    cluster.start(
+        4,
+        Config {
+            supports: Supports::UNSTATED,
+            ..Config::new(id(4))
+        },
+    );
     cluster.change(leader, 1, &[AddLearner(listed(4))]);
     cluster.run(2 * SECOND);
     let leader = if leader == 3 {
@@ -172,7 +174,7 @@ fn member_without_the_level_neither_appends_nor_votes() {
     let leader = cluster.elect();
     assert_ne!(leader, 3);
     let raised_at = LogIndex(cluster.raised_at(leader).unwrap());
-    cluster.install_version(3, Supports::default());
+    cluster.install_version(3, Supports::UNSTATED);
     cluster.lost = |_| false;
     cluster.submit(leader, 1);
     cluster.run(20 * SECOND);
@@ -180,8 +182,8 @@ fn member_without_the_level_neither_appends_nor_votes() {
     let behind = &cluster.members[&3];
     assert!(behind.log().last().index < raised_at && behind.feature_level() == FIRST);
     assert_eq!(behind.unsupported_feature_level(), Some(REHEARSED));
-    let line = "Node 3 cannot follow any more: the cluster is at feature level 2, which cannot be lowered, and this version supports \
-        level 1: run a version that supports level 2";
+    let line = "Node 3 cannot follow any more: the cluster is at feature level 4, which cannot be lowered, and this version supports \
+        level 1: run a version that supports level 4";
     assert_eq!(
         cluster.unsupported_level_notices(),
         [line],
@@ -221,7 +223,7 @@ fn level_is_rewound_with_its_entry() {
     );
     // The other members continue with the older version.
     for n in cluster.followers(old) {
-        cluster.install_version(n, Supports::default());
+        cluster.install_version(n, Supports::UNSTATED);
     }
     cluster.lost = |_| false;
     let new = cluster.elect();
@@ -274,7 +276,12 @@ proptest! {
 #[test]
 fn level_never_decreases() {
     let mut log = Log::new(ReplicatedState::new(configuration(3)), 1 << 20);
-    for (to, good) in [(REHEARSED, true), (REHEARSED, false), (FIRST, false)] {
+    for (to, good) in [
+        (FeatureLevel::new(2).unwrap(), false),
+        (REHEARSED, true),
+        (REHEARSED, false),
+        (FIRST, false),
+    ] {
         let entry =
             log.replicated_state()
                 .next_entry(log.last().index + 1, Term(1), Payload::FeatureLevel(to));

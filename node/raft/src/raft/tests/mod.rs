@@ -2,7 +2,9 @@
 //!
 //! Most of them run a [`Cluster`] of a few members.
 
+mod append;
 mod check_quorum;
+mod clocks;
 mod cluster;
 mod commit_safety;
 mod divergence;
@@ -15,6 +17,7 @@ mod log_replication;
 mod membership;
 mod pacing;
 mod proposals;
+mod raising;
 mod read_index;
 mod sessions;
 mod snapshot;
