@@ -116,7 +116,8 @@ impl Operation {
 
     /// Approximate memory usage in bytes. Limits in bytes refer to this.
     pub fn weight(&self) -> usize {
-        const FIXED: usize = 64;
+        const FIXED: usize = 160;
+        const { assert!(size_of::<Self>() <= FIXED) };
         FIXED + self.data.len() + self.attributes.as_ref().map_or(0, Attributes::weight)
     }
 

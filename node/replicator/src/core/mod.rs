@@ -31,7 +31,8 @@
 //!
 //! Invariants:
 //!
-//! - The log has no gaps, and every operation continues the running hash.
+//! - The log has no gaps, and every operation continues the running hash and the attributes hash. Once an operation has attributes,
+//!   all later operations have them, and their time never decreases.
 //! - The commit index never decreases, and operations at or below it are never replaced.
 //! - Operations are executed in order, and only after they are committed.
 //! - The executed index on disk is never ahead of the executor, nor of the operations on disk.

@@ -207,7 +207,7 @@ impl Replicator {
             executed_index: self.execution.executed().index,
             durable_executed_index: self.execution.durable_executed(on_disk).index,
             leading_term: self.execution.leader_term(),
-            first_index: OperationIndex(0),
+            first_index: self.log.first_index(),
         }
     }
 
@@ -228,6 +228,7 @@ impl Replicator {
             first_index: position.first_index,
             last: position.last,
             commit: position.commit,
+            attributes_from: self.log.committed_attributes_from(),
             executed: position.executed,
             durable_executed: self.progress().durable_executed_index,
             mark: self.execution.mark().map(|mark| mark.index),
@@ -362,7 +363,14 @@ impl Replicator {
         let (has_started, committed) = (self.link.started().is_some(), self.log.commit().index);
         let effects = &mut self.effects;
         match message {
-            ToReplicator::Start { action, commit, .. } => self.start(action, commit)?,
+            ToReplicator::Start {
+                action,
+                commit,
+                attributes_from,
+            } => {
+                self.start(action, commit)?;
+                self.log.attributes_announced(attributes_from);
+            }
             ToReplicator::Feed { operations, commit } => {
                 let agreed = self.link.feed(operations, &self.config, &mut self.log, effects)?;
                 self.commit_to(commit.min(agreed));
@@ -658,11 +666,9 @@ impl Replicator {
         DurableState {
             cluster: self.pairing.cluster(),
             member: self.pairing.member(),
-            base: self.log.base(),
-            commit: self.log.commit(),
             executed: self.execution.executed_to_record(),
-            ages: self.log.compaction().commit_times(),
             mark: self.execution.mark(),
+            ..self.log.durable_state()
         }
     }
 

@@ -32,6 +32,8 @@ pub struct Status {
     pub last: OperationPosition,
     /// Last operation known to be committed.
     pub commit: OperationPosition,
+    /// The first operation of feature level 3; 0 until it is committed.
+    pub attributes_from: OperationIndex,
     /// Last operation executed.
     pub executed: OperationPosition,
     /// Executed index that would survive a crash.

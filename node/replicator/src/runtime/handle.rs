@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
+use raftlog_raft::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::{Hello, Operation, OperationPosition, Progress, ToReplicator};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -190,6 +191,28 @@ impl Handle {
     pub(super) async fn look_up(&self, index: OperationIndex) -> Result<Fetched, Stopping> {
         let _turn = self.lookups.acquire().await.map_err(|_| Stopping)?;
         self.fetch(index, index, 1).await
+    }
+
+    /// The hash of the submission that begins at `index`; `None` unless all of it is committed and in the log.
+    pub(super) async fn content_hash(&self, index: OperationIndex) -> Result<Option<u64>, Stopping> {
+        let _turn = self.lookups.acquire().await.map_err(|_| Stopping)?;
+        let last = index.saturating_add(OPERATIONS_MAX as u64 - 1);
+        // Most submissions have a single operation.
+        let (mut hash, mut next, mut bytes_max) = (ContentHash::default(), index, 1);
+        while let Ok((operations, _)) = self.fetch(next, last, bytes_max).await?
+            && !operations.is_empty()
+        {
+            for operation in operations {
+                let envelope = operation.attributes.as_ref().map(|it| it.envelope.as_bytes());
+                hash.push(envelope.unwrap_or_default(), &operation.data);
+                if operation.ends_submission() {
+                    return Ok(Some(hash.get()));
+                }
+                next = operation.index + 1;
+            }
+            bytes_max = OPERATION_BYTES_MAX;
+        }
+        Ok(None)
     }
 
     /// The read index for a linearizable read, once it is committed here.

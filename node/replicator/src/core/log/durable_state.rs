@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_time::UnixMicros;
 use replicate_log::OperationPosition;
 
 use crate::core::log::ages::CommitTimes;
@@ -26,10 +27,21 @@ pub(in crate::core) struct DurableState {
     pub(in crate::core) ages: Arc<CommitTimes>,
     /// The execution mark; absent if every replicator executes.
     pub(in crate::core) mark: Option<OperationPosition>,
+    /// The first operation with attributes, which may be uncommitted or still to come; 0 below feature level 3.
+    pub(in crate::core) attributes_from: OperationIndex,
+    /// The time of the operation at `commit`; 0 if it has none, or was restored from a snapshot.
+    pub(in crate::core) commit_time: UnixMicros,
+    /// The operation after `base` belongs to the same submission.
+    pub(in crate::core) base_continues: bool,
 }
 
+/// With the attributes of feature level 3. Below that level, earlier versions are written, so that an upgrade can be undone.
+const VERSION: u8 = 5;
+/// Flags of [`VERSION`].
+const HAS_MARK: u8 = 1;
+const BASE_CONTINUES: u8 = 2;
 /// With an execution mark and ages.
-const VERSION: u8 = 4;
+const VERSION_WITHOUT_ATTRIBUTES: u8 = 4;
 /// Without a mark.
 const VERSION_WITHOUT_MARK: u8 = 3;
 /// Without ages. A directory without an age limit stays readable for the previous release.
@@ -40,13 +52,24 @@ const VERSION_WITHOUT_BASE: u8 = 1;
 impl DurableState {
     /// `version u8, cluster u64 (0: none), member u64 (0: none)`, then commit, executed, base and, if any, the mark, each as
     /// `index u64, term u64, running_hash u64`; little-endian. Then the ages, if there are any or there is a mark.
+    ///
+    /// Version 5 has `flags u8, attributes_from u64, commit_time u64` after the version, `attributes_hash u64` after each place, and
+    /// always the ages.
     pub(in crate::core) fn encode(&self) -> Bytes {
-        let mut out = Vec::with_capacity(114);
-        out.put_u8(match (self.mark, self.ages.is_empty()) {
-            (Some(_), _) => VERSION,
+        let mut out = Vec::with_capacity(163);
+        let version = match (self.mark, self.ages.is_empty()) {
+            _ if self.attributes_from > OperationIndex(0) || self.commit.attributes_hash != 0 => VERSION,
+            (Some(_), _) => VERSION_WITHOUT_ATTRIBUTES,
             (None, false) => VERSION_WITHOUT_MARK,
             (None, true) => VERSION_WITHOUT_AGES,
-        });
+        };
+        out.put_u8(version);
+        if version == VERSION {
+            let continues = if self.base_continues { BASE_CONTINUES } else { 0 };
+            out.put_u8(self.mark.map_or(0, |_| HAS_MARK) | continues);
+            out.put_u64_le(self.attributes_from.0);
+            out.put_u64_le(self.commit_time.0);
+        }
         out.put_u64_le(self.cluster.map_or(0, ClusterId::get));
         out.put_u64_le(self.member.map_or(0, MemberId::get));
         for place in [self.commit, self.executed, self.base]
@@ -56,8 +79,11 @@ impl DurableState {
             out.put_u64_le(place.index.0);
             out.put_u64_le(place.term.0);
             out.put_u64_le(place.running_hash);
+            if version == VERSION {
+                out.put_u64_le(place.attributes_hash);
+            }
         }
-        if self.mark.is_some() || !self.ages.is_empty() {
+        if version >= VERSION_WITHOUT_MARK {
             self.ages.encode(&mut out);
         }
         out.into()
@@ -73,9 +99,20 @@ impl DurableState {
             }
             Err(_) => return Err("the replicator's state is empty".to_owned()),
         };
-        let mut next = || {
-            from.try_get_u64_le()
-                .map_err(|_| "the replicator's state is cut short".to_owned())
+        let cut_short = |_| "the replicator's state is cut short".to_owned();
+        let flags = match version {
+            VERSION => from.try_get_u8().map_err(cut_short)?,
+            VERSION_WITHOUT_ATTRIBUTES => HAS_MARK,
+            _ => 0,
+        };
+        if flags & !(HAS_MARK | BASE_CONTINUES) != 0 {
+            return Err(format!("the replicator's state has the unknown flags {flags:#x}"));
+        }
+        let mut next = || from.try_get_u64_le().map_err(cut_short);
+        let (attributes_from, commit_time) = if version == VERSION {
+            (next()?, next()?)
+        } else {
+            (0, 0)
         };
         let cluster = ClusterId::new(next()?);
         let member = MemberId::new(next()?);
@@ -84,7 +121,7 @@ impl DurableState {
                 index: OperationIndex(next()?),
                 term: Term(next()?),
                 running_hash: next()?,
-                attributes_hash: 0,
+                attributes_hash: if version == VERSION { next()? } else { 0 },
             })
         };
         let (commit, executed) = (place()?, place()?);
@@ -93,7 +130,7 @@ impl DurableState {
         } else {
             place()?
         };
-        let mark = if version >= VERSION { Some(place()?) } else { None };
+        let mark = (flags & HAS_MARK != 0).then(place).transpose()?;
         let ages = if version >= VERSION_WITHOUT_MARK {
             CommitTimes::decode(&mut from, commit.index)?
         } else {
@@ -107,6 +144,9 @@ impl DurableState {
             executed,
             ages: Arc::new(ages),
             mark,
+            attributes_from: OperationIndex(attributes_from),
+            commit_time: UnixMicros(commit_time),
+            base_continues: flags & BASE_CONTINUES != 0,
         };
         if from.has_remaining() {
             return Err(format!(
@@ -142,7 +182,7 @@ mod tests {
             commit: place(9),
             executed: place(8),
             ages,
-            mark: None,
+            ..DurableState::default()
         }
     }
 
@@ -171,8 +211,26 @@ mod tests {
             mark: Some(place(7)),
             ..state(Arc::default())
         };
-        for state in [state(Arc::default()), state(commit_times()), marked, only_marked] {
+        let with_attributes = |state: &DurableState| DurableState {
+            commit: OperationPosition {
+                attributes_hash: 4,
+                ..state.commit
+            },
+            attributes_from: OperationIndex(9),
+            commit_time: UnixMicros(3),
+            base_continues: state.mark.is_some(),
+            ..state.clone()
+        };
+        for (state, version) in [
+            (with_attributes(&state(Arc::default())), 5),
+            (with_attributes(&marked), 5),
+            (state(Arc::default()), 2),
+            (state(commit_times()), 3),
+            (marked, 4),
+            (only_marked, 4),
+        ] {
             let bytes = state.encode();
+            assert_eq!(bytes[0], version);
             assert_eq!(DurableState::decode(bytes.clone()).as_ref(), Ok(&state));
             for length in 0..bytes.len() {
                 assert!(
@@ -181,7 +239,7 @@ mod tests {
                 );
             }
             assert!(DurableState::decode([&bytes[..], b"x"].concat().into()).is_err());
-            for version in [0, 5, 9] {
+            for version in [0, 6, 9] {
                 assert!(DurableState::decode([&[version], &bytes[1..]].concat().into()).is_err());
             }
         }

@@ -1,6 +1,7 @@
 //! The log of operations: in memory, on disk, and how much of it is kept.
 
 mod ages;
+pub(super) mod chain;
 mod compaction;
 pub(super) mod durable_state;
 pub(super) mod identity;
@@ -15,10 +16,12 @@ use std::sync::Arc;
 
 use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::{DiskError, Fatal, OpId, Outcome, Ticket, Wal, WalEvent};
+use raftlog_time::UnixMicros;
 use replicate_log::{Operation, OperationPosition};
 
 use super::config::Config;
 use super::effect::{Effect, Notice, Story};
+use chain::TimedPlace;
 use compaction::Compaction;
 use durable_state::DurableState;
 use reader::{Purpose, Reader};
@@ -37,6 +40,10 @@ pub(super) struct Log {
     /// The log may begin after this place; index 0 until it is first compacted. It never decreases. It is ahead
     /// of the base on disk while a compaction is being written, and segments are dropped only up to the latter.
     base: OperationPosition,
+    /// The operation after `base` belongs to the same submission.
+    base_continues: bool,
+    /// See [`DurableState::attributes_from`].
+    attributes_from: OperationIndex,
     /// The last committed operation. It never decreases, and nothing at or below it is replaced.
     commit: OperationPosition,
     writing: Writing,
@@ -62,6 +69,8 @@ impl Log {
             config,
             wal,
             base: state.base,
+            base_continues: state.base_continues,
+            attributes_from: state.attributes_from,
             commit: state.commit,
             writing: Writing::new(tail.last().index, state),
             tail,
@@ -114,6 +123,43 @@ impl Log {
         self.tail.place(index)
     }
 
+    /// Like [`Log::place`], with the time.
+    pub(super) fn timed_place(&self, index: OperationIndex) -> Option<&TimedPlace> {
+        self.tail.timed_place(index)
+    }
+
+    /// The log's part of the state that belongs on disk.
+    pub(super) fn durable_state(&self) -> DurableState {
+        let commit = self.timed_place(self.commit.index);
+        DurableState {
+            cluster: None,
+            member: None,
+            base: self.base,
+            commit: self.commit,
+            executed: self.base,
+            ages: self.compaction.commit_times(),
+            mark: None,
+            attributes_from: self.attributes_from,
+            commit_time: commit.expect("there is always the commit place").time,
+            base_continues: self.base_continues,
+        }
+    }
+
+    /// The first operation with attributes; 0 until it is committed.
+    pub(super) fn committed_attributes_from(&self) -> OperationIndex {
+        match self.commit.attributes_hash {
+            0 => OperationIndex(0),
+            _ => self.attributes_from,
+        }
+    }
+
+    /// The node reports the first operation with attributes, or 0. A replicator that starts from a snapshot may never get that operation.
+    pub(super) fn attributes_announced(&mut self, from: OperationIndex) {
+        if from > OperationIndex(0) && self.committed_attributes_from() == OperationIndex(0) {
+            self.attributes_from = from;
+        }
+    }
+
     /// Size of the operations in memory, in bytes.
     pub(super) fn cached_bytes(&self) -> usize {
         self.tail.recent_bytes()
@@ -152,6 +198,12 @@ impl Log {
     }
 
     pub(super) fn append(&mut self, operation: Operation) {
+        if operation.attributes.is_none() && operation.index >= self.attributes_from {
+            // The entry that raised the feature level was truncated, if there was one.
+            self.attributes_from = OperationIndex(0);
+        } else if operation.attributes.is_some() && self.last().attributes_hash == 0 {
+            self.attributes_from = operation.index;
+        }
         self.writing.took(&operation);
         self.tail.push(operation);
     }
@@ -273,7 +325,7 @@ impl Log {
         let (place, index) = (state.base, state.base.index);
         self.compaction.forget_ages();
         self.tail = LogTail::at(place);
-        (self.commit, self.base) = (place, place);
+        (self.commit, self.base, self.base_continues) = (place, place, false);
         self.writing.restored(state);
         self.wal.compact(index);
         effects.push(Effect::Notice(Notice::Restored { node, index }));
@@ -295,6 +347,8 @@ impl Log {
             executed: place,
             ages: Arc::default(),
             mark: state.mark.map(|_| place),
+            commit_time: UnixMicros(0),
+            base_continues: false,
             ..*state
         };
         let ticket = self.writing.write_snapshot(&mut self.wal, &state);
@@ -341,7 +395,7 @@ impl Log {
         self.compaction.read_back();
         let is_needless = |first: &&Operation| first.index > self.base.index && first.index <= executed;
         if let Some(operation) = operations.first().filter(is_needless) {
-            self.base = operation.place();
+            (self.base, self.base_continues) = (operation.place(), !operation.ends_submission());
         }
     }
 }

@@ -1,10 +1,15 @@
 //! The format of an operation on disk.
 
 use bytes::{Buf, BufMut, Bytes};
+use raftlog_raft::attributes::Attributes;
 use raftlog_raft::entry::OPERATION_BYTES_MAX;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_storage::Record;
 use replicate_log::Operation;
+
+/// Set in the index of a record with attributes. For versions before feature level 3, such a record does not continue the log, so they
+/// refuse it.
+const HAS_ATTRIBUTES: u64 = 1 << 63;
 
 /// An operation in the write-ahead log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -17,12 +22,16 @@ impl Record for OperationRecord {
         self.0.index
     }
 
-    /// Little-endian `index u64, term u64, running_hash u64`, then the data.
+    /// Little-endian `index u64, term u64, running_hash u64`, then the [attributes](Attributes::encode) if there are any, then the data.
     fn encode(&self, out: &mut Vec<u8>) {
         let Self(operation) = self;
-        out.put_u64_le(operation.index.0);
+        let flag = operation.attributes.as_ref().map_or(0, |_| HAS_ATTRIBUTES);
+        out.put_u64_le(operation.index.0 | flag);
         out.put_u64_le(operation.term.0);
         out.put_u64_le(operation.running_hash);
+        if let Some(attributes) = &operation.attributes {
+            attributes.encode(out);
+        }
         out.put_slice(&operation.data);
     }
 
@@ -36,6 +45,12 @@ impl Record for OperationRecord {
                 .map_err(|_| "an operation is cut short".to_owned())
         };
         let (index, term, running_hash) = (next()?, next()?, next()?);
+        let (has_attributes, index) = (index & HAS_ATTRIBUTES != 0, index & !HAS_ATTRIBUTES);
+        let attributes = has_attributes.then(|| Attributes::decode(&mut from)).transpose();
+        let attributes = attributes.map_err(|error| format!("operation {index} is invalid: {error}"))?;
+        if attributes.as_ref().is_some_and(|attributes| attributes.hash == 0) {
+            return Err(format!("operation {index} has attributes without their hash"));
+        }
         if from.is_empty() || from.len() > OPERATION_BYTES_MAX {
             return Err(format!("operation {index} has {} bytes", from.len()));
         }
@@ -44,13 +59,16 @@ impl Record for OperationRecord {
             term: Term(term),
             running_hash,
             data: from,
-            attributes: None,
+            attributes,
         }))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use raftlog_raft::attributes::{Envelope, Submitter};
+    use raftlog_time::UnixMicros;
+
     use super::*;
 
     #[test]
@@ -64,7 +82,31 @@ mod tests {
         });
         let mut bytes = Vec::new();
         record.encode(&mut bytes);
-        assert_eq!(OperationRecord::decode(bytes.into()), Ok(record));
+        let released = [&[7, 3, 99].map(u64::to_le_bytes).concat()[..], b"\0x\xff"].concat();
+        assert_eq!(bytes, released);
+        assert_eq!(OperationRecord::decode(bytes.into()).as_ref(), Ok(&record));
+
+        let attributes = Attributes {
+            envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+            time: UnixMicros(5),
+            submitter: Submitter::new("cn:billing".into()).unwrap(),
+            continues: true,
+            hash: 6,
+        };
+        let record = OperationRecord(Operation {
+            attributes: Some(attributes),
+            ..record.0
+        });
+        let mut bytes = Vec::new();
+        record.encode(&mut bytes);
+        let bytes = Bytes::from(bytes);
+        for length in 0..=bytes.len() - record.0.data.len() {
+            assert!(
+                OperationRecord::decode(bytes.slice(..length)).is_err(),
+                "{length} bytes"
+            );
+        }
+        assert_eq!(OperationRecord::decode(bytes), Ok(record));
     }
 
     #[test]

@@ -9,6 +9,7 @@ use replicate_log::{Operation, OperationPosition};
 
 use crate::core::config::Config;
 use crate::core::log::Log;
+use crate::core::log::chain::TimedPlace;
 use crate::core::log::durable_state::DurableState;
 use crate::core::log::identity::Pairing;
 use crate::core::log::record::OperationRecord;
@@ -23,7 +24,7 @@ use crate::core::log::tail::LogTail;
 struct Recovering {
     /// Consecutive places, from the commit index on. Before that is known, from the place before the first
     /// record, or from the first record. Empty until there is a record, and after a restored snapshot.
-    places: VecDeque<OperationPosition>,
+    places: VecDeque<TimedPlace>,
     /// The first record, until the place before it is known.
     unverified_first: Option<Operation>,
     state: DurableState,
@@ -101,7 +102,7 @@ impl Recovering {
                 "the log truncates operations from {from} on, although {commit} is committed"
             ));
         }
-        while self.places.pop_back_if(|last| last.index >= from).is_some() {}
+        while self.places.pop_back_if(|last| last.place.index >= from).is_some() {}
         self.unverified_first.take_if(|first| first.index >= from);
         Ok(())
     }
@@ -118,17 +119,20 @@ impl Recovering {
         if self.places.is_empty() {
             self.places.extend(previous);
         }
-        self.places.push_back(operation.place());
+        self.places.push_back(TimedPlace::of(operation));
         Ok(())
     }
 
     /// The place before `index`, if the state contains it.
-    fn place_before(&self, index: OperationIndex) -> Option<OperationPosition> {
-        let DurableState { base, commit, .. } = self.state;
-        let known = [OperationPosition::default(), base, commit];
+    fn place_before(&self, index: OperationIndex) -> Option<TimedPlace> {
+        let commit = TimedPlace {
+            place: self.state.commit,
+            time: self.state.commit_time,
+        };
+        let known = [TimedPlace::default(), commit, self.state.base.into()];
         known
             .into_iter()
-            .find(|place| place.index.checked_add(1) == Some(index))
+            .find(|known| known.place.index.checked_add(1) == Some(index))
     }
 
     fn state(&mut self, state: DurableState) -> Result<(), String> {
@@ -149,7 +153,10 @@ impl Recovering {
                 base.index, executed.index, mark.index, commit.index, before.base.index, before.commit.index
             ));
         }
-        let last = self.places.back().map_or(OperationIndex(0), |last| last.index);
+        let last = self
+            .places
+            .back()
+            .map_or(OperationIndex(0), |last| last.place.index);
         if base.index > last {
             // A snapshot was restored, and the log continues after the base.
             self.places.clear();
@@ -160,7 +167,7 @@ impl Recovering {
         {
             follows(first, previous)?;
             // The place of the first record may be gone already, if later operations were committed.
-            let adjoins = |first: &OperationPosition| first.index == previous.index + 1;
+            let adjoins = |first: &TimedPlace| first.place.index == previous.place.index + 1;
             if self.places.front().is_some_and(adjoins) {
                 self.places.push_front(previous);
             }
@@ -178,7 +185,7 @@ impl Recovering {
             && self
                 .places
                 .front()
-                .is_some_and(|place| place.index < commit.index)
+                .is_some_and(|first| first.place.index < commit.index)
         {
             self.places.pop_front();
         }
@@ -190,9 +197,10 @@ impl Recovering {
         let (Some(first), Some(last)) = (self.places.front(), self.places.back()) else {
             return Ok(());
         };
+        let (first, last) = (first.place, last.place);
         let found = place.index.checked_since(first.index);
         let found = found.and_then(|at| self.places.get(usize::try_from(at).ok()?));
-        if place.index >= first.index && found != Some(&place) {
+        if place.index >= first.index && found.map(|found| found.place) != Some(place) {
             return Err(format!(
                 "the {what} index {} in the state does not match the log, which ends at {}",
                 place.index, last.index
@@ -217,20 +225,22 @@ impl Recovering {
             ));
         }
         if self.places.is_empty() {
-            self.places.push_back(base);
+            self.places.push_back(base.into());
         }
-        if self.places.front() != Some(&commit) {
+        let Some(first) = self.places.front_mut().filter(|first| first.place == commit) else {
             return Err(format!(
                 "the state has commit index {}, which is not in the log",
                 commit.index
             ));
-        }
+        };
+        first.time = first.time.max(self.state.commit_time);
         Ok(LogTail::recovered(self.places))
     }
 }
 
 /// Checks that an operation continues the log after `previous`.
-fn follows(operation: &Operation, previous: OperationPosition) -> Result<(), String> {
+fn follows(operation: &Operation, timed: TimedPlace) -> Result<(), String> {
+    let previous = timed.place;
     if previous.index.checked_add(1) != Some(operation.index) {
         return Err(format!(
             "operation {} follows operation {}",
@@ -243,7 +253,7 @@ fn follows(operation: &Operation, previous: OperationPosition) -> Result<(), Str
             operation.index
         ));
     }
-    Ok(())
+    timed.check_attributes(operation)
 }
 
 #[cfg(test)]

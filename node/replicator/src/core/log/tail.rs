@@ -5,12 +5,14 @@ use std::collections::VecDeque;
 use raftlog_raft::ids::OperationIndex;
 use replicate_log::{Operation, OperationPosition};
 
+use super::chain::TimedPlace;
+
 /// The end of the log. Older operations are read back from disk.
 #[derive(Debug)]
 pub(super) struct LogTail {
     /// Consecutive and never empty. The first is the place of the commit index, or the place that the log
     /// begins after. The last is that of the last operation.
-    places: VecDeque<OperationPosition>,
+    places: VecDeque<TimedPlace>,
     /// Consecutive operations up to the last of the log.
     recent: VecDeque<Operation>,
     recent_bytes: usize,
@@ -19,12 +21,12 @@ pub(super) struct LogTail {
 impl LogTail {
     /// The tail of a log that ends at this place.
     pub(super) fn at(place: OperationPosition) -> Self {
-        Self::recovered(VecDeque::from([place]))
+        Self::recovered(VecDeque::from([place.into()]))
     }
 
     /// The tail of a log on disk, from its places between commit index and end, at least one. Their
     /// operations are not in memory.
-    pub(super) fn recovered(places: VecDeque<OperationPosition>) -> Self {
+    pub(super) fn recovered(places: VecDeque<TimedPlace>) -> Self {
         assert!(!places.is_empty(), "there is always the commit place");
         Self {
             places,
@@ -34,17 +36,27 @@ impl LogTail {
     }
 
     pub(super) fn first(&self) -> OperationPosition {
-        *self.places.front().expect("there is always the commit place")
+        self.places
+            .front()
+            .expect("there is always the commit place")
+            .place
     }
 
     pub(super) fn last(&self) -> OperationPosition {
-        *self.places.back().expect("there is always the commit place")
+        self.places
+            .back()
+            .expect("there is always the commit place")
+            .place
     }
 
     /// The place of an operation, if it is at the commit index or above.
     pub(super) fn place(&self, index: OperationIndex) -> Option<OperationPosition> {
-        let first = self.places.front()?.index;
-        self.places.get(position(first, index)?).copied()
+        self.timed_place(index).map(|timed| timed.place)
+    }
+
+    /// Like [`LogTail::place`], with the time.
+    pub(super) fn timed_place(&self, index: OperationIndex) -> Option<&TimedPlace> {
+        self.places.get(position(self.first().index, index)?)
     }
 
     /// The first operation in memory, or the next index if none is.
@@ -61,7 +73,7 @@ impl LogTail {
 
     pub(super) fn push(&mut self, operation: Operation) {
         assert_eq!(operation.index, self.last().index + 1, "the log is dense");
-        self.places.push_back(operation.place());
+        self.places.push_back(TimedPlace::of(&operation));
         self.recent_bytes += operation.weight();
         self.recent.push_back(operation);
     }
@@ -88,7 +100,7 @@ impl LogTail {
 
     /// Forgets the places before `index`.
     pub(super) fn forget_places_below(&mut self, index: OperationIndex) {
-        while self.places.len() > 1 && self.places.front().is_some_and(|place| place.index < index) {
+        while self.places.len() > 1 && self.first().index < index {
             self.places.pop_front();
         }
     }

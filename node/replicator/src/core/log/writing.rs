@@ -181,6 +181,9 @@ impl Writing {
     /// operations.
     pub(super) fn write(&mut self, wal: &mut Wal<OperationRecord>, tail: &LogTail, state: DurableState) {
         let (first, last) = (self.appended + 1, tail.last().index);
+        if state.attributes_from != self.state_written.attributes_from {
+            self.write_attributes_from(wal, state.attributes_from);
+        }
         let truncate_from = self.truncate_from.take();
         if truncate_from.is_some() || first <= last {
             let records = match tail.range(first, last) {
@@ -200,6 +203,20 @@ impl Writing {
             ..Append::default()
         });
         self.handed_to_log(ticket, last, Some(state));
+    }
+
+    /// Records where attributes begin, before any operation has them. So no crash loses that index, and a binary that does not support
+    /// them reports the version of the state instead of a corrupt log.
+    fn write_attributes_from(&mut self, wal: &mut Wal<OperationRecord>, attributes_from: OperationIndex) {
+        let state = DurableState {
+            attributes_from,
+            ..self.state_written.clone()
+        };
+        wal.append(Append {
+            truncate_from: self.truncate_from.take(),
+            records: Vec::new(),
+            state: Some(state.encode()),
+        });
     }
 
     /// Writes the state of a restored snapshot together with the pending truncation: a single write is either

@@ -113,15 +113,21 @@ fn take(
         )));
     }
     let previous = log
-        .place(index - 1)
+        .timed_place(index - 1)
         .expect("places are known from the commit index on");
-    let expected = operation.expected_hash(previous);
+    let expected = operation.expected_hash(previous.place);
     if operation.running_hash != expected {
         return Err(Rejected::Fatal(format!(
             "operation {index} of node {node} has running hash {:016x}, but this replicator computes {expected:016x}: \
              the logs of node and replicator differ at or before index {index}; if the node's log is correct, start \
              this replicator with an empty data directory",
             operation.running_hash
+        )));
+    }
+    if let Err(problem) = previous.check_attributes(&operation) {
+        return Err(Rejected::Fatal(format!(
+            "node {node} sent an operation that does not continue this replicator's log: {problem}; if the node's log is correct, \
+             start this replicator with an empty data directory"
         )));
     }
     if log.place(index) == Some(operation.place()) {

@@ -12,7 +12,6 @@ use raftlog_proto::v1::{
     HashOperationsRequest, HashOperationsResponse, ReplicateLogRequest, ReplicateLogResponse,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
-use raftlog_raft::entry::ContentHash;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use replicate_log::{Hello, Progress, ToReplicator};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
@@ -114,14 +113,8 @@ impl Replicator for ReplicatorService {
         let mut hashes = HashMap::new();
         let is_own = self.handle.cluster().borrow().map(ClusterId::get) == Some(cluster_id);
         for index in indexes.into_iter().filter(|_| is_own) {
-            let fetched = self.handle.look_up(OperationIndex(index)).await;
-            let fetched = fetched.map_err(|_| wire::stopping())?;
-            for operation in fetched.into_iter().flat_map(|(operations, _)| operations) {
-                hashes.insert(
-                    operation.index.0,
-                    ContentHash::from_iter([(&[][..], &operation.data[..])]).get(),
-                );
-            }
+            let hash = self.handle.content_hash(OperationIndex(index)).await;
+            hashes.extend(hash.map_err(|_| wire::stopping())?.map(|hash| (index, hash)));
         }
         Ok(Response::new(HashOperationsResponse { hashes }))
     }

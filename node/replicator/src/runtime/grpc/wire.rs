@@ -36,6 +36,7 @@ pub(in crate::runtime) fn log_status(
         disconnected_milliseconds: u64::try_from(disconnected.as_millis()).unwrap_or(u64::MAX),
         dropped_index: dropped.index.0,
         dropped_hash: dropped.running_hash,
+        attributes_from: status.attributes_from.0,
         ..Default::default()
     }
 }
