@@ -20,12 +20,13 @@ use raftlog_proto::{
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    batches::{self, Answer, Batches},
+    batches::{Answer, Batches, Deduplication, SUBMISSION_BYTES_MAX},
     channels::Channels,
     connection::Connection,
     credentials::Credentials,
     endpoint::Endpoint,
     error::{Class, Error, classify_status, describe, is_denied, reason_of, reason_of_denial},
+    operation_log::OperationLog,
     options::Options,
     probe::{Cause, ProbeError},
     retry::{Attempts, Failure, Step, Verdict},
@@ -75,6 +76,13 @@ impl Submission {
             operation: operation.into(),
             ..Self::default()
         }
+    }
+
+    /// Whether it can be sent in a shared message.
+    fn can_share(&self) -> bool {
+        self.client_id.is_empty()
+            && self.wait_for == WaitFor::Committed
+            && self.operation.len() <= SUBMISSION_BYTES_MAX
     }
 
     fn check(&self) -> Result<(), Error> {
@@ -133,10 +141,12 @@ pub struct Client {
 struct Shared {
     options: Options,
     targets: Mutex<Targets>,
-    channels: Channels,
+    channels: Arc<Channels>,
     /// Held during an attempt to connect to the leader.
     following: tokio::sync::Mutex<()>,
-    batches: Batches,
+    batches: Arc<Batches<Bytes>>,
+    appends: Arc<Batches<v1::AppendSubmission>>,
+    appends_with_keys: Arc<Batches<v1::AppendSubmission>>,
 }
 
 impl Client {
@@ -159,7 +169,7 @@ impl Client {
         }
         let security = Security::new(credentials, &endpoints).map_err(Error::Invalid)?;
         let names = Names::of_process().clone();
-        let channels = Channels::new(&endpoints, security, names, Arc::new(cluster_of));
+        let channels = Arc::new(Channels::new(&endpoints, security, names, Arc::new(cluster_of)));
         let targets = Mutex::new(Targets::new(endpoints, options.follow_leader));
         let following = tokio::sync::Mutex::new(());
         Ok(Self {
@@ -168,7 +178,9 @@ impl Client {
                 targets,
                 channels,
                 following,
-                batches: Batches::default(),
+                batches: Batches::new(Deduplication::Session),
+                appends: Batches::new(Deduplication::Session),
+                appends_with_keys: Batches::new(Deduplication::Keys),
             }),
         })
     }
@@ -181,6 +193,16 @@ impl Client {
     /// The endpoints that were passed to [`Client::new`].
     pub fn endpoints(&self) -> Vec<Endpoint> {
         self.targets().endpoints().to_vec()
+    }
+
+    /// A reader of the committed operations that uses the endpoints, credentials and connections of this client. Make it once, and
+    /// clone it: it remembers which node works.
+    pub fn log(&self) -> OperationLog {
+        OperationLog::with_channels(
+            self.endpoints(),
+            *self.options(),
+            Arc::clone(&self.shared.channels),
+        )
     }
 
     /// The endpoint for the next call.
@@ -236,7 +258,10 @@ impl Client {
         submission.check()?;
         let deadline = Instant::now() + self.options().timeout;
         if traced::has_context() {
-            return Box::pin(traced::submit(self.submit_until(submission, deadline), |it| it)).await;
+            return Box::pin(traced::submit(self.submit_until(submission, deadline), |it| {
+                (it.term, it.index)
+            }))
+            .await;
         }
         self.submit_until(submission, deadline).await
     }
@@ -246,13 +271,13 @@ impl Client {
         submission.check()?;
         let deadline = Instant::now() + self.options().timeout;
         traced::submit(self.receipt(submission, deadline, false), |receipt| {
-            &receipt.committed
+            (receipt.committed.term, receipt.committed.index)
         })
         .await
     }
 
     async fn submit_until(&self, submission: Submission, deadline: Instant) -> Result<Committed, Error> {
-        if !batches::can_share(&submission) {
+        if !submission.can_share() {
             return self.submit_alone(submission, deadline, false).await;
         }
         let (_in_progress, shared) = self.batches().begin(self, &submission.operation);
@@ -261,7 +286,7 @@ impl Client {
             None => Ok(Answer::Unsent),
         };
         let (sequence, maybe_appended) = match answer {
-            Ok(Answer::Committed(committed)) => return Ok(committed),
+            Ok(Answer::Final(committed)) => return Ok(committed),
             Ok(Answer::Repeat {
                 sequence,
                 maybe_appended,
@@ -280,7 +305,9 @@ impl Client {
         let Some(sequence) = sequence else {
             return self.submit_alone(submission, deadline, maybe_appended).await;
         };
-        let in_session = sequence.submission(submission.operation.clone());
+        let in_session = sequence
+            .stamp()
+            .submission(submission.operation.clone(), WaitFor::Committed);
         match self.submit_alone(in_session, deadline, maybe_appended).await {
             // The session has ended, or belongs to an identity that this client had before. Nothing was appended.
             Err(Error::Refused { reason, .. })
@@ -456,6 +483,22 @@ impl Client {
         Ok(response.configuration.unwrap_or_default())
     }
 
+    /// Raises the feature level to the highest of the leader's version, without waiting for `--feature-level-delay`. This cannot be
+    /// undone. Returns the levels before and after the call, or is refused with `FEATURE_UNAVAILABLE` if a member holds the level back.
+    pub async fn raise_feature_level(&self) -> Result<v1::RaiseFeatureLevelResponse, Error> {
+        let call = Call {
+            action: "raise the feature level",
+            timeout: self.options().timeout,
+            writes: Writes::Nothing,
+            repeatable: true,
+        };
+        let message = v1::RaiseFeatureLevelRequest {};
+        let raising = self.call_cluster(call, message, |mut cluster, request| async move {
+            cluster.raise_feature_level(request).await
+        });
+        Ok(raising.await?.0)
+    }
+
     /// Has a node store a snapshot of all operations that it has executed. Returns its description, and the endpoint for
     /// [`Client::download_snapshot`].
     ///
@@ -539,7 +582,7 @@ impl Client {
     }
 
     /// Like [`Client::call`], for a call that began earlier. `maybe_appended` is set if an attempt may have appended the operation.
-    async fn call_until<T, F, A>(
+    pub(crate) async fn call_until<T, F, A>(
         &self,
         deadline: Instant,
         maybe_appended: bool,
@@ -674,9 +717,18 @@ impl Client {
         }
     }
 
-    /// The submissions in progress.
-    pub(crate) fn batches(&self) -> &Batches {
+    /// The plain submissions in progress.
+    fn batches(&self) -> &Arc<Batches<Bytes>> {
         &self.shared.batches
+    }
+
+    /// The appends in progress. A request has either a session or idempotency keys.
+    pub(crate) fn appends(&self, with_keys: bool) -> &Arc<Batches<v1::AppendSubmission>> {
+        if with_keys {
+            &self.shared.appends_with_keys
+        } else {
+            &self.shared.appends
+        }
     }
 
     pub(crate) fn targets(&self) -> MutexGuard<'_, Targets> {
@@ -871,6 +923,8 @@ fn remedy(reason: &str) -> &'static str {
         reason::CONFIGURATION_CHANGED | reason::NOT_CAUGHT_UP | reason::WOULD_LOSE_QUORUM => {
             "see `raftctl member list`"
         }
+        reason::FEATURE_UNAVAILABLE => "see `raftctl feature-level`",
+        reason::CONDITION_TOO_OLD => "see `raftctl status` for where the history begins",
         _ => "submit again later",
     }
 }
@@ -906,7 +960,7 @@ fn check_client_id(client_id: &str) -> Result<(), Error> {
     )))
 }
 
-fn wire_wait_for(wait_for: WaitFor) -> v1::WaitFor {
+pub(crate) fn wire_wait_for(wait_for: WaitFor) -> v1::WaitFor {
     match wait_for {
         WaitFor::Committed => v1::WaitFor::Committed,
         WaitFor::Executed => v1::WaitFor::Executed,
@@ -925,7 +979,7 @@ fn cluster_of(channel: Connection) -> Pin<Box<dyn Future<Output = Option<u64>> +
     })
 }
 
-async fn status_through(channel: Connection) -> Result<NodeStatus, Status> {
+pub(crate) async fn status_through(channel: Connection) -> Result<NodeStatus, Status> {
     let response = operations(channel)
         .get_status(GetStatusRequest {})
         .await?

@@ -87,6 +87,10 @@ pub fn classify(code: Code, reason: &str) -> Class {
         reason::DISK_FULL
         | reason::SESSION_EXPIRED
         | reason::SEQUENCE_REUSED
+        | reason::FEATURE_UNAVAILABLE
+        | reason::CONDITION_FAILED
+        | reason::CONDITION_TOO_OLD
+        | reason::IDEMPOTENCY_KEY_REUSED
         | reason::UNAUTHENTICATED
         | reason::FORBIDDEN
         | reason::CONFIGURATION_CHANGED

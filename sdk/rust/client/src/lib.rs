@@ -1,8 +1,9 @@
 //! Client library of the Raft Log Replicator.
 //!
 //! - [`Client`] submits operations, queries executors and changes the cluster. It retries with backoff until a timeout.
+//! - [`Client::append`] appends operations with subjects and headers, atomically and on conditions.
 //! - [`Session`] appends each operation exactly once. [`Session::into_stream`] pipelines operations in order.
-//! - [`OperationLog`] reads and watches the committed operations.
+//! - [`OperationLog`] reads and watches the committed operations: all of them, or a [`Selection`].
 //! - [`ResultComparison`] finds state machines that have diverged.
 //! - [`trace::scope`] makes submissions part of a trace.
 //!
@@ -10,7 +11,7 @@
 //! leader if the leader's address is reachable within [`Options::follow_timeout`]; otherwise the node continues to forward.
 //!
 //! ```no_run
-//! use raftlog_client::{Client, Endpoint, Error, OperationLog, Options};
+//! use raftlog_client::{Client, Endpoint, Error, Options};
 //!
 //! # async fn example() -> Result<(), Error> {
 //! let nodes = Endpoint::parse_list("127.0.0.1:5001..5005").map_err(Error::Invalid)?;
@@ -36,8 +37,7 @@
 //! }
 //!
 //! // Watch the committed operations, starting with the first.
-//! let replicators = Endpoint::parse_list("127.0.0.1:6001..6005").map_err(Error::Invalid)?;
-//! let mut watch = OperationLog::new(replicators, Options::default())?.watch(1, false, false);
+//! let mut watch = client.log().watch(1, false, false);
 //! while let Some(batch) = watch.next().await? {
 //!     for operation in batch.operations {
 //!         println!("{}: {:?}", operation.index, operation.data);
@@ -47,10 +47,35 @@
 //! # }
 //! ```
 //!
+//! An event-sourced service reads a subject, decides, and appends only if nobody else has changed the subject meanwhile:
+//!
+//! ```no_run
+//! use raftlog_client::{Append, AppendError, Client, Error, NewOperation, Selection};
+//!
+//! # async fn example(client: Client) -> Result<(), Error> {
+//! let (log, order) = (client.log(), "orders/42");
+//! loop {
+//!     let history = log.read_selected(Selection::new().subject(order)).collect().await?;
+//!     if history.operations.iter().any(|event| event.data == "shipped") {
+//!         break;
+//!     }
+//!     let event = NewOperation::new("cancelled").subject(order).header("reason", "customer");
+//!     match client.append(Append::new([event]).unchanged_since(order, history.searched_through)).await {
+//!         Ok(appended) => break println!("cancelled at index {}", appended.first_index),
+//!         Err(AppendError::ConditionFailed { .. }) => {}
+//!         Err(error) => return Err(error.into()),
+//!     }
+//! }
+//! # Ok(())
+//! # }
+//! ```
+//!
 //! [`Client::with_credentials`] connects with TLS, and with a certificate or a token of your own: see [`Credentials`].
 //!
-//! After any [`Error`] of a submission except [`Error::Unknown`], nothing was appended.
+//! After any [`Error`] of a submission except [`Error::Unknown`], nothing was appended. [`AppendError::was_appended`] says the same
+//! about an append.
 
+mod append;
 mod batches;
 mod channels;
 mod client;
@@ -65,21 +90,25 @@ pub mod probe;
 mod results;
 mod retry;
 mod security;
+mod selection;
 mod session;
 mod stream;
 mod targets;
 mod traced;
 mod window;
 
+pub use append::{APPEND_OPERATIONS_MAX, Append, AppendError, Appended, Execution, NewOperation};
 pub use client::{Client, Committed, QueryAnswer, Receipt, Submission, WaitFor};
 pub use credentials::Credentials;
 pub use endpoint::{ENDPOINTS_MAX, Endpoint};
 pub use error::{Class, Error, classify};
 pub use operation_log::{Batch, OperationLog, Watch};
 pub use options::Options;
+pub use raftlog_proto::v1::LoggedOperation;
 pub use raftlog_trace as trace;
 pub use results::{ResultComparison, ResultDifference};
 pub use retry::Backoff;
+pub use selection::{History, Selection};
 pub use session::{SEQUENCES_MAX, Session};
 pub use stream::{OperationReceiver, OperationSender};
 pub use window::Answered;
@@ -87,6 +116,6 @@ pub use window::Answered;
 /// The pure parts of concurrent submissions, for the simulator. They are no stable interface.
 #[doc(hidden)]
 pub mod pure {
-    pub use crate::batches::{Queue, Taken, Ticket};
+    pub use crate::batches::{Content, Queue, Taken, Ticket};
     pub use crate::session::Sequences;
 }

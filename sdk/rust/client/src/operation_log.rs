@@ -21,6 +21,7 @@ use tonic::{Code, Status, Streaming};
 
 use crate::{
     channels::{Channels, NoConnection},
+    client::status_through,
     connection::Connection,
     credentials::Credentials,
     endpoint::Endpoint,
@@ -28,6 +29,7 @@ use crate::{
     options::Options,
     retry::{Attempts, Failure, Step, Verdict},
     security::{Identity, Security},
+    selection::{Count, History, Selection},
     targets::Targets,
 };
 
@@ -41,6 +43,9 @@ const AHEAD_MIN: Duration = Duration::from_secs(1);
 const IDLE_MIN: Duration = Duration::from_secs(1);
 
 /// Reads committed operations. It uses any reachable replicator, and continues at the next after a failure.
+///
+/// The client address of a node can stand for its replicator. A node of version 0.1.0 does not serve the log, and the reader then connects
+/// to the replicator that it reports.
 #[derive(Clone, Debug)]
 pub struct OperationLog {
     shared: Arc<Shared>,
@@ -51,13 +56,13 @@ pub struct OperationLog {
 struct Shared {
     options: Options,
     targets: Mutex<Targets>,
-    channels: Channels,
+    channels: Arc<Channels>,
 }
 
-/// Consecutive committed operations.
+/// Committed operations.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Batch {
-    /// The operations in order and without gaps, including between batches of the same [`Watch`].
+    /// The operations in order. Without a filter there are no gaps, also between batches of the same [`Watch`].
     pub operations: Vec<LoggedOperation>,
     /// Commit index of the replicator when it sent the batch.
     pub commit_index: u64,
@@ -87,15 +92,19 @@ impl OperationLog {
         let security = Security::new(credentials, &replicators).map_err(Error::Invalid)?;
         let names = Names::of_process().clone();
         let channels = Channels::new(&replicators, security, names, Arc::new(cluster_of));
-        let targets = Mutex::new(Targets::new(replicators, false));
-        Ok(Self {
+        Ok(Self::with_channels(replicators, options, Arc::new(channels)))
+    }
+
+    pub(crate) fn with_channels(endpoints: Vec<Endpoint>, options: Options, channels: Arc<Channels>) -> Self {
+        let targets = Mutex::new(Targets::new(endpoints, false));
+        Self {
             shared: Arc::new(Shared {
                 options,
                 targets,
                 channels,
             }),
             is_archiver: false,
-        })
+        }
     }
 
     /// Lets the watches of this reader take the few places that replicators reserve for archivers.
@@ -119,13 +128,14 @@ impl OperationLog {
     /// Replicators drop old operations. If none of them still holds the next operation, the watch ends with
     /// [`Error::NoLongerHeld`], which contains the first index that is available.
     pub fn watch(&self, from_index: u64, until_current: bool, allow_stale: bool) -> Watch {
-        self.start(
-            from_index,
-            Mode::Watch {
-                until_current,
-                allow_stale,
-            },
-        )
+        let selection = Selection::new().from_index(from_index).allow_stale(allow_stale);
+        self.watch_selected(selection, until_current)
+    }
+
+    /// Watches the selected operations like [`OperationLog::watch`]. It fails with [`Error::NoLongerHeld`] instead of leaving out
+    /// operations that were dropped.
+    pub fn watch_selected(&self, selection: Selection, until_current: bool) -> Watch {
+        self.start(selection, Mode::Watch { until_current })
     }
 
     /// Continues a watch after the batch that contained `resume_token`, for example in another process. See [`OperationLog::watch`]
@@ -134,11 +144,10 @@ impl OperationLog {
     /// The watch ends with [`Error::OtherPast`] if the cluster holds a different history than the operations that were read before. Every
     /// watch checks this also when it reconnects.
     pub fn resume(&self, resume_token: String, until_current: bool, allow_stale: bool) -> Watch {
-        Watch {
-            next_index: None,
-            resume_token: Some(resume_token),
-            ..self.watch(0, until_current, allow_stale)
-        }
+        self.watch_selected(
+            Selection::new().resume(resume_token).allow_stale(allow_stale),
+            until_current,
+        )
     }
 
     /// Reads the committed operations from `from_index` (0 means 1) to `to_index` (inclusive; 0 means the last).
@@ -146,13 +155,18 @@ impl OperationLog {
     /// The read is linearizable unless `allow_stale`: it then uses the commit index of the replicator, which may lag behind. Ends with
     /// [`Error::NoLongerHeld`] like [`OperationLog::watch`].
     pub fn read(&self, from_index: u64, to_index: u64, allow_stale: bool) -> Watch {
-        self.start(
-            from_index,
-            Mode::Read {
-                to_index,
-                allow_stale,
-            },
-        )
+        let selection = Selection::new().from_index(from_index).to_index(to_index);
+        self.read_selected(selection.allow_stale(allow_stale))
+    }
+
+    /// Reads the selected operations like [`OperationLog::read`]. It fails with [`Error::NoLongerHeld`] instead of returning a part of a
+    /// subject's history. [`Watch::collect`] returns all of them, with the index for a condition.
+    pub fn read_selected(&self, selection: Selection) -> Watch {
+        let mode = match selection.resume_token {
+            Some(_) => Mode::Watch { until_current: true },
+            None => Mode::Read,
+        };
+        self.start(selection, mode)
     }
 
     /// Requests the status of a replicator. Errors are not retried.
@@ -196,14 +210,20 @@ impl OperationLog {
     ) -> Result<LoggedOperation, Error> {
         let request = async {
             let channel = self.shared.channel(replicator, timeout).await?;
-            let mut client = OperationLogClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            let range = ReadRequest {
+            let range = || ReadRequest {
                 from_index: index,
                 to_index: index,
                 allow_stale: true,
                 ..Default::default()
             };
-            let message = client.read(range).await?.into_inner().message().await?;
+            let read = |mut client: LogClient| async move { client.read(range()).await };
+            let message = self
+                .shared
+                .call(channel, read)
+                .await?
+                .into_inner()
+                .message()
+                .await?;
             let mut operations = message.unwrap_or_default().operations.into_iter();
             operations
                 .find(|operation| operation.index == index)
@@ -212,17 +232,20 @@ impl OperationLog {
         self.shared.call_once(replicator, timeout, request).await
     }
 
-    fn start(&self, from_index: u64, mode: Mode) -> Watch {
+    fn start(&self, mut selection: Selection, mode: Mode) -> Watch {
         let shared = Arc::clone(&self.shared);
         let endpoints = shared.targets().count();
         let attempts = Attempts::new(shared.options.backoff, endpoints, false, true);
         let (source, failing_since, not_held) = (None, None, None);
+        let resume_token = selection.resume_token.take();
         Watch {
             shared,
             mode,
             is_archiver: self.is_archiver,
-            next_index: Some(from_index.max(1)),
-            resume_token: None,
+            next_index: resume_token.is_none().then_some(selection.from_index.max(1)),
+            resume_token,
+            selection,
+            searched_through: None,
             source,
             identity: Identity::default(),
             attempts,
@@ -243,10 +266,48 @@ fn cluster_of(channel: Connection) -> Pin<Box<dyn Future<Output = Option<u64>> +
     })
 }
 
+/// The replicator that a node reports, and their cluster.
+async fn replicator_of(node: Connection) -> Option<(Endpoint, u64)> {
+    let status = status_through(node).await.ok()?;
+    let replicator = Endpoint::parse(&status.replicator?.client_address).ok()?;
+    Some((replicator, status.cluster_id))
+}
+
+type LogClient = OperationLogClient<Connection>;
+
 impl Shared {
     async fn channel(&self, replicator: &Endpoint, timeout: Duration) -> Result<Connection, Status> {
         let connected = self.channels.get(replicator, &self.options, timeout).await;
         connected.map_err(|failed| not_connected(&failed))
+    }
+
+    /// Makes a call through this connection, or at the replicator of a node that does not serve the log.
+    async fn call<T, F>(&self, channel: Connection, call: impl Fn(LogClient) -> F) -> Result<T, Status>
+    where
+        F: Future<Output = Result<T, Status>>,
+    {
+        let client = |channel| OperationLogClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let refusal = match call(client(channel.clone())).await {
+            Err(refusal) if refusal.code() == Code::Unimplemented => refusal,
+            answer => return answer,
+        };
+        let Some((replicator, cluster)) = replicator_of(channel).await else {
+            return Err(refusal);
+        };
+        let answer = async {
+            let channel = self.channel(&replicator, self.options.connect_timeout).await?;
+            // On this network, the reported address may belong to another host.
+            let status = client(channel.clone())
+                .get_log_status(GetLogStatusRequest {})
+                .await?;
+            if status.get_ref().cluster_id != cluster {
+                return Err(Status::unavailable(format!(
+                    "{replicator} is not a replicator of this cluster"
+                )));
+            }
+            call(client(channel)).await
+        };
+        answer.await.inspect_err(|_| self.channels.forget(&replicator))
     }
 
     /// Sends a request without retries. The error identifies the replicator.
@@ -273,8 +334,9 @@ impl Shared {
     ) -> Result<GetLogStatusResponse, Error> {
         let request = async {
             let channel = self.channel(replicator, timeout).await?;
-            let mut client = OperationLogClient::new(channel);
-            Ok(client.get_log_status(GetLogStatusRequest {}).await?.into_inner())
+            let status =
+                |mut client: LogClient| async move { client.get_log_status(GetLogStatusRequest {}).await };
+            Ok(self.call(channel, status).await?.into_inner())
         };
         self.call_once(replicator, timeout, request).await
     }
@@ -312,8 +374,8 @@ fn not_connected(failed: &NoConnection) -> Status {
 
 #[derive(Clone, Copy, Debug)]
 enum Mode {
-    Watch { until_current: bool, allow_stale: bool },
-    Read { to_index: u64, allow_stale: bool },
+    Watch { until_current: bool },
+    Read,
 }
 
 /// A watch or a read in progress.
@@ -321,6 +383,9 @@ enum Mode {
 pub struct Watch {
     shared: Arc<Shared>,
     mode: Mode,
+    /// Its count is what remains to be read.
+    selection: Selection,
+    searched_through: Option<u64>,
     is_archiver: bool,
     /// `None` after a resume, until the first operation arrives.
     next_index: Option<u64>,
@@ -356,6 +421,10 @@ struct Opened {
     /// Whether the request contained a resume token.
     has_token: bool,
     since: Instant,
+    /// The request has a filter or a count, and no message has shown yet that the replicator knows these.
+    is_unconfirmed: bool,
+    /// The request has a limit, so there may be matches that the stream does not send.
+    has_limit: bool,
 }
 
 #[derive(Debug)]
@@ -364,22 +433,37 @@ enum Source {
     Read(Streaming<ReadResponse>),
 }
 
-impl Source {
-    async fn message(&mut self) -> Result<Option<Batch>, Status> {
-        Ok(match self {
-            Self::Watch(stream) => stream.message().await?.map(|message: WatchResponse| Batch {
-                operations: message.operations,
-                commit_index: message.commit_index,
-                resume_token: Some(message.resume_token).filter(|token| !token.is_empty()),
+impl Opened {
+    /// The next message with its `searched_through`. Fails with `UNIMPLEMENTED` if the replicator has ignored a part of the request.
+    async fn message(&mut self) -> Result<Option<Message>, Status> {
+        let message = match &mut self.source {
+            Source::Watch(stream) => stream.message().await?.map(|message: WatchResponse| {
+                let batch = Batch {
+                    operations: message.operations,
+                    commit_index: message.commit_index,
+                    resume_token: Some(message.resume_token).filter(|token| !token.is_empty()),
+                };
+                (batch, message.searched_through)
             }),
-            Self::Read(stream) => stream.message().await?.map(|message: ReadResponse| Batch {
-                operations: message.operations,
-                commit_index: message.commit_index,
-                resume_token: None,
+            Source::Read(stream) => stream.message().await?.map(|message: ReadResponse| {
+                let batch = Batch {
+                    operations: message.operations,
+                    commit_index: message.commit_index,
+                    resume_token: None,
+                };
+                (batch, message.searched_through)
             }),
-        })
+        };
+        if std::mem::take(&mut self.is_unconfirmed) && !matches!(message, Some((_, Some(_)))) {
+            return Err(Status::unimplemented(
+                "its version cannot select operations by subject or count: upgrade the cluster",
+            ));
+        }
+        Ok(message)
     }
 }
+
+type Message = (Batch, Option<u64>);
 
 impl Watch {
     /// Index of the next operation. `None` after [`OperationLog::resume`], until the first batch arrives.
@@ -392,6 +476,24 @@ impl Watch {
         self.resume_token.as_deref()
     }
 
+    /// No operation up to this index is selected, except those that were returned. At the end of a read, this is the index for
+    /// [`Append::unchanged_since`](crate::Append::unchanged_since). `None` until a replicator has answered.
+    pub fn searched_through(&self) -> Option<u64> {
+        self.searched_through
+    }
+
+    /// Reads all remaining operations into memory. A watch without `until_current` never returns them.
+    pub async fn collect(mut self) -> Result<History, Error> {
+        let mut operations = Vec::new();
+        while let Some(batch) = self.next().await? {
+            operations.extend(batch.operations);
+        }
+        Ok(History {
+            operations,
+            searched_through: self.searched_through.unwrap_or_default(),
+        })
+    }
+
     /// The replicator that the watch is connected to, if any.
     pub fn replicator(&self) -> Option<&Endpoint> {
         self.source.as_ref().map(|connection| &connection.endpoint)
@@ -402,8 +504,26 @@ impl Watch {
     /// After a connection failure it continues at the next operation, if necessary at another replicator. It fails if there is no
     /// progress until the timeout in [`Options`]. Time in which nothing is committed does not count.
     pub async fn next(&mut self) -> Result<Option<Batch>, Error> {
+        self.receive(false).await
+    }
+
+    /// Like [`Watch::next`], but also returns a batch without operations when a filter has passed over operations. Store its resume token,
+    /// so that the position of a rare subject does not fall out of retention.
+    pub async fn next_or_progress(&mut self) -> Result<Option<Batch>, Error> {
+        self.receive(self.selection.has_filter()).await
+    }
+
+    async fn receive(&mut self, wants_progress: bool) -> Result<Option<Batch>, Error> {
+        if matches!(self.mode, Mode::Watch { .. }) && self.selection.has_end() {
+            return Err(Error::Invalid(
+                "to_index, limit and last apply only to reads that start at an index".to_owned(),
+            ));
+        }
         while !self.ended {
             let Some(mut connection) = self.source.take() else {
+                if self.selection.count.is_zero() {
+                    break;
+                }
                 let began = Instant::now();
                 if let Err((endpoint, status, failure)) = self.connect().await {
                     // Some proxies hold back the start of a response until its first message.
@@ -415,23 +535,27 @@ impl Watch {
                 continue;
             };
             let (shared, is_finite) = (Arc::clone(&self.shared), self.is_finite());
+            let endpoint = connection.endpoint.clone();
             let message = tokio::select! {
                 biased;
-                message = self.message(&mut connection.source) => message,
-                ahead = shared.replicator_ahead(&connection.endpoint), if !is_finite => {
+                message = self.message(&mut connection, wants_progress) => message,
+                ahead = shared.replicator_ahead(&endpoint), if !is_finite => {
                     self.shared.targets().followed(ahead);
                     continue;
                 }
             };
             match message {
-                Ok(Some(batch)) if connection.has_token && batch.resume_token.is_none() => {
+                Ok(Some((batch, _))) if connection.has_token && batch.resume_token.is_none() => {
                     self.token_ignored(&connection).await?;
                 }
-                Ok(Some(batch)) => {
+                Ok(Some((batch, searched))) => {
+                    let has_limit = connection.has_limit;
                     self.source = Some(connection);
                     self.progressed();
-                    let batch = self.accept(batch)?;
-                    if !batch.operations.is_empty() {
+                    self.accept(&batch)?;
+                    // What follows the last operation of a limit was not returned.
+                    self.searched(searched.filter(|_| !(has_limit && self.selection.count.is_zero())));
+                    if !batch.operations.is_empty() || (wants_progress && batch.resume_token.is_some()) {
                         return Ok(Some(batch));
                     }
                 }
@@ -442,6 +566,11 @@ impl Watch {
                         &Status::unavailable("the replicator ended the stream"),
                     )
                     .await?;
+                }
+                Err(status) if status.code() == Code::Unimplemented && self.selection.is_selective() => {
+                    // Another replicator may have been upgraded.
+                    self.failed(&endpoint, &status, Failure::Answered(Class::NotANode))
+                        .await?;
                 }
                 Err(status) => self.broken(&connection, &status).await?,
             }
@@ -461,10 +590,18 @@ impl Watch {
     }
 
     /// Waits for the next message that is no keep-alive. The timeout applies only to finite streams, as others may have nothing to send.
-    async fn message(&mut self, source: &mut Source) -> Result<Option<Batch>, Status> {
+    async fn message(
+        &mut self,
+        source: &mut Opened,
+        wants_progress: bool,
+    ) -> Result<Option<Message>, Status> {
         while !self.is_finite() {
             match source.message().await? {
-                Some(batch) if batch.operations.is_empty() => {
+                Some((batch, searched))
+                    if batch.operations.is_empty()
+                        && !(wants_progress && searched > self.searched_through) =>
+                {
+                    self.searched(searched);
                     self.resume_token = batch.resume_token.or(self.resume_token.take());
                     self.progressed();
                 }
@@ -479,13 +616,7 @@ impl Watch {
 
     /// Whether the stream ends after the requested operations.
     fn is_finite(&self) -> bool {
-        !matches!(
-            self.mode,
-            Mode::Watch {
-                until_current: false,
-                ..
-            }
-        )
+        !matches!(self.mode, Mode::Watch { until_current: false })
     }
 
     fn progressed(&mut self) {
@@ -549,6 +680,8 @@ impl Watch {
                     source,
                     has_token: matches!(self.mode, Mode::Watch { .. }) && self.resume_token.is_some(),
                     since: Instant::now(),
+                    is_unconfirmed: self.selection.is_selective(),
+                    has_limit: matches!(self.selection.count, Count::First(_)),
                 });
                 Ok(())
             }
@@ -557,75 +690,96 @@ impl Watch {
     }
 
     async fn open(&self, channel: Connection) -> Result<Source, Status> {
-        let mut client = OperationLogClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let Selection {
+            subjects,
+            prefixes,
+            to_index,
+            count,
+            allow_stale,
+            ..
+        } = &self.selection;
         let next_index = self.next_index.unwrap_or_default();
-        Ok(match self.mode {
-            Mode::Watch {
-                until_current,
-                allow_stale,
-            } => Source::Watch(
-                client
-                    .watch(WatchRequest {
+        let open = |mut client: LogClient| async move {
+            Ok(match self.mode {
+                Mode::Watch { until_current } => {
+                    let request = WatchRequest {
                         from_index: if self.resume_token.is_some() {
                             0
                         } else {
                             next_index
                         },
                         until_current,
-                        allow_stale,
+                        allow_stale: *allow_stale,
                         resume_token: self.resume_token.clone().unwrap_or_default(),
                         keep_alive: !until_current,
                         archiver: self.is_archiver,
-                        subject_prefixes: Vec::new(),
-                        subjects: Vec::new(),
-                    })
-                    .await?
-                    .into_inner(),
-            ),
-            Mode::Read {
-                to_index,
-                allow_stale,
-            } => Source::Read(
-                client
-                    .read(ReadRequest {
+                        subjects: subjects.clone(),
+                        subject_prefixes: prefixes.clone(),
+                    };
+                    Source::Watch(client.watch(request).await?.into_inner())
+                }
+                Mode::Read => {
+                    let (limit, last) = match *count {
+                        Count::All => (0, 0),
+                        Count::First(limit) => (limit, 0),
+                        Count::Last(last) => (0, last),
+                    };
+                    let request = ReadRequest {
                         from_index: next_index,
-                        to_index,
-                        allow_stale,
-                        ..Default::default()
-                    })
-                    .await?
-                    .into_inner(),
-            ),
-        })
+                        to_index: *to_index,
+                        allow_stale: *allow_stale,
+                        subjects: subjects.clone(),
+                        subject_prefixes: prefixes.clone(),
+                        limit,
+                        last,
+                    };
+                    Source::Read(client.read(request).await?.into_inner())
+                }
+            })
+        };
+        self.shared.call(channel, open).await
     }
 
-    /// Checks that a batch starts where the previous batch ended.
-    fn accept(&mut self, batch: Batch) -> Result<Batch, Error> {
-        let first = batch.operations.first().map(|first| first.index);
-        let Some(expected) = self.next_index.or(first) else {
-            return Ok(batch);
+    /// Checks that a batch continues the previous batch, and moves on.
+    fn accept(&mut self, batch: &Batch) -> Result<(), Error> {
+        let Some(first) = batch.operations.first() else {
+            self.resume_token = batch.resume_token.clone().or(self.resume_token.take());
+            return Ok(());
         };
-        match next_after(expected, &batch) {
-            Ok(next) => {
-                self.next_index = Some(next);
-                self.resume_token.clone_from(&batch.resume_token);
-                if let Mode::Read { to_index, .. } = self.mode
-                    && to_index != 0
-                    && next > to_index
-                {
-                    self.ended = true;
-                }
-                Ok(batch)
-            }
-            Err(actual) => {
-                let replicator = self
-                    .replicator()
-                    .map_or_else(|| "a replicator".to_owned(), Endpoint::to_string);
-                Err(Error::Failed(format!(
-                    "{replicator} sent operation {actual} instead of {expected}: do not use its answers, and see its log"
-                )))
-            }
+        let expected = self.next_index.unwrap_or(first.index);
+        let next = if self.selection.is_selective() {
+            next_after_gaps(expected, batch)
+        } else {
+            next_after(expected, batch)
+        };
+        let next = next.map_err(|actual| {
+            let replicator = self
+                .replicator()
+                .map_or_else(|| "a replicator".to_owned(), Endpoint::to_string);
+            Error::Failed(format!(
+                "{replicator} sent operation {actual} instead of {expected}: do not use its answers, and see its log"
+            ))
+        })?;
+        self.resume_token.clone_from(&batch.resume_token);
+        self.selection.count = self.selection.count.after(batch.operations.len());
+        self.searched_through = self.searched_through.max(Some(next - 1));
+        self.continue_at(next);
+        Ok(())
+    }
+
+    /// Takes the `searched_through` of a message, so that a new stream does not search the same operations again.
+    fn searched(&mut self, through: Option<u64>) {
+        self.searched_through = self.searched_through.max(through);
+        // The last operations of a range can precede what was searched.
+        let skips = self.selection.has_filter() && !matches!(self.selection.count, Count::Last(_));
+        if let Some(through) = through.filter(|_| skips) {
+            self.continue_at(through.saturating_add(1));
         }
+    }
+
+    fn continue_at(&mut self, next: u64) {
+        self.next_index = self.next_index.max(Some(next));
+        self.ended |= self.selection.to_index != 0 && next > self.selection.to_index;
     }
 
     /// The next operation, for error messages.
@@ -683,7 +837,7 @@ impl Watch {
             let first_index = earlier.first_index.min(first_index);
             let attempts = earlier.attempts + 1;
             if attempts >= self.shared.targets().count() {
-                return Err(no_longer_held(&next, first_index));
+                return Err(no_longer_held(&next, first_index, &self.selection));
             }
             self.not_held = Some(NotHeld {
                 first_index,
@@ -703,7 +857,14 @@ impl Watch {
     }
 }
 
-fn no_longer_held(next: &str, first_index: u64) -> Error {
+fn no_longer_held(next: &str, first_index: u64, selection: &Selection) -> Error {
+    if selection.has_filter() {
+        let message = format!(
+            "cannot read the whole history of these subjects: the replicators have dropped the operations before index {first_index}; \
+             start there to read the rest (--from {first_index}), and run the cluster with --retain-all to keep everything"
+        );
+        return Error::NoLongerHeld { first_index, message };
+    }
     let message = format!(
         "cannot read {next}: no replicator that answers still holds it, as their --retain flags limit what they keep; start at index \
          {first_index} (--from {first_index})"
@@ -719,6 +880,14 @@ fn next_after(expected: u64, batch: &Batch) -> Result<u64, u64> {
         } else {
             Err(operation.index)
         }
+    })
+}
+
+/// Like [`next_after`], for indexes that only have to ascend.
+fn next_after_gaps(lowest: u64, batch: &Batch) -> Result<u64, u64> {
+    batch.operations.iter().try_fold(lowest, |next, operation| {
+        let index = operation.index;
+        index.checked_add(1).filter(|_| index >= next).ok_or(index)
     })
 }
 

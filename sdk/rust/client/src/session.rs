@@ -72,6 +72,26 @@ impl Sequences {
     }
 }
 
+/// What identifies an attempt in a session. The default stands for no session.
+#[derive(Debug, Default)]
+pub(crate) struct Stamp {
+    pub(crate) client_id: String,
+    pub(crate) sequence: u64,
+    pub(crate) acknowledged_through: u64,
+}
+
+impl Stamp {
+    pub(crate) fn submission(self, operation: Bytes, wait_for: WaitFor) -> Submission {
+        Submission {
+            operation,
+            client_id: self.client_id,
+            sequence: self.sequence,
+            acknowledged_through: self.acknowledged_through,
+            wait_for,
+        }
+    }
+}
+
 /// Submits operations exactly once: retries never append an operation a second time.
 ///
 /// Submissions can run concurrently, and are then appended in any order. To keep the order, and for higher throughput, use
@@ -121,7 +141,7 @@ impl Session {
     ) -> Result<Committed, Error> {
         let pending = self.begin().await;
         self.client
-            .submit(pending.submission(operation.into(), wait_for))
+            .submit(pending.stamp().submission(operation.into(), wait_for))
             .await
     }
 
@@ -133,7 +153,7 @@ impl Session {
     ) -> Result<Receipt, Error> {
         let pending = self.begin().await;
         self.client
-            .submit_with_receipt(pending.submission(operation.into(), wait_for))
+            .submit_with_receipt(pending.stamp().submission(operation.into(), wait_for))
             .await
     }
 
@@ -145,7 +165,11 @@ impl Session {
         stream::open(self.client, self.client_id, next)
     }
 
-    async fn begin(&self) -> PendingSequence<'_> {
+    pub(crate) fn client(&self) -> &Client {
+        &self.client
+    }
+
+    pub(crate) async fn begin(&self) -> PendingSequence<'_> {
         loop {
             let ended = self.ended.notified();
             tokio::pin!(ended);
@@ -169,19 +193,17 @@ impl Session {
 }
 
 /// A pending sequence. It ends when dropped, including when the caller cancels the submission.
-struct PendingSequence<'a> {
+pub(crate) struct PendingSequence<'a> {
     session: &'a Session,
     sequence: u64,
 }
 
 impl PendingSequence<'_> {
-    fn submission(&self, operation: Bytes, wait_for: WaitFor) -> Submission {
-        Submission {
-            operation,
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp {
             client_id: self.session.client_id.clone(),
             sequence: self.sequence,
             acknowledged_through: self.session.sequences().acknowledged_through(),
-            wait_for,
         }
     }
 }

@@ -2,8 +2,6 @@
 
 use raftlog_trace::{Kind, Span, TraceContext};
 
-use crate::{client::Committed, error::Error};
-
 /// Whether a submission of this task has a trace context.
 pub(crate) fn has_context() -> bool {
     raftlog_trace::is_on() || TraceContext::current().is_some()
@@ -14,19 +12,20 @@ pub(crate) fn is_sampled() -> bool {
     TraceContext::current().is_some_and(|context| context.is_sampled())
 }
 
-/// Runs a submission with all its attempts in a span. Without a tracer, it runs in the context of the caller.
-pub(crate) async fn submit<T>(
-    submission: impl Future<Output = Result<T, Error>>,
-    position: fn(&T) -> &Committed,
-) -> Result<T, Error> {
+/// Runs a submission with all its attempts in a span. Without a tracer, it runs in the context of the caller. `position` gives the
+/// term and the index of an answer.
+pub(crate) async fn submit<T, E: std::fmt::Display>(
+    submission: impl Future<Output = Result<T, E>>,
+    position: fn(&T) -> (u64, u64),
+) -> Result<T, E> {
     let Some(mut span) = Span::start("submit", Kind::Client, TraceContext::current().as_ref()) else {
         return submission.await;
     };
     let result = raftlog_trace::scope(Some(span.context().clone()), submission).await;
     match &result {
         Ok(answer) => {
-            let committed = position(answer);
-            span.operation(committed.term, committed.index);
+            let (term, index) = position(answer);
+            span.operation(term, index);
             span.succeed();
         }
         Err(error) => span.fail(&error.to_string()),

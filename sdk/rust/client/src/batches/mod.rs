@@ -7,6 +7,8 @@
 //! The caller of a submission decides how long it waits. An operation is sent once at most by a message, and after that only by its caller:
 //! so it is never sent after the caller has an answer or has given up.
 
+mod appends;
+mod plain;
 mod queue;
 mod sender;
 
@@ -18,33 +20,70 @@ use std::{
     time::{Duration, Instant},
 };
 
-use bytes::Bytes;
 use tokio::sync::oneshot;
+use tonic::{Request, Response, Status};
 
 use crate::{
-    client::{Client, Committed, Submission, WaitFor},
-    session::Sequences,
+    client::Client,
+    connection::Connection,
+    error::Error,
+    session::{Sequences, Stamp},
 };
-pub use queue::{Queue, Taken, Ticket};
+pub use queue::{Content, Queue, Taken, Ticket};
 use sender::Sender;
 
-/// Longer operations gain nothing from a shared message.
-const OPERATION_BYTES_MAX: usize = 64 << 10;
+/// Longer submissions gain nothing from a shared message.
+pub(crate) const SUBMISSION_BYTES_MAX: usize = 64 << 10;
 
-/// The submissions of a client that are in progress.
-#[derive(Debug, Default)]
-pub(crate) struct Batches {
-    state: Mutex<State>,
-    in_progress: AtomicUsize,
+/// A kind of submission, and the call that carries several of them.
+pub(crate) trait Shareable: Content + Clone + Send + 'static {
+    type Request: Send;
+    type Response: Send;
+    /// What ends the call of a caller.
+    type Final: Send;
+
+    /// The message with these sequences and submissions. `client_id` is empty without a session.
+    fn request(
+        client_id: String,
+        acknowledged_through: u64,
+        submissions: impl ExactSizeIterator<Item = (u64, Self)>,
+    ) -> Self::Request;
+
+    fn send(
+        channel: Connection,
+        request: Request<Self::Request>,
+    ) -> impl Future<Output = Result<Response<Self::Response>, Status>> + Send;
+
+    fn leader_address(response: &Self::Response) -> &str;
+
+    /// Returns a function to call with each sequence of the message, in their order. Its error is the refusal, or `None` if the response
+    /// does not mention the submission.
+    fn outcomes(response: Self::Response) -> impl FnMut(u64) -> Result<Self::Final, Option<Status>>;
 }
 
-#[derive(Debug, Default)]
-struct State {
+/// The submissions of one kind that are in progress.
+pub(crate) struct Batches<T: Shareable> {
+    state: Mutex<State<T>>,
+    in_progress: AtomicUsize,
+    /// Held while the session is opened.
+    opening: tokio::sync::Mutex<()>,
+    deduplication: Deduplication,
+}
+
+/// What makes it safe to repeat a submission.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Deduplication {
+    Session,
+    /// Each has an idempotency key. The cluster knows no session, and sequences only bound the number of submissions in progress.
+    Keys,
+}
+
+struct State<T: Shareable> {
     /// Number of tasks that send a message each.
     senders: usize,
     /// The latest of these tasks has not taken its submissions yet.
     is_gathering: bool,
-    queue: Queue<Caller>,
+    queue: Queue<Caller<T>, T>,
     session: Option<Arc<SharedSession>>,
     /// Until then, submissions are sent by themselves.
     alone_until: Option<Instant>,
@@ -52,7 +91,20 @@ struct State {
     round_trip: Duration,
 }
 
-type Caller = oneshot::Sender<Answer>;
+impl<T: Shareable> Default for State<T> {
+    fn default() -> Self {
+        Self {
+            senders: 0,
+            is_gathering: false,
+            queue: Queue::default(),
+            session: None,
+            alone_until: None,
+            round_trip: Duration::ZERO,
+        }
+    }
+}
+
+type Caller<T> = oneshot::Sender<Answer<T>>;
 
 #[derive(Debug)]
 struct SharedSession {
@@ -68,9 +120,8 @@ pub(crate) struct PendingSequence {
 }
 
 /// The outcome of a submission in a shared message.
-#[derive(Debug)]
-pub(crate) enum Answer {
-    Committed(Committed),
+pub(crate) enum Answer<T: Shareable> {
+    Final(T::Final),
     /// It was not sent: the caller submits it by itself.
     Unsent,
     /// It was refused, or its answer was lost: the caller submits it again under the same sequence.
@@ -91,16 +142,15 @@ impl Drop for InProgress<'_> {
 }
 
 /// A submission that waits for its answer.
-#[derive(Debug)]
-pub(crate) struct Shared<'a> {
-    batches: &'a Batches,
+pub(crate) struct Shared<'a, T: Shareable> {
+    batches: &'a Batches<T>,
     ticket: Ticket,
-    answer: oneshot::Receiver<Answer>,
+    answer: oneshot::Receiver<Answer<T>>,
 }
 
-impl Shared<'_> {
+impl<T: Shareable> Shared<'_, T> {
     /// Waits until the deadline. `Err` tells whether the operation was sent, and its outcome is unknown.
-    pub(crate) async fn wait(mut self, deadline: Instant) -> Result<Answer, bool> {
+    pub(crate) async fn wait(mut self, deadline: Instant) -> Result<Answer<T>, bool> {
         match tokio::time::timeout_at(deadline.into(), &mut self.answer).await {
             Ok(Ok(answer)) => Ok(answer),
             // The task that sends messages has ended with its runtime.
@@ -120,14 +170,12 @@ impl Shared<'_> {
 }
 
 impl PendingSequence {
-    /// The submission of this operation under the same sequence.
-    pub(crate) fn submission(&self, operation: Bytes) -> Submission {
-        Submission {
-            operation,
+    /// What identifies an attempt under this sequence.
+    pub(crate) fn stamp(&self) -> Stamp {
+        Stamp {
             client_id: self.session.client_id.clone(),
             sequence: self.sequence,
             acknowledged_through: self.session.sequences().acknowledged_through(),
-            wait_for: WaitFor::Committed,
         }
     }
 }
@@ -144,32 +192,45 @@ impl SharedSession {
     }
 }
 
-/// Whether a submission can be sent in a shared message.
-pub(crate) fn can_share(submission: &Submission) -> bool {
-    submission.client_id.is_empty()
-        && submission.wait_for == WaitFor::Committed
-        && submission.operation.len() <= OPERATION_BYTES_MAX
+impl<T: Shareable> std::fmt::Debug for Batches<T> {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Batches").finish_non_exhaustive()
+    }
 }
 
-impl Batches {
-    fn lock(&self) -> MutexGuard<'_, State> {
+impl<T: Shareable> Batches<T> {
+    pub(crate) fn new(deduplication: Deduplication) -> Arc<Self> {
+        Arc::new(Self {
+            state: Mutex::default(),
+            in_progress: AtomicUsize::new(0),
+            opening: tokio::sync::Mutex::new(()),
+            deduplication,
+        })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State<T>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Begins a submission of `client`, to which these batches belong. Without a [`Shared`], the caller sends it at once, by itself.
-    pub(crate) fn begin(&self, client: &Client, operation: &Bytes) -> (InProgress<'_>, Option<Shared<'_>>) {
+    pub(crate) fn begin<'a>(
+        self: &'a Arc<Self>,
+        client: &Client,
+        operation: &T,
+    ) -> (InProgress<'a>, Option<Shared<'a, T>>) {
         let is_first = self.in_progress.fetch_add(1, Ordering::Relaxed) == 0;
         let in_progress = InProgress(&self.in_progress);
         if is_first || crate::traced::is_sampled() {
             return (in_progress, None);
         }
         let (caller, answer) = oneshot::channel();
+        let operation = operation.clone();
         let mut state = self.lock();
         if state.alone_until.is_some_and(|until| Instant::now() < until) {
             return (in_progress, None);
         }
-        let ticket = state.queue.push(operation.clone(), caller, Caller::is_closed);
-        let sender = Sender::if_needed(client, &mut state);
+        let ticket = state.queue.push(operation, caller, Caller::is_closed);
+        let sender = Sender::if_needed(client, self, &mut state);
         drop(state);
         if let Some(sender) = sender {
             sender.start();
@@ -189,6 +250,39 @@ impl Batches {
         let session = self.lock().session.clone()?;
         let sequence = session.sequences().begin()?;
         Some(PendingSequence { session, sequence })
+    }
+
+    /// A sequence of the shared session, which is opened if necessary.
+    pub(crate) async fn open_sequence(&self, client: &Client) -> Result<PendingSequence, Error> {
+        loop {
+            let session = self.session(client).await?;
+            let begun = session.sequences().begin();
+            match begun {
+                Some(sequence) => return Ok(PendingSequence { session, sequence }),
+                // A submission without an answer holds up all later sequences.
+                None => drop(self.lock().session.take_if(|open| Arc::ptr_eq(open, &session))),
+            }
+        }
+    }
+
+    /// The shared session. Concurrent callers open it once.
+    async fn session(&self, client: &Client) -> Result<Arc<SharedSession>, Error> {
+        let open = || self.lock().session.clone();
+        if let Some(session) = open() {
+            return Ok(session);
+        }
+        let _opening = self.opening.lock().await;
+        if let Some(session) = open() {
+            return Ok(session);
+        }
+        let client_id = match self.deduplication {
+            Deduplication::Session => Box::pin(client.open_session()).await?.client_id().to_owned(),
+            Deduplication::Keys => String::new(),
+        };
+        let sequences = Mutex::new(Sequences::new(1));
+        let session = Arc::new(SharedSession { client_id, sequences });
+        self.lock().session = Some(Arc::clone(&session));
+        Ok(session)
     }
 
     /// The next message opens another session.

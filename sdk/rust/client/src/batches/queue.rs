@@ -17,21 +17,33 @@ const WAITING_MIN: usize = 1_024;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Ticket(u64);
 
+/// What a submission contains.
+pub trait Content {
+    /// Its share of a message, in bytes.
+    fn bytes(&self) -> usize;
+}
+
+impl Content for Bytes {
+    fn bytes(&self) -> usize {
+        self.len()
+    }
+}
+
 /// A submission in a message.
 #[derive(Debug)]
-pub struct Taken<C> {
+pub struct Taken<C, T = Bytes> {
     /// Its sequence in the session, which is pending.
     pub sequence: u64,
     /// Its data.
-    pub operation: Bytes,
+    pub operation: T,
     /// The receiver of its answer.
     pub caller: C,
 }
 
 /// Operations and their callers, in the order of their arrival. Methods that take `has_given_up` drop the operations of such callers.
 #[derive(Debug)]
-pub struct Queue<C> {
-    waiting: VecDeque<(Ticket, Bytes, C)>,
+pub struct Queue<C, T = Bytes> {
+    waiting: VecDeque<(Ticket, T, C)>,
     /// The bytes of these operations.
     bytes: usize,
     next: Ticket,
@@ -40,7 +52,7 @@ pub struct Queue<C> {
     clean_at: usize,
 }
 
-impl<C> Default for Queue<C> {
+impl<C, T> Default for Queue<C, T> {
     fn default() -> Self {
         Self {
             waiting: VecDeque::new(),
@@ -52,15 +64,19 @@ impl<C> Default for Queue<C> {
     }
 }
 
-impl<C> Queue<C> {
+impl<C, T: Content> Queue<C, T> {
     /// Adds a submission.
-    pub fn push(&mut self, operation: Bytes, caller: C, has_given_up: impl Fn(&C) -> bool) -> Ticket {
+    pub fn push(&mut self, operation: T, caller: C, has_given_up: impl Fn(&C) -> bool) -> Ticket {
         if self.waiting.len() >= self.clean_at.max(WAITING_MIN) {
             self.waiting.retain(|(_, _, caller)| !has_given_up(caller));
             self.clean_at = self.waiting.len() * 2;
-            self.bytes = self.waiting.iter().map(|(_, operation, _)| operation.len()).sum();
+            self.bytes = self
+                .waiting
+                .iter()
+                .map(|(_, operation, _)| operation.bytes())
+                .sum();
         }
-        self.bytes += operation.len();
+        self.bytes += operation.bytes();
         let ticket = self.next;
         self.next.0 += 1;
         self.waiting.push_back((ticket, operation, caller));
@@ -68,14 +84,14 @@ impl<C> Queue<C> {
     }
 
     /// Takes the submissions for the next message, as far as the session has sequences for them.
-    pub fn take(&mut self, sequences: &mut Sequences, has_given_up: impl Fn(&C) -> bool) -> Vec<Taken<C>> {
+    pub fn take(&mut self, sequences: &mut Sequences, has_given_up: impl Fn(&C) -> bool) -> Vec<Taken<C, T>> {
         let (mut message, mut bytes) = (Vec::with_capacity(self.next_message_len()), 0);
         while message.len() < OPERATIONS_MAX
             && bytes < MESSAGE_BYTES_MAX
             && let Some((ticket, operation, caller)) = self.waiting.pop_front()
         {
             if has_given_up(&caller) {
-                self.bytes -= operation.len();
+                self.bytes -= operation.bytes();
                 continue;
             }
             let Some(sequence) = sequences.begin() else {
@@ -83,7 +99,7 @@ impl<C> Queue<C> {
                 break;
             };
             self.last_taken = Some(ticket);
-            bytes += operation.len();
+            bytes += operation.bytes();
             message.push(Taken {
                 sequence,
                 operation,
@@ -95,7 +111,7 @@ impl<C> Queue<C> {
     }
 
     /// Removes all submissions without sending them, and returns their callers.
-    pub fn give_back(&mut self) -> impl Iterator<Item = C> + use<C> {
+    pub fn give_back(&mut self) -> impl Iterator<Item = C> + use<C, T> {
         self.bytes = 0;
         std::mem::take(&mut self.waiting)
             .into_iter()
@@ -125,7 +141,7 @@ mod tests {
 
     #[test]
     fn operation_of_a_caller_that_gave_up_is_not_sent() {
-        let (mut queue, mut sequences) = (Queue::default(), Sequences::new(1));
+        let (mut queue, mut sequences) = (Queue::<_>::default(), Sequences::new(1));
         let [first, _, _, last] = [0, 1, 2, 3].map(|caller| queue.push("op".into(), caller, |_| false));
         assert!(!queue.may_be_sent(first));
         let message = queue.take(&mut sequences, |caller| caller % 2 == 1);
@@ -140,7 +156,7 @@ mod tests {
     #[test]
     fn messages_are_limited_by_operations_bytes_and_sequences() {
         for (bytes, expected) in [(1, [256, 256, 256, 256, 0]), (64 << 10, [16; 5])] {
-            let (mut queue, mut sequences) = (Queue::default(), Sequences::new(1));
+            let (mut queue, mut sequences) = (Queue::<_>::default(), Sequences::new(1));
             let operation = Bytes::from(vec![7; bytes]);
             for _ in 0..=SEQUENCES_MAX {
                 queue.push(operation.clone(), (), |()| false);
@@ -155,7 +171,7 @@ mod tests {
 
     #[test]
     fn operations_or_bytes_fill_a_message() {
-        let (mut queue, mut sequences) = (Queue::default(), Sequences::new(1));
+        let (mut queue, mut sequences) = (Queue::<_>::default(), Sequences::new(1));
         for (bytes, operations, gives_up) in [(64 << 10, 16, true), (64 << 10, 16, false), (1, 256, false)] {
             for _ in 0..operations {
                 assert!(!queue.fills_message());
@@ -168,7 +184,7 @@ mod tests {
 
     #[test]
     fn abandoned_submissions_do_not_pile_up() {
-        let mut queue = Queue::default();
+        let mut queue = Queue::<_>::default();
         for _ in 0..10 * WAITING_MIN {
             queue.push("op".into(), (), |()| true);
         }

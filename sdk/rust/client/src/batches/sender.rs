@@ -1,22 +1,15 @@
 //! The tasks that send shared messages and distribute their answers.
 
 use std::{
-    sync::{Arc, Mutex},
+    sync::Arc,
     time::{Duration, Instant},
 };
 
-use raftlog_proto::v1::{SubmitManyRequest, SubmitManyResponse};
-use tonic::{Code, Request};
+use raftlog_proto::{error, reason};
+use tonic::{Code, Request, Status};
 
-use super::{Answer, Caller, PendingSequence, SharedSession, State};
-use crate::{
-    client::{Client, Committed, operations},
-    connection::Connection,
-    endpoint::Endpoint,
-    error::Class,
-    retry::Failure,
-    session::Sequences,
-};
+use super::{Answer, Batches, Caller, PendingSequence, Shareable, SharedSession, State};
+use crate::{client::Client, connection::Connection, endpoint::Endpoint, error::Class, retry::Failure};
 
 /// Maximum number of messages in progress.
 const MESSAGES_MAX: usize = 4;
@@ -34,15 +27,23 @@ const UNOPENED_FOR: Duration = Duration::from_secs(2);
 const UNSUPPORTED_FOR: Duration = Duration::from_mins(1);
 
 /// The task of a message. If its runtime ends, submissions do not wait for it.
-pub(super) struct Sender {
+pub(super) struct Sender<T: Shareable> {
     client: Client,
+    batches: Arc<Batches<T>>,
     is_gathering: bool,
     is_counted: bool,
 }
 
-impl Sender {
+/// The sequences in a message, and their callers.
+type Batch<T> = Vec<(PendingSequence, Caller<T>)>;
+
+impl<T: Shareable> Sender<T> {
     /// The task for another message, if that is needed and allowed. Start it after releasing the state.
-    pub(super) fn if_needed(client: &Client, state: &mut State) -> Option<Self> {
+    pub(super) fn if_needed(
+        client: &Client,
+        batches: &Arc<Batches<T>>,
+        state: &mut State<T>,
+    ) -> Option<Self> {
         if state.is_gathering || state.senders >= messages_max(state) || state.queue.next_message_len() == 0 {
             return None;
         }
@@ -50,6 +51,7 @@ impl Sender {
         state.senders += 1;
         Some(Self {
             client: client.clone(),
+            batches: Arc::clone(batches),
             is_gathering: true,
             is_counted: true,
         })
@@ -60,237 +62,201 @@ impl Sender {
     }
 
     async fn run(mut self) {
-        let client = self.client.clone();
-        gather(&client).await;
-        if let Some(session) = session(&client).await {
-            let target = client.target();
-            if let Ok(channel) = client.connect(&target, client.options().timeout).await {
-                let message = take(&client, &session);
+        self.gather().await;
+        if let Some(session) = self.session().await {
+            let target = self.client.target();
+            if let Ok(channel) = self.client.connect(&target, self.client.options().timeout).await {
+                let message = self.take(&session);
                 self.hand_over(Self::stop_gathering);
-                send(&client, message, (&target, channel)).await;
+                self.send(message, (&target, channel)).await;
             } else {
-                client.targets().failed(&target);
-                give_back(&client);
+                self.client.targets().failed(&target);
+                self.give_back();
             }
         } else {
-            give_back(&client);
+            self.give_back();
         }
         self.hand_over(Self::leave);
     }
 
     /// Makes room for another task, and starts it if submissions wait.
-    fn hand_over(&mut self, make_room: fn(&mut Self, &mut State)) {
-        let client = self.client.clone();
-        let mut state = client.batches().lock();
+    fn hand_over(&mut self, make_room: fn(&mut Self, &mut State<T>)) {
+        let batches = Arc::clone(&self.batches);
+        let mut state = batches.lock();
         make_room(self, &mut state);
-        let next = Self::if_needed(&client, &mut state);
+        let next = Self::if_needed(&self.client, &batches, &mut state);
         drop(state);
         if let Some(next) = next {
             next.start();
         }
     }
 
-    fn stop_gathering(&mut self, state: &mut State) {
+    fn stop_gathering(&mut self, state: &mut State<T>) {
         state.is_gathering &= !std::mem::take(&mut self.is_gathering);
     }
 
-    fn leave(&mut self, state: &mut State) {
+    fn leave(&mut self, state: &mut State<T>) {
         self.stop_gathering(state);
         state.senders -= usize::from(std::mem::take(&mut self.is_counted));
     }
+
+    /// Lets other tasks run for as long as they add submissions: the callers that an answer has woken share the next message.
+    async fn gather(&self) {
+        let waiting = || self.batches.lock().queue.next_message_len();
+        for _ in 0..GATHERING_TURNS_MAX {
+            let before = waiting();
+            tokio::task::yield_now().await;
+            if waiting() == before {
+                return;
+            }
+        }
+    }
+
+    /// The callers that wait submit their operations by themselves.
+    fn give_back(&self) {
+        let callers = self.batches.lock().queue.give_back();
+        for caller in callers {
+            // The caller may have given up.
+            let _ = caller.send(Answer::Unsent);
+        }
+    }
+
+    /// The shared session, which is opened for the first message.
+    async fn session(&self) -> Option<Arc<SharedSession>> {
+        let opened = tokio::time::timeout(OPEN_MAX, self.batches.session(&self.client)).await;
+        let Ok(Ok(session)) = opened else {
+            self.batches.lock().alone_until = Some(Instant::now() + UNOPENED_FOR);
+            return None;
+        };
+        Some(session)
+    }
+
+    /// Takes the submissions for a message.
+    fn take(&self, session: &Arc<SharedSession>) -> (T::Request, Batch<T>) {
+        let (taken, acknowledged_through) = {
+            let (mut state, mut sequences) = (self.batches.lock(), session.sequences());
+            if sequences.room() == 0 {
+                // A submission without an answer holds up all later sequences.
+                state.session = None;
+            }
+            (
+                state.queue.take(&mut sequences, Caller::is_closed),
+                sequences.acknowledged_through(),
+            )
+        };
+        let mut batch = Vec::with_capacity(taken.len());
+        let submissions = taken.into_iter().map(|taken| {
+            let sequence = PendingSequence {
+                session: Arc::clone(session),
+                sequence: taken.sequence,
+            };
+            batch.push((sequence, taken.caller));
+            (taken.sequence, taken.operation)
+        });
+        let request = T::request(session.client_id.clone(), acknowledged_through, submissions);
+        (request, batch)
+    }
+
+    async fn send(&self, (message, batch): (T::Request, Batch<T>), to: (&Endpoint, Connection)) {
+        if batch.is_empty() {
+            return;
+        }
+        match self.call(to, message).await {
+            Ok(response) => self.distribute(batch, response),
+            Err(maybe_appended) => {
+                for (sequence, caller) in batch {
+                    // The caller may have given up.
+                    let _ = caller.send(Answer::Repeat {
+                        sequence,
+                        maybe_appended,
+                    });
+                }
+            }
+        }
+    }
+
+    /// Sends a message. The error tells whether its operations may have been appended.
+    async fn call(
+        &self,
+        (target, channel): (&Endpoint, Connection),
+        message: T::Request,
+    ) -> Result<T::Response, bool> {
+        let client = &self.client;
+        let timeout = client.options().timeout;
+        let mut request = Request::new(message);
+        request.set_timeout(timeout);
+        let identity = channel.identity().clone();
+        let sent = Instant::now();
+        let answer = tokio::time::timeout(timeout, T::send(channel, request)).await;
+        let status = match answer {
+            Ok(Ok(response)) => {
+                self.batches.lock().round_trip = sent.elapsed();
+                let response = response.into_inner();
+                client.consider_leader(target, T::leader_address(&response));
+                return Ok(response);
+            }
+            Ok(Err(status)) if status.code() == Code::Unimplemented => {
+                self.batches.lock().alone_until = Some(Instant::now() + UNSUPPORTED_FOR);
+                return Err(false);
+            }
+            Ok(Err(status)) => status,
+            Err(_) => {
+                client.targets().failed(target);
+                return Err(true);
+            }
+        };
+        let failed = client.attempt_failed_as(&identity, target, &status);
+        client.targets().failed(target);
+        Err(matches!(
+            failed.failure,
+            Failure::Unanswered | Failure::Answered(Class::Unknown { .. })
+        ))
+    }
+
+    /// Gives each caller its answer.
+    fn distribute(&self, batch: Batch<T>, response: T::Response) {
+        let mut outcome_of = T::outcomes(response);
+        for (sequence, caller) in batch {
+            let answer = match outcome_of(sequence.sequence) {
+                Ok(outcome) => Answer::Final(outcome),
+                Err(status) => self.refused(sequence, status),
+            };
+            // The caller may have given up.
+            let _ = caller.send(answer);
+        }
+    }
+
+    /// The caller submits a refused operation again, with the usual retries and errors.
+    fn refused(&self, sequence: PendingSequence, status: Option<Status>) -> Answer<T> {
+        if status.as_ref().and_then(error::reason_of).as_deref() == Some(reason::SESSION_EXPIRED) {
+            // The cluster has evicted the session. This was the first attempt in it.
+            self.batches.forget_session();
+            return Answer::Unsent;
+        }
+        let maybe_appended = status.is_none_or(|status| !error::nothing_appended(&status));
+        Answer::Repeat {
+            sequence,
+            maybe_appended,
+        }
+    }
 }
 
-impl Drop for Sender {
+impl<T: Shareable> Drop for Sender<T> {
     fn drop(&mut self) {
         if self.is_counted {
-            let client = self.client.clone();
-            self.leave(&mut client.batches().lock());
-            give_back(&client);
+            let batches = Arc::clone(&self.batches);
+            self.leave(&mut batches.lock());
+            self.give_back();
         }
     }
 }
 
 /// The number of messages that may be in progress, including the next message.
-fn messages_max(state: &State) -> usize {
+fn messages_max<T: Shareable>(state: &State<T>) -> usize {
     if state.queue.fills_message() || state.round_trip >= LONG_ROUND_TRIP {
         MESSAGES_MAX
     } else {
         PARTIAL_MESSAGES_MAX
-    }
-}
-
-/// Lets other tasks run for as long as they add submissions: the callers that an answer has woken share the next message.
-async fn gather(client: &Client) {
-    let waiting = || client.batches().lock().queue.next_message_len();
-    for _ in 0..GATHERING_TURNS_MAX {
-        let before = waiting();
-        tokio::task::yield_now().await;
-        if waiting() == before {
-            return;
-        }
-    }
-}
-
-/// The callers that wait submit their operations by themselves.
-fn give_back(client: &Client) {
-    let callers = client.batches().lock().queue.give_back();
-    for caller in callers {
-        // The caller may have given up.
-        let _ = caller.send(Answer::Unsent);
-    }
-}
-
-/// The shared session, which is opened for the first message.
-async fn session(client: &Client) -> Option<Arc<SharedSession>> {
-    let batches = client.batches();
-    if let Some(session) = batches.lock().session.clone() {
-        return Some(session);
-    }
-    let opened = tokio::time::timeout(OPEN_MAX, client.open_session()).await;
-    let Ok(Ok(opened)) = opened else {
-        batches.lock().alone_until = Some(Instant::now() + UNOPENED_FOR);
-        return None;
-    };
-    let session = Arc::new(SharedSession {
-        client_id: opened.client_id().to_owned(),
-        sequences: Mutex::new(Sequences::new(1)),
-    });
-    batches.lock().session = Some(Arc::clone(&session));
-    Some(session)
-}
-
-/// The sequences in a message, and their callers.
-type Batch = Vec<(PendingSequence, Caller)>;
-
-/// Takes the submissions for a message.
-fn take(client: &Client, session: &Arc<SharedSession>) -> (SubmitManyRequest, Batch) {
-    let (taken, acknowledged_through) = {
-        let (mut state, mut sequences) = (client.batches().lock(), session.sequences());
-        if sequences.room() == 0 {
-            // A submission without an answer holds up all later sequences.
-            state.session = None;
-        }
-        (
-            state.queue.take(&mut sequences, Caller::is_closed),
-            sequences.acknowledged_through(),
-        )
-    };
-    let sequences = taken.iter().map(|taken| taken.sequence).collect();
-    let parts = taken.into_iter().map(|taken| {
-        let sequence = PendingSequence {
-            session: Arc::clone(session),
-            sequence: taken.sequence,
-        };
-        (taken.operation, (sequence, taken.caller))
-    });
-    let (operations, batch) = parts.unzip();
-    let client_id = session.client_id.clone();
-    (
-        SubmitManyRequest {
-            client_id,
-            acknowledged_through,
-            operations,
-            sequences,
-        },
-        batch,
-    )
-}
-
-async fn send(client: &Client, (message, batch): (SubmitManyRequest, Batch), to: (&Endpoint, Connection)) {
-    if batch.is_empty() {
-        return;
-    }
-    match call(client, to, message).await {
-        Ok(response) => distribute(client, batch, &response),
-        Err(maybe_appended) => {
-            for (sequence, caller) in batch {
-                // The caller may have given up.
-                let _ = caller.send(Answer::Repeat {
-                    sequence,
-                    maybe_appended,
-                });
-            }
-        }
-    }
-}
-
-/// Sends a message. The error tells whether its operations may have been appended.
-async fn call(
-    client: &Client,
-    (target, channel): (&Endpoint, Connection),
-    message: SubmitManyRequest,
-) -> Result<SubmitManyResponse, bool> {
-    let timeout = client.options().timeout;
-    let mut request = Request::new(message);
-    request.set_timeout(timeout);
-    let identity = channel.identity().clone();
-    let sent = Instant::now();
-    let answer = tokio::time::timeout(timeout, operations(channel).submit_many(request)).await;
-    let status = match answer {
-        Ok(Ok(response)) => {
-            client.batches().lock().round_trip = sent.elapsed();
-            let response = response.into_inner();
-            client.consider_leader(target, &response.leader_address);
-            return Ok(response);
-        }
-        Ok(Err(status)) if status.code() == Code::Unimplemented => {
-            client.batches().lock().alone_until = Some(Instant::now() + UNSUPPORTED_FOR);
-            return Err(false);
-        }
-        Ok(Err(status)) => status,
-        Err(_) => {
-            client.targets().failed(target);
-            return Err(true);
-        }
-    };
-    let failed = client.attempt_failed_as(&identity, target, &status);
-    client.targets().failed(target);
-    Err(matches!(
-        failed.failure,
-        Failure::Unanswered | Failure::Answered(Class::Unknown { .. })
-    ))
-}
-
-/// Gives each caller its answer.
-fn distribute(client: &Client, batch: Batch, response: &SubmitManyResponse) {
-    let sequences = response.sequences.iter().copied();
-    let mut indexes: Vec<(u64, u64)> = sequences.zip(response.indexes.iter().copied()).collect();
-    indexes.sort_unstable();
-    for (sequence, caller) in batch {
-        let found = indexes.binary_search_by_key(&sequence.sequence, |&(sequence, _)| sequence);
-        let answer = match found.ok().and_then(|at| indexes.get(at)) {
-            Some(&(_, index)) => Answer::Committed(Committed {
-                index,
-                term: response.term,
-                leader_node: response.leader_node,
-                leader_address: response.leader_address.clone(),
-                result: None,
-            }),
-            None => refused(client, sequence, response),
-        };
-        // The caller may have given up.
-        let _ = caller.send(answer);
-    }
-}
-
-/// The caller submits a refused operation again, with the usual retries and errors.
-fn refused(client: &Client, sequence: PendingSequence, response: &SubmitManyResponse) -> Answer {
-    let mut all = response.refused.iter();
-    let refused = all.find(|refused| refused.sequence == sequence.sequence);
-    let status = refused.map(|refused| {
-        let code = Code::from_i32(refused.code);
-        tonic::Status::with_details(code, refused.message.clone(), refused.details.clone())
-    });
-    let reason = status.as_ref().and_then(raftlog_proto::error::reason_of);
-    if reason.as_deref() == Some(raftlog_proto::reason::SESSION_EXPIRED) {
-        // The cluster has evicted the session. This was the first attempt in it.
-        client.batches().forget_session();
-        return Answer::Unsent;
-    }
-    let maybe_appended = status.is_none_or(|status| !raftlog_proto::error::nothing_appended(&status));
-    Answer::Repeat {
-        sequence,
-        maybe_appended,
     }
 }
 
@@ -301,7 +267,7 @@ mod tests {
     #[test]
     fn partial_messages_wait_only_for_short_round_trips() {
         for (milliseconds, expected) in [(0, 2), (4, 2), (87, 4)] {
-            let state = State {
+            let state = State::<bytes::Bytes> {
                 round_trip: Duration::from_millis(milliseconds),
                 ..State::default()
             };

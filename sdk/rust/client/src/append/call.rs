@@ -1,0 +1,167 @@
+//! The attempts of an append: first in a shared request if possible, then by itself.
+
+use std::{
+    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    time::Instant,
+};
+
+use raftlog_proto::{reason, v1::AppendSubmission};
+use tonic::{Request, Response, Status};
+
+use super::{Append, AppendError, Appended, outcome};
+use crate::{
+    batches::{Answer, Content as _, SUBMISSION_BYTES_MAX, Shareable as _},
+    client::{Call, Client, FailedAttempt, WaitFor, Writes, wire_wait_for},
+    error::Error,
+    retry::Verdict,
+    session::{Session, Stamp},
+    traced,
+};
+
+impl Client {
+    /// Appends operations atomically if all conditions hold. The cluster has to be at feature level 3.
+    ///
+    /// Retries until an answer or the timeout, and appends at most once: the client opens a session for that, unless there is an
+    /// idempotency key. Nothing is sent after the call has returned or was dropped. Concurrent calls share requests, unless they wait for
+    /// execution.
+    pub async fn append(&self, append: Append) -> Result<Appended, AppendError> {
+        append.check()?;
+        let deadline = Instant::now() + self.options().timeout;
+        if traced::has_context() {
+            return Box::pin(traced::submit(self.append_until(&append, deadline), position)).await;
+        }
+        self.append_until(&append, deadline).await
+    }
+
+    async fn append_until(&self, append: &Append, deadline: Instant) -> Result<Appended, AppendError> {
+        let batches = self.appends(append.has_key);
+        let can_share =
+            append.wait_for == WaitFor::Committed && append.submission.bytes() <= SUBMISSION_BYTES_MAX;
+        let (_in_progress, shared) = can_share.then(|| batches.begin(self, &append.submission)).unzip();
+        let answer = match shared.flatten() {
+            Some(shared) => shared.wait(deadline).await,
+            None => Ok(Answer::Unsent),
+        };
+        let (mut sequence, mut maybe_appended) = match answer {
+            Ok(Answer::Final(outcome)) => return outcome,
+            Ok(Answer::Repeat {
+                sequence,
+                maybe_appended,
+            }) => (Some(sequence), maybe_appended),
+            Ok(Answer::Unsent) => (None, false),
+            Err(true) => return Err(self.append_timed_out(Verdict::Unknown)),
+            Err(false) => return Err(self.append_timed_out(Verdict::TimedOut)),
+        };
+        if append.has_key {
+            return Box::pin(self.append_alone(append, Stamp::default(), deadline, maybe_appended)).await;
+        }
+        let mut may_reopen = true;
+        loop {
+            let pending = match sequence.take() {
+                Some(pending) => pending,
+                None => tokio::time::timeout_at(deadline.into(), batches.open_sequence(self))
+                    .await
+                    .map_err(|_| self.append_timed_out(Verdict::TimedOut))??,
+            };
+            match Box::pin(self.append_alone(append, pending.stamp(), deadline, maybe_appended)).await {
+                // The session has ended, or belongs to an identity that this client had before. Nothing was appended.
+                Err(AppendError::NotAppended(Error::Refused { reason, .. }))
+                    if may_reopen
+                        && [reason::SESSION_EXPIRED, reason::FORBIDDEN].contains(&reason.as_str()) =>
+                {
+                    batches.forget_session();
+                    (may_reopen, maybe_appended) = (false, false);
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    /// Appends by requests of its own. `maybe_appended` is set if an earlier request may have appended the operations.
+    async fn append_alone(
+        &self,
+        append: &Append,
+        stamp: Stamp,
+        deadline: Instant,
+        maybe_appended: bool,
+    ) -> Result<Appended, AppendError> {
+        let submission = std::iter::once((stamp.sequence, append.submission.clone()));
+        let mut message = AppendSubmission::request(stamp.client_id, stamp.acknowledged_through, submission);
+        message.set_wait_for(wire_wait_for(append.wait_for));
+        // What failed attempts have told: where the operations are committed, and where the history begins.
+        let (committed_at, history_from) = (&AtomicU64::new(0), &AtomicU64::new(0));
+        let answer = self.call_until(
+            deadline,
+            maybe_appended,
+            self.append_call(),
+            |channel, remaining| {
+                let mut request = Request::new(message.clone());
+                request.set_timeout(remaining);
+                async move {
+                    let mut response = outcome::request(channel, request).await?.into_inner();
+                    let only = response.outcomes.pop();
+                    let only =
+                        only.ok_or_else(|| Status::internal("the node answered without an outcome"))?;
+                    committed_at.fetch_max(only.first_index, Relaxed);
+                    history_from.store(outcome::number(&only, "first_index"), Relaxed);
+                    let outcome = outcome::read(only, &response)?;
+                    Ok(Response::new((outcome, response.leader_address)))
+                }
+            },
+        );
+        match (answer.await, committed_at.load(Relaxed)) {
+            (Ok(((outcome, leader), target)), _) => {
+                self.consider_leader(&target, &leader);
+                outcome
+            }
+            (Err(Error::Refused { reason, message }), 0) if reason == reason::CONDITION_TOO_OLD => {
+                let first_index = history_from.load(Relaxed);
+                Err(AppendError::ConditionTooOld { first_index, message })
+            }
+            (Err(error), 0) => Err(error.into()),
+            (Err(error), first_index) => Err(AppendError::NotExecuted {
+                first_index,
+                message: error.to_string(),
+            }),
+        }
+    }
+
+    fn append_call(&self) -> Call {
+        Call {
+            action: "append",
+            timeout: self.options().timeout,
+            writes: Writes::Log,
+            repeatable: true,
+        }
+    }
+
+    fn append_timed_out(&self, verdict: Verdict) -> AppendError {
+        let call = self.append_call();
+        call.error_for(verdict, &self.target(), FailedAttempt::timed_out())
+            .into()
+    }
+}
+
+impl Session {
+    /// Appends like [`Client::append`], in a request of its own with the next sequence of this session. An idempotency key takes the
+    /// place of the session.
+    pub async fn append(&self, append: Append) -> Result<Appended, AppendError> {
+        append.check()?;
+        let pending = if append.has_key {
+            None
+        } else {
+            Some(self.begin().await)
+        };
+        let stamp = match &pending {
+            Some(pending) => pending.stamp(),
+            None => Stamp::default(),
+        };
+        let deadline = Instant::now() + self.client().options().timeout;
+        let appending = self.client().append_alone(&append, stamp, deadline, false);
+        Box::pin(traced::submit(appending, position)).await
+    }
+}
+
+fn position(appended: &Appended) -> (u64, u64) {
+    (appended.term, appended.first_index)
+}

@@ -1,0 +1,98 @@
+//! Sends an `Append` request, and reads the outcomes of its submissions.
+
+use raftlog_proto::{
+    error::{reason_of, status},
+    reason,
+    v1::{AppendRequest, AppendResponse, SubmissionOutcome},
+};
+use raftlog_text::one_line;
+use tonic::{Code, Request, Response, Status};
+
+use super::{AppendError, Appended, Execution};
+use crate::{
+    client::{operations, status_through},
+    connection::Connection,
+    error::MESSAGE_CHARS_MAX,
+};
+
+/// Calls `Append`. A node that does not know the call keeps its cluster below feature level 3.
+pub(crate) async fn request(
+    channel: Connection,
+    request: Request<AppendRequest>,
+) -> Result<Response<AppendResponse>, Status> {
+    match operations(channel.clone()).append(request).await {
+        Err(refusal) if refusal.code() == Code::Unimplemented && reason_of(&refusal).is_none() => {
+            let node = status_through(channel).await.map_err(|_| refusal)?.node;
+            let message = format!("node {node} has a version without feature level 3: upgrade all members");
+            Err(status(
+                Code::FailedPrecondition,
+                reason::FEATURE_UNAVAILABLE,
+                message,
+            ))
+        }
+        answer => answer,
+    }
+}
+
+/// Returns an outcome that ends a call, whatever became of its earlier attempts, or else the failure of this attempt.
+///
+/// The leader looks for a duplicate before it checks conditions, and refuses on the basis of committed operations. So after a failed
+/// condition or a reused key no earlier attempt was appended, and none that is still on its way can be.
+pub(crate) fn read(
+    outcome: SubmissionOutcome,
+    response: &AppendResponse,
+) -> Result<Result<Appended, AppendError>, Status> {
+    let message = || refusal_message(&outcome);
+    match outcome.error_reason.as_str() {
+        "" if outcome.first_index == 0 => Err(Status::internal("the node answered without an index")),
+        "" => {
+            let results = outcome.results.into_iter().map(|executed| Execution {
+                result: executed.result_available.then_some(executed.result),
+                skipped: executed.skipped,
+            });
+            Ok(Ok(Appended {
+                first_index: outcome.first_index,
+                term: outcome.term,
+                time_micros: Some(outcome.time_micros).filter(|&time| time != 0),
+                results: results.collect(),
+                not_compared: outcome.not_compared,
+                leader_node: response.leader_node,
+                leader_address: response.leader_address.clone(),
+            }))
+        }
+        reason::CONDITION_FAILED => {
+            let subject = outcome.error_metadata.get("subject").cloned().unwrap_or_default();
+            let index = number(&outcome, "index");
+            let message = format!(
+                "the condition failed: {} has changed, last at index {index} [{}]; nothing was appended, read it again",
+                one_line(&subject, MESSAGE_CHARS_MAX),
+                reason::CONDITION_FAILED
+            );
+            Ok(Err(AppendError::ConditionFailed {
+                subject,
+                index,
+                message,
+            }))
+        }
+        reason::IDEMPOTENCY_KEY_REUSED => Ok(Err(AppendError::IdempotencyKeyReused {
+            index: number(&outcome, "index"),
+            message: message(),
+        })),
+        // An outcome has no code. With this one, a reason of a later version is retried as an unknown outcome.
+        reason => Err(status(Code::Unknown, reason, outcome.error_message.clone())),
+    }
+}
+
+/// A number in the metadata; 0 if it is absent.
+pub(super) fn number(outcome: &SubmissionOutcome, key: &str) -> u64 {
+    let text = outcome.error_metadata.get(key);
+    text.and_then(|text| text.parse().ok()).unwrap_or_default()
+}
+
+fn refusal_message(outcome: &SubmissionOutcome) -> String {
+    let text = one_line(&outcome.error_message, MESSAGE_CHARS_MAX);
+    format!(
+        "cannot append: {text} [{}]; nothing was appended",
+        outcome.error_reason
+    )
+}

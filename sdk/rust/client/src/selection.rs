@@ -1,0 +1,124 @@
+//! Which operations a read or a watch returns.
+
+use raftlog_proto::v1::LoggedOperation;
+
+/// Selects operations for [`OperationLog::read_selected`](crate::OperationLog::read_selected) and
+/// [`OperationLog::watch_selected`](crate::OperationLog::watch_selected).
+///
+/// An operation is selected if it matches any of the subjects and prefixes, of which there can be 64. Without any, all are selected.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct Selection {
+    pub(crate) subjects: Vec<String>,
+    pub(crate) prefixes: Vec<String>,
+    pub(crate) from_index: u64,
+    pub(crate) resume_token: Option<String>,
+    pub(crate) to_index: u64,
+    pub(crate) count: Count,
+    pub(crate) allow_stale: bool,
+}
+
+/// How many of the matching operations are selected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Count {
+    #[default]
+    All,
+    First(u64),
+    Last(u64),
+}
+
+impl Selection {
+    /// All operations from index 1 on, until subjects or prefixes are added.
+    pub fn new() -> Self {
+        Self::default()
+    }
+
+    /// Adds the operations with this subject.
+    pub fn subject(mut self, subject: impl Into<String>) -> Self {
+        self.subjects.push(subject.into());
+        self
+    }
+
+    /// Adds the operations whose subject begins with this text.
+    pub fn prefix(mut self, prefix: impl Into<String>) -> Self {
+        self.prefixes.push(prefix.into());
+        self
+    }
+
+    /// Starts at this index instead of 1.
+    pub fn from_index(mut self, index: u64) -> Self {
+        (self.from_index, self.resume_token) = (index, None);
+        self
+    }
+
+    /// Starts after the batch that contained this token, instead of at an index. It cannot be combined with [`Selection::to_index`],
+    /// [`Selection::limit`] or [`Selection::last`].
+    pub fn resume(mut self, resume_token: impl Into<String>) -> Self {
+        (self.from_index, self.resume_token) = (0, Some(resume_token.into()));
+        self
+    }
+
+    /// For reads: ends at this index, inclusive. 0 means the last.
+    pub fn to_index(mut self, index: u64) -> Self {
+        self.to_index = index;
+        self
+    }
+
+    /// For reads: only the first `count` matches. Replaces [`Selection::last`].
+    pub fn limit(mut self, count: u64) -> Self {
+        self.count = Count::First(count);
+        self
+    }
+
+    /// For reads: only the last `count` matches, in ascending order. Replaces [`Selection::limit`].
+    pub fn last(mut self, count: u64) -> Self {
+        self.count = Count::Last(count);
+        self
+    }
+
+    /// Ends at the commit index of the replicator, which may lag behind, without asking the leader.
+    pub fn allow_stale(mut self, allow_stale: bool) -> Self {
+        self.allow_stale = allow_stale;
+        self
+    }
+
+    pub(crate) fn has_filter(&self) -> bool {
+        !self.subjects.is_empty() || !self.prefixes.is_empty()
+    }
+
+    /// Whether it has anything that replicators of version 0.1.0 ignore.
+    pub(crate) fn is_selective(&self) -> bool {
+        self.has_filter() || self.count != Count::All
+    }
+
+    /// Whether it has anything that only a `ReadRequest` can express.
+    pub(crate) fn has_end(&self) -> bool {
+        self.to_index != 0 || self.count != Count::All
+    }
+}
+
+impl Count {
+    /// What remains after this many operations have arrived. Once the first of the last operations is known, the others follow it.
+    pub(crate) fn after(self, received: usize) -> Self {
+        match self {
+            Self::First(count) | Self::Last(count) if received > 0 => {
+                Self::First(count.saturating_sub(received as u64))
+            }
+            _ => self,
+        }
+    }
+
+    pub(crate) fn is_zero(self) -> bool {
+        matches!(self, Self::First(0) | Self::Last(0))
+    }
+}
+
+/// The whole result of a read.
+#[derive(Clone, Debug, Default, PartialEq)]
+#[non_exhaustive]
+pub struct History {
+    /// The selected operations, in the order of the log.
+    pub operations: Vec<LoggedOperation>,
+    /// The index through which the log was read: the argument for [`Append::unchanged_since`](crate::Append::unchanged_since).
+    pub searched_through: u64,
+}
