@@ -3,7 +3,8 @@
 use std::ops::RangeInclusive;
 
 use raftlog_proto::v1::{
-    Configuration, Leader, Member, MemberProgress, NodeStatus, Role, membership_change::Change,
+    Configuration, Leader, Member, MemberProgress, NodeStatus, ReplicatorStatus, Role,
+    membership_change::Change,
 };
 use serde_json::Value;
 
@@ -16,6 +17,7 @@ use super::view::raft::hex;
 use super::view::stateful_set::{Origin, StatefulSetView};
 use crate::crd::RaftCluster;
 use crate::crd::status::{Images, MemberStatus};
+use crate::resources::feature_levels::FeatureLevels;
 use crate::resources::pod_defaults::PodDefaults;
 use crate::resources::record::{Formation, Record};
 use crate::resources::tests::{cluster, images};
@@ -89,6 +91,7 @@ impl World {
             restore: None,
             peer_tls: None,
             pod_defaults: Some(PodDefaults::LATEST),
+            feature_levels: FeatureLevels::default(),
         };
         for node in 1..=replicas {
             world.pod(node).ready = true;
@@ -108,7 +111,16 @@ impl World {
     }
 
     pub(crate) fn template(&self) -> Value {
-        pod::template(&self.cluster, &self.images)
+        let image = &self.cluster.spec.image;
+        let images = Images {
+            node: image.node.as_ref().unwrap_or(&self.images.node).clone(),
+            replicator: image
+                .replicator
+                .as_ref()
+                .unwrap_or(&self.images.replicator)
+                .clone(),
+        };
+        pod::template(&self.cluster, &images)
     }
 
     pub(crate) fn set_spec(&mut self, spec: &str) {
@@ -122,6 +134,7 @@ impl World {
             deleting: false,
             replicas,
             revision: pod::revision(&self.template()).map(str::to_owned),
+            images: pod::images_of(&self.template()),
             pod_defaults: PodDefaults::LATEST,
             has_certificates: has_certificates(&self.template()),
             restarted_at: None,
@@ -167,6 +180,19 @@ impl World {
 
     pub(crate) fn status(&mut self, node: u32, change: impl FnOnce(&mut NodeStatus)) {
         change(self.pod(node).node.as_mut().unwrap());
+    }
+
+    /// The node and its replicator retain all operations from this one on.
+    pub(crate) fn retain_from(&mut self, node: u32, first_index: u64) {
+        self.status(node, |status| {
+            status.retain_all = true;
+            status.replicator = Some(ReplicatorStatus {
+                connected: true,
+                retain_all: true,
+                first_index,
+                ..ReplicatorStatus::default()
+            });
+        });
     }
 
     /// The node responds neither to the operator nor to the leader.

@@ -27,7 +27,7 @@ pub struct ReplicatorSpec {
     #[serde(default)]
     pub execute_on: ExecuteOn,
     /// How many executed operations replicators retain for clients that watch the log. The limit that is reached first applies.
-    /// Without any, a replicator retains up to a quarter of its volume, at most 4 GiB.
+    /// Without any, and without all, a replicator retains up to a quarter of its volume, at most 4 GiB.
     #[serde(default, skip_serializing_if = "HistorySpec::is_empty")]
     pub retention: HistorySpec,
 }
@@ -65,8 +65,18 @@ impl ExecuteOn {
 
 /// How many executed operations replicators retain.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new(
+    "!has(self.all) || !self.all || !(has(self.operations) || has(self.age) || has(self.bytes))"
+).message(
+    "replicator.retention.all keeps every operation, and cannot be combined with a limit: remove operations, age and bytes"
+))]
 #[serde(rename_all = "camelCase")]
 pub struct HistorySpec {
+    /// Whether nodes and replicators keep every operation, and give new members the whole history. Full volumes then refuse submissions.
+    /// Operations that were dropped before do not come back.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "bool")]
+    pub all: Option<bool>,
     /// The number of operations.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000_000_000_i64))]
@@ -87,6 +97,11 @@ pub struct HistorySpec {
 }
 
 impl HistorySpec {
+    /// Whether no operation is dropped.
+    pub fn keeps_all(&self) -> bool {
+        self.all == Some(true)
+    }
+
     fn is_empty(&self) -> bool {
         *self == Self::default()
     }

@@ -66,6 +66,8 @@ fn valid_specs_are_accepted() {
         "replicator: {executor: {stateMachine: {image: kv, startupProbe: {grpc: {port: 7001}}, livenessProbe: {tcpSocket: {port: '1'}}}}}",
         "replicator: {executor: {stateMachine: {image: kv, livenessProbe: {httpGet: {port: 10248, host: 127.0.0.1}}}}}",
         "replicator: {executeOn: leader, retention: {operations: 1, age: 24h, bytes: 1Gi}}",
+        "replicator: {retention: {all: true}}\narchive: {url: 's3://backups'}\nbootstrap: {archive: {url: 's3://backups'}}",
+        "replicator: {retention: {all: false, age: 24h}}\nenv: [{name: RAFT_FEATURE_LEVEL_DELAY, value: 24h}]",
         "podLabels: {team: blue, example.com/raftlog.io: a}\npodAnnotations: {raftlog.iota/a: b}",
         "service: {annotations: {lb: internal}}",
         "runAsUser: Assigned",
@@ -260,6 +262,15 @@ fn invalid_specs_are_refused_with_advice() {
             "must have different mountPaths",
         ),
         ("replicator: {retention: {age: 10ms}}", "at least 1s"),
+        (
+            "replicator: {retention: {all: true, age: 1h}}",
+            "remove operations, age and bytes",
+        ),
+        ("replicator: {retention: {all: true, bytes: 1Gi}}", "with a limit"),
+        (
+            "replicator: {retention: {all: true, operations: 1}}",
+            "with a limit",
+        ),
         (
             "replicator: {retention: {bytes: 1.5Gi}}",
             "write 1536Mi instead of 1.5Gi",

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 
 use super::RaftCluster;
 
-const SAMPLES: [(&str, &str); 7] = [
+const SAMPLES: [(&str, &str); 8] = [
     ("minimal", include_str!("../../../deploy/samples/minimal.yaml")),
     ("demo", include_str!("../../../deploy/samples/demo.yaml")),
     (
@@ -16,6 +16,10 @@ const SAMPLES: [(&str, &str); 7] = [
     (
         "key-value",
         include_str!("../../../deploy/samples/key-value.yaml"),
+    ),
+    (
+        "event-store",
+        include_str!("../../../deploy/samples/event-store.yaml"),
     ),
     ("ledger", include_str!("../../../deploy/samples/ledger.yaml")),
 ];

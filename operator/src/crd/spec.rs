@@ -43,6 +43,7 @@ use super::tls::TlsSpec;
     printcolumn(name = "Term", type_ = "integer", json_path = ".status.term"),
     printcolumn(name = "Commit", type_ = "integer", json_path = ".status.commitIndex"),
     printcolumn(name = "Disk", type_ = "string", json_path = ".status.disk", priority = 1),
+    printcolumn(name = "Level", type_ = "integer", json_path = ".status.featureLevel", priority = 1),
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.size() <= 40").message(
         "metadata.name has more than 40 characters, and names of pods and Services are derived from it: choose a shorter name"

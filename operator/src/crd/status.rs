@@ -38,6 +38,12 @@ pub struct RaftClusterStatus {
     /// Index of the last committed operation; updated at most every ten seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commit_index: Option<i64>,
+    /// The operation from which every voter has the history; 1 if none was dropped. Updated at most every ten seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_index: Option<i64>,
+    /// The cluster's feature level. It never goes down, and images have to support it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub feature_level: Option<i64>,
     /// Use of the fullest volume of a member, such as 83%; updated at most every ten seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<String>,
@@ -59,10 +65,24 @@ pub struct RaftClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub archive: Option<ArchiveStatus>,
     /// Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, StateDiverged, StorageResizeUnsupported,
-    /// `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, ReconciliationPaused.
+    /// `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, `FeatureLevelPending`,
+    /// `HistoryIncomplete`, ReconciliationPaused.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
+}
+
+impl RaftClusterStatus {
+    /// The status without the fields that the CRD of version 0.1.0 lacks.
+    #[must_use]
+    pub fn for_released_definition(&self) -> Self {
+        let mut status = self.clone();
+        (status.first_index, status.feature_level) = (None, None);
+        for member in &mut status.members {
+            member.first_index = None;
+        }
+        status
+    }
 }
 
 /// The images in use: those of the spec, or else the operator's defaults.
@@ -133,6 +153,9 @@ pub struct MemberStatus {
     /// Index of the last operation that its replicator executed; updated at most every ten seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub applied_index: Option<i64>,
+    /// Index of the first operation that its replicator has, as last reported; updated at most every ten seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub first_index: Option<i64>,
     /// Use of its volume; absent if its node does not report it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskStatus>,

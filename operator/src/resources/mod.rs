@@ -9,6 +9,7 @@ mod container;
 pub mod disruption_budget;
 mod executor;
 mod extras;
+pub mod feature_levels;
 pub mod kind;
 pub mod meta;
 pub mod names;

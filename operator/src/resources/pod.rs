@@ -84,6 +84,19 @@ pub fn revision(template: &Value) -> Option<&str> {
         .as_str()
 }
 
+/// The images of a template.
+pub fn images_of(template: &Value) -> Images {
+    let containers = template.pointer("/spec/containers").and_then(Value::as_array);
+    let image = |name: &str| {
+        let container = containers?.iter().find(|container| container["name"] == name)?;
+        container["image"].as_str().map(str::to_owned)
+    };
+    Images {
+        node: image("node").unwrap_or_default(),
+        replicator: image("replicator").unwrap_or_default(),
+    }
+}
+
 fn pod(cluster: &RaftCluster, images: &Images, kept: PinnedSettings) -> Value {
     let spec = &cluster.spec;
     let or_none = |requests: Requests| {
@@ -195,11 +208,10 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Pinned
         environment.extend(tls::node_variables(cluster));
         volume_mounts.extend(tls::node_mounts(cluster));
     }
-    json!({
+    let mut container = json!({
         "name": "node",
         "image": images.node,
         "imagePullPolicy": spec.image.pull_policy.name(),
-        "args": ["--id-from-hostname"],
         "env": extras::with_variables(environment, &spec.env),
         "ports": [port("client", CLIENT_PORT), port("peer", PEER_PORT), port("node-http", NODE_HTTP_PORT)],
         "resources": spec.resources.node.or_request(requests),
@@ -208,7 +220,22 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Pinned
         "startupProbe": probe("/livez", NODE_HTTP_PORT, 2, 300),
         "livenessProbe": probe("/livez", NODE_HTTP_PORT, 10, 6),
         "readinessProbe": probe("/readyz", NODE_HTTP_PORT, 2, 1),
-    })
+    });
+    set_arguments(&mut container, cluster, Vec::new());
+    container
+}
+
+/// Gives a node or replicator its flags. A version that is too old for one of them does not start, while it would ignore a variable.
+fn set_arguments(container: &mut Value, cluster: &RaftCluster, mut flags: Vec<String>) {
+    if cluster.spec.replicator.retention.keeps_all() {
+        flags.push("--retain-all".into());
+    }
+    if !flags.is_empty() {
+        // The operator then reports the error. Other pods stay as earlier versions created them.
+        container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
+    }
+    flags.insert(0, "--id-from-hostname".into());
+    container["args"] = json!(flags);
 }
 
 fn replicator(cluster: &RaftCluster, images: &Images, requests: Requests, kept: PinnedSettings) -> Value {
@@ -233,14 +260,10 @@ fn replicator(cluster: &RaftCluster, images: &Images, requests: Requests, kept: 
         environment.extend(tls::replicator_variables(cluster));
         volume_mounts.extend(tls::mounts(cluster));
     }
-    let mut arguments = vec!["--id-from-hostname".to_owned()];
-    arguments.extend(executor::arguments(&spec.replicator));
-    let may_refuse_arguments = arguments.len() > 1;
     let mut container = json!({
         "name": "replicator",
         "image": images.replicator,
         "imagePullPolicy": spec.image.pull_policy.name(),
-        "args": arguments,
         "env": extras::with_variables(environment, &spec.env),
         "ports": [port("replicator", REPLICATOR_PORT), port("replicator-http", REPLICATOR_HTTP_PORT)],
         "resources": spec.resources.replicator.or_request(requests),
@@ -251,10 +274,7 @@ fn replicator(cluster: &RaftCluster, images: &Images, requests: Requests, kept: 
         "livenessProbe": probe("/livez", REPLICATOR_HTTP_PORT, 10, 6),
         "readinessProbe": probe("/readyz", REPLICATOR_HTTP_PORT, 2, 2),
     });
-    if may_refuse_arguments {
-        // The operator then reports the replicator's error. Other pods stay as earlier versions created them.
-        container["terminationMessagePolicy"] = json!("FallbackToLogsOnError");
-    }
+    set_arguments(&mut container, cluster, executor::arguments(&spec.replicator));
     container
 }
 
@@ -358,6 +378,18 @@ mod tests {
             variable_of(replicator, "REPLICATE_LISTEN").as_deref(),
             Some("unix:///run/raftlog/replicator.sock")
         );
+    }
+
+    #[test]
+    fn nodes_and_replicators_get_retain_all_as_a_flag() {
+        let of = |spec: &str| template(&cluster(spec), &images());
+        let all = of("replicator: {retention: {all: true}}\narchive: {url: 's3://backups'}");
+        for name in ["node", "replicator"] {
+            let container = container(&all, name);
+            assert_eq!(container["args"], json!(["--id-from-hostname", "--retain-all"]));
+            assert_eq!(container["terminationMessagePolicy"], "FallbackToLogsOnError");
+        }
+        assert_eq!(of("replicator: {retention: {all: false}}"), of("replicas: 3"));
     }
 
     #[test]

@@ -1,4 +1,5 @@
-//! The operator's record of a cluster, in a ConfigMap that the RaftCluster owns: how it was formed, and which template worked.
+//! The operator's record of a cluster, in a ConfigMap that the RaftCluster owns: how it was formed, which template worked, and its
+//! feature level.
 
 use std::collections::BTreeMap;
 
@@ -7,6 +8,7 @@ use raftlog_tls::Mode;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::feature_levels::FeatureLevels;
 use super::meta::{Component, metadata};
 use super::pod_defaults::PodDefaults;
 use super::{Kind, Resource, names};
@@ -63,6 +65,9 @@ pub struct Record {
     /// The defaults of pods, for times without a StatefulSet; none in records of released operators.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pod_defaults: Option<PodDefaults>,
+    /// The feature levels of the cluster and of its images.
+    #[serde(default, skip_serializing_if = "FeatureLevels::is_empty")]
+    pub feature_levels: FeatureLevels,
 }
 
 /// What became of the archive that a cluster was to begin with.
@@ -122,11 +127,15 @@ impl Record {
 
 #[cfg(test)]
 mod tests {
+    use super::super::feature_levels::Container;
     use super::super::tests::cluster;
     use super::*;
 
     #[test]
     fn a_record_is_parsed_as_it_was_written() {
+        let mut feature_levels = FeatureLevels::default();
+        feature_levels.level = 3;
+        feature_levels.note(Container::Replicator, "raft-replicator:2", 3);
         let record = Record {
             default_images: Images::default(),
             formation: Some(Formation {
@@ -140,6 +149,7 @@ mod tests {
             restore: Some(Restore::Done { index: Some(3) }),
             peer_tls: Some(Mode::Prefer),
             pod_defaults: Some(PodDefaults::FIRST),
+            feature_levels,
         };
         let body = record.resource(&cluster("replicas: 1")).body.unwrap();
         assert_eq!(Record::parse(&body).unwrap(), record);

@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::{
-    ExecutorFailure, ExecutorStatus, NodeStatus, ReplicatorStatus, SnapshotFailure, WatchStatusRequest,
+    ExecutorFailure, ExecutorStatus, FeatureLevelWait, NodeStatus, ReplicatorStatus, SnapshotFailure,
+    WatchStatusRequest,
 };
 use raftlog_time::Backoff;
 use tokio::sync::Notify;
@@ -184,6 +185,7 @@ fn without_indexes(status: &NodeStatus) -> NodeStatus {
         member.match_log_index = member.match_log_index.min(1);
         member.last_contact_milliseconds = u64::from(member.last_contact_milliseconds > LATE_MILLISECONDS);
         member.in_flight_bytes = 0;
+        member.clock_offset_micros = None;
     }
     let connected = status
         .replicator
@@ -227,6 +229,12 @@ fn without_indexes(status: &NodeStatus) -> NodeStatus {
         trusted_authorities: status.trusted_authorities.clone(),
         certificate_expires: status.certificate_expires,
         access_rules: status.access_rules,
+        feature_level: status.feature_level,
+        feature_level_wait: status.feature_level_wait.as_ref().map(|wait| FeatureLevelWait {
+            kind: wait.kind,
+            node: wait.node,
+            ..FeatureLevelWait::default()
+        }),
         progress,
         ..NodeStatus::default()
     }
@@ -247,6 +255,7 @@ mod tests {
                 progress: vec![MemberProgress {
                     match_log_index: commit_index,
                     last_contact_milliseconds: contact,
+                    clock_offset_micros: contact.try_into().ok(),
                     ..MemberProgress::default()
                 }],
                 ..NodeStatus::default()

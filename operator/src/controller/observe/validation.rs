@@ -7,7 +7,7 @@ use kube::ResourceExt as _;
 use crate::crd::RaftCluster;
 use crate::crd::clients::ArchiveSpec;
 use crate::crd::duration::DurationText;
-use crate::crd::replicator::{ExecuteOn, ReplicatorSpec};
+use crate::crd::replicator::{ExecuteOn, HistorySpec, ReplicatorSpec};
 
 /// The longest interval that the archiver accepts.
 const ARCHIVE_INTERVAL_MAX: Duration = Duration::from_hours(366 * 24);
@@ -90,6 +90,18 @@ fn validate_replicator(spec: &ReplicatorSpec) -> Result<(), String> {
             "spec.replicator.executeOn: leader cannot be combined with stateMachine: write everyNode".into(),
         );
     }
+    let HistorySpec {
+        operations,
+        age,
+        bytes,
+        ..
+    } = &spec.retention;
+    if spec.retention.keeps_all() && (operations.is_some() || age.is_some() || bytes.is_some()) {
+        return Err(
+            "spec.replicator.retention.all cannot be combined with a limit: remove operations, age and bytes"
+                .into(),
+        );
+    }
     let http = executor.http.iter().map(|http| (&http.timeout, &http.retry));
     let exec = executor.exec.iter().map(|exec| (&exec.timeout, &exec.retry));
     let attempts = http
@@ -135,6 +147,7 @@ mod tests {
                 "'soon' is not a duration",
             ),
             ("replicator: {retention: {age: long}}", "'long' is not a duration"),
+            ("replicator: {retention: {all: true, age: 1h}}", "with a limit"),
         ] {
             let error = validate(&cluster(spec)).err().unwrap_or_default();
             assert!(

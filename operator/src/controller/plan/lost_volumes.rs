@@ -126,7 +126,8 @@ pub(super) fn replace(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_
     let mut others = raft.voters().filter(|voter| voter.node != node);
     let others_run =
         others.all(|voter| raft.is_caught_up(voter.member_id) || lost(voter.node, observed).is_some());
-    if !is_spare || !others_run {
+    let lost_history = desired.history_lost_with(observed, raft, |other| other == node);
+    if !is_spare || !others_run || lost_history.is_some() {
         return Verdict::Pass;
     }
     let LostVolume { claim, pod, .. } = volume;

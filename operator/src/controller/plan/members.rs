@@ -64,9 +64,20 @@ pub(super) fn change(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>
         .remove_lost_learner()
         .or_else(|| membership.add_learner())
         .or_else(|| membership.promote())
-        .or_else(|| membership.shrink())
+        .or_else(|| membership.shrink(desired))
         .or_else(|| membership.restart_stray())
         .or_else(|| membership.wait_for_learners())
+}
+
+/// Surplus members stay while only they have a part of the history. Other rules go on meanwhile: a restart may be what is missing.
+pub(super) fn wait_for_history(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+    let lost = desired.history_lost_with(observed, raft, |node| node > desired.replicas());
+    lost.map_or(Verdict::Pass, |first| {
+        Verdict::Wait(format!(
+            "waits with the removal of members until a remaining voter is up to date and has the history from operation {first}: \
+             restore spec.replicas, or give that history up by deleting their PVCs and pods, one at a time"
+        ))
+    })
 }
 
 struct Membership<'a> {
@@ -197,14 +208,14 @@ impl Membership<'_> {
     }
 
     /// Surplus members leave together, after the leader among them has transferred leadership.
-    fn shrink(&self) -> Verdict {
+    fn shrink(&self, desired: &Desired<'_>) -> Verdict {
         let surplus: Vec<&Member> = self
             .raft
             .members()
             .iter()
             .filter(|member| member.node > self.replicas)
             .collect();
-        if surplus.is_empty() {
+        if surplus.is_empty() || wait_for_history(desired, self.observed, self.raft) != Verdict::Pass {
             return Verdict::Pass;
         }
         if surplus

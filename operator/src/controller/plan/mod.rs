@@ -4,6 +4,7 @@ pub mod claim_template;
 mod claims;
 mod files;
 mod formation;
+pub mod images;
 mod labels;
 pub mod lost_volumes;
 mod members;
@@ -49,8 +50,13 @@ impl Desired<'_> {
         u32::try_from(self.cluster.spec.replicas).unwrap_or(1)
     }
 
-    /// The images in use: those of the spec, or else the default images.
+    /// The images in use: the requested images, unless they are too old for the cluster.
     pub fn images(&self, observed: &Observed) -> Images {
+        images::for_members(&self.requested_images(observed), observed)
+    }
+
+    /// The images of the spec, or else the default images.
+    fn requested_images(&self, observed: &Observed) -> Images {
         let spec = &self.cluster.spec.image;
         let default = self.default_images(observed);
         Images {
@@ -79,6 +85,23 @@ impl Desired<'_> {
     /// Whether the first pod of the cluster restores an archive.
     fn begins_with_an_archive(&self) -> bool {
         resources::bootstrap::origin(self.cluster).is_some()
+    }
+
+    /// Whether the cluster has to keep every operation.
+    pub fn retains_all(&self) -> bool {
+        self.cluster.spec.replicator.retention.keeps_all()
+    }
+
+    /// The first operation that the cluster has to keep, and would lose with the volumes of these nodes.
+    pub fn history_lost_with(
+        &self,
+        observed: &Observed,
+        raft: &Raft<'_>,
+        nodes: impl Fn(u32) -> bool,
+    ) -> Option<u64> {
+        observed
+            .history_only_on(raft, nodes)
+            .filter(|_| self.retains_all())
     }
 
     /// A member that does not respond to the leader for this time is not live.
@@ -142,14 +165,15 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
     let raft = Raft::new(&observed.pods, desired.patience());
     let images = desired.images(observed);
     let wanted = template::wanted(desired, &images, observed);
-    let chosen = template::choose(wanted, desired, observed, &raft);
+    let feature_levels = observed.feature_levels();
+    let chosen = template::choose(wanted, desired, observed, &raft, &feature_levels);
     let replicas = size::pods(desired, observed, &raft);
     let data_trouble =
         formation::mixed_data(observed, &raft).or_else(|| formation::lost_data(observed, replicas));
     let mut plan = Plan {
         objects: resources::supporting(
             desired.cluster,
-            &images,
+            &images::for_clients(&images, observed),
             reachable::publish_unready(desired, observed),
         ),
         chores: labels::labels(desired, observed, &raft),
@@ -159,6 +183,7 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
             .clone()
             .or_else(|| quorum::lost(observed, &raft))
             .or(chosen.trouble)
+            .or_else(|| images::too_old(desired, observed, &feature_levels))
             .or_else(|| members::stray_trouble(desired, observed, &raft)),
         ..Plan::default()
     };
@@ -171,6 +196,7 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
         failed: chosen.failed,
         ignored_restart: Some(ignored_restart(observed)),
         pod_defaults: Some(observed.pod_defaults()),
+        feature_levels,
         peer_tls: tls::next_mode(desired, observed, &raft),
         is_restored: observed.record.is_restored
             || (desired.begins_with_an_archive() && (observed.is_formed() || observed.has_kept_data())),
@@ -239,7 +265,8 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
                 restart::next(revision, desired, observed, &raft)
             })
         })
-        .or_else(|| claim_template::replace(plan.revision.as_deref(), desired, observed, &raft, successor));
+        .or_else(|| claim_template::replace(plan.revision.as_deref(), desired, observed, &raft, successor))
+        .or_else(|| members::wait_for_history(desired, observed, &raft));
     match verdict {
         Verdict::Do(step) => plan.step = Some(step),
         Verdict::Wait(why) => plan.waits = Some(why),

@@ -1,5 +1,7 @@
-//! Chooses the template of pods: that of the spec, unless its rollout failed or has to wait for its turn.
+//! Chooses the template of pods: that of the spec, unless its rollout failed or has to wait for its turn. An earlier
+//! template is used only if its images support the cluster's feature level.
 
+use raftlog_proto::v1::NodeStatus;
 use serde_json::{Value, json};
 
 use super::{Desired, Trouble, tls};
@@ -9,6 +11,7 @@ use crate::controller::view::raft::Raft;
 use crate::controller::view::stateful_set::Origin;
 use crate::crd::spec::RaftClusterSpec;
 use crate::crd::status::Images;
+use crate::resources::feature_levels::FeatureLevels;
 use crate::resources::meta::digest;
 use crate::resources::pod::{self, revision};
 use crate::resources::record::{self, FailedRollout};
@@ -30,7 +33,7 @@ pub(super) struct Chosen {
     pub(super) trouble: Option<Trouble>,
     /// Whether a rollout for a new version of the operator has begun or has to begin.
     pub(super) wants_rollout: bool,
-    /// Whether such a rollout has begun but another cluster holds the turn: no pod restarts.
+    /// Whether no pod restarts: such a rollout has begun but another cluster holds the turn, or a rollout failed and cannot be undone.
     pub(super) held: bool,
 }
 
@@ -41,7 +44,13 @@ pub(super) fn wanted(desired: &Desired<'_>, images: &Images, observed: &Observed
 }
 
 /// Chooses between `wanted`, the template of the spec, and the last template that worked.
-pub(super) fn choose(wanted: Value, desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Chosen {
+pub(super) fn choose(
+    wanted: Value,
+    desired: &Desired<'_>,
+    observed: &Observed,
+    raft: &Raft<'_>,
+    levels: &FeatureLevels,
+) -> Chosen {
     let recorded = &observed.record;
     let set = observed.stateful_set.as_ref();
     let last = set.map(|set| set.origin.clone()).unwrap_or_default();
@@ -73,7 +82,24 @@ pub(super) fn choose(wanted: Value, desired: &Desired<'_>, observed: &Observed, 
         chosen.origin.by_operator = false;
         return chosen;
     };
-    if let Some(failed) = failed(&wanted, observed, raft) {
+    if let Some(image) = levels.doubtful(&pod::images_of(good)) {
+        // The way back is closed, so the rollout continues whenever its pods recover.
+        chosen.trouble = stuck(&wanted, observed, raft).map(|(pod, why)| Trouble {
+            reason: "RolloutStopped",
+            message: format!(
+                "the rollout stopped, as pod {} did not start with the new template ({why}). The last working template is not restored, \
+                 as its image {image} is not known to support the cluster's feature level {}: correct the spec",
+                pod.name, levels.level
+            ),
+        });
+        chosen.held = chosen.trouble.is_some();
+        if all_run(&wanted, desired, observed, raft) {
+            chosen.good_template = record::if_it_fits(wanted);
+        }
+        chosen.origin.by_operator = false;
+        return chosen;
+    }
+    if let Some(failed) = failed(&wanted, observed, raft, levels) {
         chosen.trouble = Some(Trouble {
             reason: "RolloutStopped",
             message: format!(
@@ -127,16 +153,37 @@ fn spec_digest(spec: &RaftClusterSpec) -> String {
 }
 
 /// The failure of the template's rollout, if it failed before or fails now.
-fn failed(wanted: &Value, observed: &Observed, raft: &Raft<'_>) -> Option<FailedRollout> {
+fn failed(
+    wanted: &Value,
+    observed: &Observed,
+    raft: &Raft<'_>,
+    levels: &FeatureLevels,
+) -> Option<FailedRollout> {
     let revision = revision(wanted)?;
     let recorded = observed.record.failed.as_ref();
     if let Some(recorded) = recorded.filter(|recorded| recorded.revision == revision) {
         return Some(recorded.clone());
     }
     let (pod, why) = stuck(wanted, observed, raft)?;
+    // A version that does not support the level exits before the operator can ask it.
+    let has_run = pod
+        .problem
+        .as_ref()
+        .is_none_or(|problem| problem.reason == "CrashLoopBackOff");
+    let images = pod::images_of(wanted);
+    let doubt = levels.doubtful(&images).filter(|_| has_run).map(|image| {
+        format!(
+            ", and {image} may be too old for the cluster's feature level {}, which cannot be lowered",
+            levels.level
+        )
+    });
     Some(FailedRollout {
         revision: revision.to_owned(),
-        why: format!("pod {} did not start with the new template ({why})", pod.name),
+        why: format!(
+            "pod {} did not start with the new template ({why}){}",
+            pod.name,
+            doubt.unwrap_or_default()
+        ),
     })
 }
 
@@ -153,6 +200,7 @@ fn stuck<'a>(template: &Value, observed: &'a Observed, raft: &Raft<'_>) -> Optio
             (None, None) if pod.started && pod.unready_seconds >= UNREADY_SECONDS => {
                 Some((pod, "its node does not respond".to_owned()))
             }
+            (None, Some(status)) if copies_log(status, raft) => None,
             (None, Some(status)) if raft.leader.is_some() && pod.unready_seconds >= UNREADY_SECONDS => {
                 let why = if pod.waits_for_state_machine_only() {
                     "its container state-machine is not ready".to_owned()
@@ -163,6 +211,19 @@ fn stuck<'a>(template: &Value, observed: &'a Observed, raft: &Raft<'_>) -> Optio
             }
             _ => None,
         })
+}
+
+/// Whether a new member is receiving the log. It is not ready meanwhile, and a complete history may take hours.
+fn copies_log(status: &NodeStatus, raft: &Raft<'_>) -> bool {
+    let id = status.member_id;
+    let has_replicator = status
+        .replicator
+        .as_ref()
+        .is_some_and(|replicator| replicator.connected);
+    has_replicator
+        && raft.member(id).is_some_and(|member| !member.voter)
+        && raft.is_live(id)
+        && !raft.is_caught_up(id)
 }
 
 /// Whether all wanted pods have that template, are ready and vote, and their state machines have run for a while.

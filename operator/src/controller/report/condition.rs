@@ -24,8 +24,14 @@ pub const ACCESS_APPLIED: &str = "AccessApplied";
 /// Type of the condition that the cluster began with the archive of `spec.bootstrap`.
 pub const RESTORED: &str = "Restored";
 
+/// Type of the condition that the feature level is below the highest that a member supports.
+pub const FEATURE_LEVEL_PENDING: &str = "FeatureLevelPending";
+
+/// Type of the condition that the cluster is meant to keep every operation, and a member does not.
+pub const HISTORY_INCOMPLETE: &str = "HistoryIncomplete";
+
 /// All types, in the order of the status.
-const TYPES: [&str; 15] = [
+const TYPES: [&str; 17] = [
     "Ready",
     "Available",
     "Progressing",
@@ -40,6 +46,8 @@ const TYPES: [&str; 15] = [
     ACCESS_APPLIED,
     ARCHIVE_BEHIND,
     RESTORED,
+    FEATURE_LEVEL_PENDING,
+    HISTORY_INCOMPLETE,
     "ReconciliationPaused",
 ];
 

@@ -41,6 +41,7 @@ fn current(context: &Context<'_>, member: &Member) -> MemberStatus {
         applied_index: status
             .and_then(|status| status.replicator.as_ref())
             .map(|replicator| index(replicator.executed_index)),
+        first_index: context.observed.first_index(member).map(index),
         disk: context.disks.get(&member.node).copied(),
         executor: executor(pod, context.failing.get(&member.node)),
     }

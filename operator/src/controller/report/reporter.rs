@@ -205,14 +205,24 @@ impl Reporter {
         let Key { namespace, name } = &self.key;
         let resource = raft_clusters();
         let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), namespace, &resource);
-        let body = json!({
-            "apiVersion": resource.api_version,
-            "kind": resource.kind,
-            "metadata": {"name": name, "uid": uid},
-            "status": status,
-        });
+        let patch = |status: &RaftClusterStatus| {
+            Patch::Apply(json!({
+                "apiVersion": resource.api_version,
+                "kind": resource.kind,
+                "metadata": {"name": name, "uid": uid},
+                "status": status,
+            }))
+        };
         let parameters = PatchParams::apply(MANAGER).force();
-        let written = call(api.patch_status(name, &parameters, &Patch::Apply(&body))).await;
+        let mut written = call(api.patch_status(name, &parameters, &patch(&status))).await;
+        // Server-side apply refuses fields that the CRD lacks, with a code that other failures have as well.
+        if written
+            .as_ref()
+            .is_err_and(|error| matches!(error.code(), Some(400 | 500)))
+        {
+            let reduced = patch(&status.for_released_definition());
+            written = call(api.patch_status(name, &parameters, &reduced)).await;
+        }
         let Err(error) = written else {
             failures.succeeded(STATUS);
             self.written = Some((status, now));

@@ -31,6 +31,7 @@ pub fn status(context: &Context<'_>, last: &RaftClusterStatus, now: Timestamp) -
         .filter_map(|pod| pod.node.as_ref())
         .find(|status| status.cluster_id != 0)
         .map(|status| hex(status.cluster_id));
+    let level = context.observed.feature_levels().level;
     let conditions = conditions::conditions(context);
     RaftClusterStatus {
         observed_generation: generation,
@@ -46,6 +47,8 @@ pub fn status(context: &Context<'_>, last: &RaftClusterStatus, now: Timestamp) -
         commit_index: leader
             .map(|status| index(status.commit_index))
             .or(last.commit_index),
+        first_index: context.first_index().map(index).or(last.first_index),
+        feature_level: (level > 0).then(|| level.into()).or(last.feature_level),
         disk: fullest(context.disks),
         volume_size: context.smallest_volume().map(str::to_owned),
         images: context.desired.images(context.observed),
@@ -142,6 +145,7 @@ pub fn is_due(
 fn without_indexes(status: &RaftClusterStatus) -> RaftClusterStatus {
     let mut status = status.clone();
     status.commit_index = None;
+    status.first_index = None;
     status.disk = None;
     status.archive = status.archive.map(|archive| ArchiveStatus {
         index: 0,
@@ -152,6 +156,7 @@ fn without_indexes(status: &RaftClusterStatus) -> RaftClusterStatus {
     for member in &mut status.members {
         member.match_index = 0;
         member.applied_index = None;
+        member.first_index = None;
         if let Some(disk) = &mut member.disk {
             disk.used_percent = 0;
         }
@@ -231,6 +236,29 @@ mod tests {
                 (2, "follower", true, 9),
                 (3, "follower", true, 9)
             ]
+        );
+    }
+
+    #[test]
+    fn level_and_history_stay_in_the_status_while_nodes_are_away() {
+        let mut world = World::formed(3);
+        for (node, first) in [(1, 1), (2, 500), (3, 1)] {
+            world.retain_from(node, first);
+            world.status(node, |status| status.feature_level = 3);
+        }
+        let last = first_status(&world);
+        world.observed.last_status = (&last).into();
+        for node in [2, 1, 3] {
+            world.disconnect(node);
+            let status = next_status(&world, &last);
+            assert_eq!((status.feature_level, status.first_index), (Some(3), Some(500)));
+            let firsts: Vec<_> = status.members.iter().map(|member| member.first_index).collect();
+            assert_eq!(firsts, [Some(1), Some(500), Some(1)]);
+        }
+        let released = serde_json::json!(last.for_released_definition()).to_string();
+        assert!(
+            !released.contains("firstIndex") && !released.contains("featureLevel"),
+            "{released}"
         );
     }
 

@@ -3,7 +3,9 @@
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::EventType;
 
-use super::condition::{ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, RESTORED, STATE_DIVERGED};
+use super::condition::{
+    ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, HISTORY_INCOMPLETE, RESTORED, STATE_DIVERGED,
+};
 use super::conditions::degraded::NODE_MISSING;
 use super::conditions::quorum::MAJORITY_ON_ONE_MACHINE;
 use super::conditions::restore::{RESTORE_FAILED, RESTORE_SKIPPED};
@@ -11,10 +13,11 @@ use super::conditions::space::{DISK_FULL, LOG_FULL, SNAPSHOTS_FAIL};
 use super::disks::{self, DISK_FILLING};
 use crate::controller::observe::stored::Refusal;
 use crate::controller::observe::watches::CANNOT_WATCH;
+use crate::controller::plan::images::IMAGE_TOO_OLD;
 use crate::crd::status::RaftClusterStatus;
 
 /// Conditions that are a problem while they are true.
-const PROBLEMS: [&str; 8] = [
+const PROBLEMS: [&str; 9] = [
     "Degraded",
     "QuorumAtRisk",
     "ExecutionLagging",
@@ -23,11 +26,19 @@ const PROBLEMS: [&str; 8] = [
     "StorageResizeUnsupported",
     CERTIFICATE_EXPIRING,
     ARCHIVE_BEHIND,
+    HISTORY_INCOMPLETE,
 ];
 /// Conditions that are a problem while they are false.
 const GOALS: [&str; 2] = ["Ready", "Available"];
 /// Reasons that are reported even if their condition was true before for another reason.
-const ALWAYS_REPORTED: [&str; 5] = ["RolloutStopped", CANNOT_WATCH, "Stopped", DISK_FULL, LOG_FULL];
+const ALWAYS_REPORTED: [&str; 6] = [
+    "RolloutStopped",
+    IMAGE_TOO_OLD,
+    CANNOT_WATCH,
+    "Stopped",
+    DISK_FULL,
+    LOG_FULL,
+];
 /// Reasons of Degraded after which another reason is worse.
 const MILD: [&str; 3] = [NODE_MISSING, SNAPSHOTS_FAIL, RESTORE_SKIPPED];
 
@@ -41,7 +52,7 @@ pub fn is_new_refusal(last: &RaftClusterStatus, refusal: &Refusal) -> bool {
     })
 }
 
-/// Type, reason and message of an Event for a new leader, for volumes that are filling, for the archive, and
+/// Type, reason and message of an Event for a new leader or feature level, for volumes that are filling, for the archive, and
 /// for each condition that became true or false.
 pub fn transitions(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Vec<(EventType, String, String)> {
     let new_leader = status.leader.as_ref().filter(|_| status.leader != last.leader);
@@ -56,10 +67,18 @@ pub fn transitions(last: &RaftClusterStatus, status: &RaftClusterStatus) -> Vec<
         let (kind, reason) = transition(last, condition)?;
         Some((kind, reason, condition.message.clone()))
     });
+    let levels = last.feature_level.zip(status.feature_level);
+    let raised = levels.filter(|(from, to)| from < to).map(|(from, to)| {
+        let message = format!(
+            "the feature level rose from {from} to {to}: images without that level cannot be used any more"
+        );
+        (EventType::Normal, "FeatureLevelRaised".to_owned(), message)
+    });
     let filling = disks::new_warning(last, status);
     let filling = filling.map(|message| (EventType::Warning, DISK_FILLING.to_owned(), message));
     leader
         .into_iter()
+        .chain(raised)
         .chain(filling)
         .chain(of_archive(last, status))
         .chain(conditions)
@@ -291,6 +310,17 @@ mod tests {
                 .collect();
             assert_eq!(reasons, expected, "{archive:?}");
             last = next;
+        }
+    }
+
+    #[test]
+    fn a_raise_of_the_feature_level_is_reported() {
+        let at = |feature_level| RaftClusterStatus {
+            feature_level,
+            ..RaftClusterStatus::default()
+        };
+        for (last, events) in [(None, 0), (Some(1), 1), (Some(3), 0)] {
+            assert_eq!(transitions(&at(last), &at(Some(3))).len(), events, "{last:?}");
         }
     }
 

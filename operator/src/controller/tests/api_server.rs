@@ -19,6 +19,8 @@ struct State {
     /// Objects that are found by name only.
     unlabelled: BTreeMap<(String, String), Value>,
     written: Vec<(String, Value)>,
+    /// A field of the status that the CRD lacks.
+    undeclared: Option<&'static str>,
 }
 
 /// Clones share their state.
@@ -54,6 +56,11 @@ impl ApiServer {
         self.state().forbidden.insert(plural.into());
     }
 
+    /// Refuses a status with this field, as server-side apply does if the CRD lacks it.
+    pub(super) fn lack_status_field(&self, field: &'static str) {
+        self.state().undeclared = Some(field);
+    }
+
     pub(super) fn allow_all(&self) {
         self.state().forbidden.clear();
     }
@@ -82,6 +89,10 @@ impl ApiServer {
             let plural = path.rsplit('/').next().unwrap_or_default().to_owned();
             if self.state().unlabelled.contains_key(&(plural, name)) {
                 return Ok(status(409, "AlreadyExists", "already exists"));
+            }
+            let undeclared = self.state().undeclared;
+            if undeclared.is_some_and(|field| body["status"].get(field).is_some()) {
+                return Ok(status(500, "", "field not declared in schema"));
             }
             self.state().written.push((path, body.clone()));
             if deletes {

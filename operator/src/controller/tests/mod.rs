@@ -569,3 +569,26 @@ async fn a_missing_permission_for_secrets_is_reported_and_no_cluster_begins_with
             .any(|(path, _)| path.ends_with("/statefulsets/demo"))
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn the_status_is_written_without_the_fields_that_an_older_definition_lacks() {
+    for is_older in [false, true] {
+        let server = ApiServer::default();
+        server.put(
+            "raftclusters",
+            json!({
+                "apiVersion": "raftlog.io/v1alpha1",
+                "kind": "RaftCluster",
+                "metadata": {"name": "demo", "namespace": "shop", "uid": "u-2", "resourceVersion": "1", "generation": 1},
+                "spec": {},
+                "status": {"featureLevel": 3},
+            }),
+        );
+        if is_older {
+            server.lack_status_field("featureLevel");
+        }
+        let controller = Controller::start(server);
+        let written = controller.writes(status_with("Ready", "NotReady")).await;
+        assert_eq!(written["status"].get("featureLevel").is_none(), is_older);
+    }
+}

@@ -3,7 +3,9 @@
 pub mod claim;
 pub mod container;
 pub mod executor;
+mod feature_levels;
 pub mod files;
+mod history;
 pub mod observer;
 pub mod pod;
 pub mod raft;

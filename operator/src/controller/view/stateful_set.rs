@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
+use crate::crd::status::Images;
 use crate::resources::meta::RESTARTED_AT;
-use crate::resources::pod::revision;
+use crate::resources::pod::{images_of, revision};
 use crate::resources::pod_defaults::PodDefaults;
 use crate::resources::tls::has_certificates;
 
@@ -29,6 +30,8 @@ pub struct StatefulSetView {
     pub replicas: u32,
     /// The revision of its template.
     pub revision: Option<String>,
+    /// The images of its template.
+    pub images: Images,
     /// The defaults that its template was made with.
     pub pod_defaults: PodDefaults,
     /// Whether its pods read certificates.
@@ -56,6 +59,7 @@ impl StatefulSetView {
                 .pointer("/spec/template")
                 .and_then(revision)
                 .map(str::to_owned),
+            images: body.pointer("/spec/template").map(images_of).unwrap_or_default(),
             pod_defaults: PodDefaults::of_stateful_set(body),
             has_certificates: body.pointer("/spec/template").is_some_and(has_certificates),
             restarted_at: body

@@ -29,6 +29,26 @@ fn with_lost(replicas: u32, lost: &[u32]) -> World {
     world
 }
 
+#[test]
+fn the_last_holder_of_a_retained_history_is_not_replaced() {
+    for (of_lost, of_others, expected) in [
+        (Some(1), 1, "replace data-demo-1 of demo-1"),
+        (Some(500), 500, "replace data-demo-1 of demo-1"),
+        (None, 1, "replace data-demo-1 of demo-1"),
+        (Some(1), 500, ""),
+        (None, 500, ""),
+    ] {
+        let mut world = with_lost(3, &[2]);
+        world.cluster.spec.replicator.retention.all = Some(true);
+        world.set_last_voters(1..=3);
+        world.observed.last_status.members[1].first_index = of_lost;
+        for node in [1, 3] {
+            world.retain_from(node, of_others);
+        }
+        assert_eq!(world.next_step(), expected, "{of_lost:?}, {of_others}");
+    }
+}
+
 type Change = fn(&mut World);
 
 #[test]

@@ -1,7 +1,9 @@
 //! Tables of worlds and of the steps that the plan takes in them, one file for each rule.
 
 mod claims;
+mod feature_level;
 mod formation;
+mod history;
 mod labels;
 mod lost_volumes;
 mod members;

@@ -81,6 +81,11 @@ impl Context<'_> {
             return "first wait until a majority is up to date without it: its volume may hold the only copy of operations"
                 .into();
         }
+        if let Some(first) = self.history_only_on(node) {
+            return format!(
+                "try to bring the volume back, as no other voter has the history from operation {first}; deleting its PVC and pod gives that up"
+            );
+        }
         let claim = self.observed.claims.get(&node);
         let commands = claim.map_or_else(String::new, |claim| {
             replacement(&claim.name, &pod.name, is_silent)

@@ -5,6 +5,8 @@ mod archive;
 mod availability;
 pub mod degraded;
 mod diverged;
+mod feature_level;
+mod history;
 mod lost;
 pub mod quorum;
 mod resize;
@@ -76,6 +78,8 @@ pub fn conditions(context: &Context<'_>) -> Vec<ConditionState> {
         context.access_applied(),
         context.archive_behind(),
         context.restored(),
+        context.feature_level_pending(),
+        context.history_incomplete(),
         context.paused(),
     ]
 }

@@ -59,6 +59,7 @@ impl Context<'_> {
         self.desired.replicas() > 1
             && self.unready_reason().is_none()
             && others_hold_log
+            && self.history_only_on(node).is_none()
             && voters.all(|voter| self.raft.is_caught_up(voter.member_id))
     }
 

@@ -2,7 +2,10 @@ use std::time::{Duration, Instant};
 
 use jiff::Timestamp;
 use raftlog_client::{ResultComparison, ResultDifference};
-use raftlog_proto::v1::{ExecutorFailure, ExecutorStatus, ReplicatorStatus, Role, SnapshotFailure};
+use raftlog_proto::v1::{
+    ExecutorFailure, ExecutorStatus, FeatureLevelWait, FeatureLevelWaitKind, ReplicatorStatus, Role,
+    SnapshotFailure,
+};
 
 use super::*;
 use crate::authority::Reported;
@@ -786,4 +789,101 @@ fn failing_retention_of_the_archive_is_reported() {
     let state = find(&world, &Failures::default(), "ArchiveBehind");
     assert_eq!((state.is, &state.reason[..]), (Some(true), "RetentionFailing"));
     assert!(state.message.contains("access is denied"), "{}", state.message);
+}
+
+#[test]
+fn the_reason_for_a_pending_feature_level_is_reported() {
+    let pending = |world: &World| find(world, &Failures::default(), "FeatureLevelPending");
+    let mut world = ready_world(3);
+    for node in 1..=3 {
+        world.status(node, |status| {
+            (status.feature_level, status.feature_level_max) = (1, 1);
+        });
+    }
+    assert_eq!(pending(&world).is, Some(false));
+    world.status(3, |status| status.feature_level_max = 3);
+    let state = pending(&world);
+    assert!(
+        state.message.contains("the node of demo-0"),
+        "an old leader: {state:?}"
+    );
+    for (kind, reason, part) in [
+        (
+            FeatureLevelWaitKind::OldReplicator.into(),
+            "OldReplicator",
+            "demo-1 supports no higher level; upgrade spec.image.replicator",
+        ),
+        (
+            FeatureLevelWaitKind::NoAnswer.into(),
+            "NoAnswer",
+            "demo-1 does not answer",
+        ),
+        (FeatureLevelWaitKind::Delay.into(), "Delay", "within 10 min"),
+        (99, "HeldBack", "level 1: a later reason"),
+    ] {
+        world.status(1, |status| {
+            status.feature_level_wait = Some(FeatureLevelWait {
+                kind,
+                node: 2,
+                remaining_milliseconds: 541_000,
+                message: "a later reason".into(),
+            });
+        });
+        let state = pending(&world);
+        assert!(
+            state.reason == reason && state.message.contains(part),
+            "{state:?}"
+        );
+        assert_eq!(
+            true_conditions(&world),
+            ["Ready", "Available", "FeatureLevelPending"]
+        );
+    }
+    world.disconnect(1);
+    assert_eq!(pending(&world).is, None);
+}
+
+#[test]
+fn members_that_lack_history_or_drop_it_are_reported() {
+    let cases: [(Change, _, _, _); 6] = [
+        (|_| {}, Some(false), "Complete", "from index 1"),
+        (
+            |world| world.retain_from(2, 500),
+            Some(true),
+            "OperationsDropped",
+            "begins at operation 500 in demo-1:",
+        ),
+        (
+            |world| world.status(3, |status| status.retain_all = false),
+            Some(true),
+            "SettingsDiffer",
+            "in demo-2:",
+        ),
+        (
+            |world| world.status(2, |status| status.replicator.as_mut().unwrap().retain_all = false),
+            Some(true),
+            "SettingsDiffer",
+            "in demo-1:",
+        ),
+        (|world| world.disconnect(3), None, "NotReported", "not known"),
+        (
+            |world| *world = ready_world(3),
+            Some(false),
+            "NotRetained",
+            "are dropped",
+        ),
+    ];
+    for (change, is, reason, part) in cases {
+        let mut world = ready_world(3);
+        world.set_spec("replicator: {retention: {all: true}}");
+        for node in 1..=3 {
+            world.retain_from(node, 1);
+        }
+        change(&mut world);
+        let state = find(&world, &Failures::default(), "HistoryIncomplete");
+        assert!(
+            state.is == is && state.reason == reason && state.message.contains(part),
+            "{state:?}"
+        );
+    }
 }

@@ -1,0 +1,21 @@
+# An event store: three nodes that keep every operation. Clients append and read by subject at port 5001 of Service events.
+apiVersion: raftlog.io/v1alpha1
+kind: RaftCluster
+metadata:
+  name: events
+spec:
+  replicas: 3
+  replicator:
+    # Set this from the start: operations that were dropped before do not come back.
+    retention: {all: true}
+  storage:
+    # Each volume holds every operation twice, for the node and for the replicator. Full volumes refuse submissions, so choose a storage
+    # class with allowVolumeExpansion.
+    size: 10Gi
+  # Operations record the ServiceAccount of their submitter.
+  tls: {clients: Require}
+  access:
+    rules:
+      - {who: {serviceAccount: shop/orders}, may: [submit, read]}
+  # A copy outside of Kubernetes, from which a new cluster gets the whole history: see docs/operating/archive.md.
+  #archive: {url: s3://backups/events, secretName: s3}

@@ -1,0 +1,202 @@
+use raftlog_proto::v1::ReplicatorStatus;
+
+use super::*;
+use crate::controller::view::stateful_set::StatefulSetView;
+
+const OLD: &str = "image: {node: 'node:old', replicator: 'replicator:old'}";
+const NEW: &str = "image: {node: 'node:new', replicator: 'replicator:new'}";
+
+/// Applies record and StatefulSet of the plan, until they stay the same.
+fn apply(world: &mut World) {
+    for _ in 0..3 {
+        let (plan, record) = (world.plan(), world.record());
+        world.observed.record = record;
+        world.observed.stateful_set = Some(StatefulSetView::new(World::stateful_set_of(&plan)));
+    }
+}
+
+fn request(world: &mut World, spec: &str) {
+    let generation = world.cluster.metadata.generation;
+    world.set_spec(spec);
+    world.cluster.metadata.generation = generation.map(|generation| generation + 1);
+    apply(world);
+}
+
+/// A pod restarts with the template of the StatefulSet, whose node and replicator support these levels.
+fn restart(world: &mut World, node: u32, (of_node, of_replicator): (u32, u32)) {
+    world.pod(node).revision = Some(world.revision());
+    world.status(node, |status| {
+        status.feature_level = status.feature_level.max(1);
+        status.feature_level_max = of_node;
+        status.replicator = Some(ReplicatorStatus {
+            connected: true,
+            feature_level_max: if of_node > 1 { of_replicator } else { 0 },
+            ..ReplicatorStatus::default()
+        });
+    });
+    apply(world);
+}
+
+fn crash(world: &mut World, node: u32) {
+    world.pod(node).revision = Some(world.revision());
+    world.disconnect(node);
+    world.pod(node).unready_seconds = 40;
+    world.pod(node).problem = Some(Problem {
+        reason: "CrashLoopBackOff".into(),
+        message: "container node: back-off".into(),
+        of_container: true,
+    });
+    apply(world);
+}
+
+fn raise(world: &mut World) {
+    world.status(1, |status| status.feature_level = 3);
+    apply(world);
+}
+
+/// All pods were upgraded from the old images, and the level is still 1. `is_ready`: whether the last became ready.
+fn upgraded(is_ready: bool) -> World {
+    let mut world = World::formed(3);
+    request(&mut world, OLD);
+    for node in 1..=3 {
+        restart(&mut world, node, (1, 1));
+    }
+    request(&mut world, NEW);
+    world.pod(3).ready = is_ready;
+    for node in 1..=3 {
+        restart(&mut world, node, (3, 3));
+    }
+    world
+}
+
+fn images_of_pods(world: &World) -> String {
+    let images = &world.observed.stateful_set.as_ref().unwrap().images;
+    format!("{} {}", images.node, images.replicator)
+}
+
+fn trouble(world: &World, reason: &str, part: &str) {
+    let trouble = world.plan().trouble.unwrap();
+    assert!(
+        trouble.reason == reason && trouble.message.contains(part),
+        "{trouble:?}"
+    );
+}
+
+#[test]
+fn an_upgrade_can_be_undone_before_the_raise() {
+    let mut world = upgraded(true);
+    request(&mut world, OLD);
+    assert_eq!(images_of_pods(&world), "node:old replicator:old");
+    assert_eq!(
+        (world.next_step().as_str(), world.plan().trouble),
+        ("evict demo-2", None)
+    );
+
+    // The leader was faster than the first restart.
+    world.pod(3).revision = Some(world.revision());
+    world.disconnect(3);
+    raise(&mut world);
+    assert_eq!(images_of_pods(&world), "node:new replicator:new");
+    assert_eq!(world.next_step(), "delete demo-2");
+}
+
+#[test]
+fn old_images_restart_no_pod_after_the_raise() {
+    for (spec, part) in [
+        (
+            OLD,
+            "level 3, which cannot be lowered, and node:old did not support it",
+        ),
+        (
+            "image: {node: 'node:new', replicator: 'replicator:old'}",
+            "pods keep replicator:new: set spec.image.replicator",
+        ),
+    ] {
+        let mut world = upgraded(true);
+        raise(&mut world);
+        request(&mut world, spec);
+        assert_eq!(images_of_pods(&world), "node:new replicator:new");
+        assert_eq!(world.next_step(), "");
+        trouble(&world, "ImageTooOld", part);
+        for node in 1..=3 {
+            world.disconnect(node);
+        }
+        apply(&mut world);
+        assert_eq!(
+            images_of_pods(&world),
+            "node:new replicator:new",
+            "the record has the level"
+        );
+    }
+}
+
+#[test]
+fn a_failed_rollout_is_undone_only_before_the_raise() {
+    let mut world = upgraded(false);
+    crash(&mut world, 3);
+    assert_eq!(images_of_pods(&world), "node:old replicator:old");
+
+    let mut world = upgraded(false);
+    raise(&mut world);
+    crash(&mut world, 3);
+    assert_eq!(images_of_pods(&world), "node:new replicator:new");
+    assert_eq!(world.plan().step, None);
+    trouble(&world, "RolloutStopped", "not restored, as its image node:old");
+    request(&mut world, &format!("{NEW}\nlog: {{level: debug}}"));
+    assert_eq!(
+        world.next_step(),
+        "delete demo-2",
+        "a corrected spec is rolled out"
+    );
+}
+
+#[test]
+fn an_unknown_image_is_tried_in_one_pod_and_not_in_the_archiver() {
+    let spec = "image: {node: 'node:other', replicator: 'replicator:new'}\narchive: {url: 's3://backups'}";
+    let archiver = |world: &World| {
+        let mut objects = world.plan().objects.into_iter();
+        let found = objects.find(|object| object.kind == Kind::Deployment && object.name == "demo-archive");
+        found.unwrap().body.unwrap()["spec"]["template"]["spec"]["containers"][0]["image"].clone()
+    };
+    let tried = || {
+        let mut world = upgraded(true);
+        raise(&mut world);
+        request(&mut world, spec);
+        assert_eq!(world.next_step(), "evict demo-2");
+        assert_eq!(archiver(&world), "node:new");
+        world
+    };
+    let mut world = tried();
+    crash(&mut world, 3);
+    assert_eq!(images_of_pods(&world), "node:new replicator:new");
+    assert_eq!(archiver(&world), "node:new");
+    trouble(
+        &world,
+        "RolloutStopped",
+        "node:other may be too old for the cluster's feature level 3",
+    );
+
+    // On an empty volume, an old version starts.
+    let mut world = tried();
+    restart(&mut world, 3, (1, 1));
+    assert_eq!(images_of_pods(&world), "node:new replicator:new");
+    trouble(&world, "ImageTooOld", "node:other");
+
+    let mut world = tried();
+    restart(&mut world, 3, (3, 3));
+    assert_eq!(archiver(&world), "node:other");
+    assert_eq!(world.next_step(), "evict demo-1");
+}
+
+#[test]
+fn a_cluster_that_was_restored_from_older_data_has_their_level() {
+    let mut world = upgraded(true);
+    raise(&mut world);
+    for node in 1..=3 {
+        world.status(node, |status| {
+            (status.cluster_id, status.feature_level) = (0xc2, 1);
+        });
+    }
+    request(&mut world, OLD);
+    assert_eq!(images_of_pods(&world), "node:old replicator:old");
+}

@@ -1,0 +1,42 @@
+use super::*;
+
+#[test]
+fn scaling_down_keeps_a_holder_of_the_retained_history() {
+    let mut world = World::formed(3);
+    world.set_spec("replicas: 1\nreplicator: {retention: {all: true}}");
+    for (node, first) in [(1, 500), (2, 500), (3, 1)] {
+        world.retain_from(node, first);
+    }
+    let waits = world.next_step();
+    assert!(waits.contains("has the history from operation 1:"), "{waits}");
+    world.status(3, |status| status.member_id = 203);
+    assert_eq!(
+        world.next_step(),
+        "remove 102, remove 103",
+        "its volume was given up"
+    );
+    world.status(3, |status| status.member_id = member(3));
+    world.set_spec("replicas: 1");
+    assert_eq!(
+        world.next_step(),
+        "remove 102, remove 103",
+        "the history is a cache"
+    );
+}
+
+#[test]
+fn a_new_member_that_copies_the_history_does_not_stop_a_rollout() {
+    let mut world = World::formed(3);
+    world.set_spec("replicas: 5\nreplicator: {retention: {all: true}}");
+    world.add_stateful_set(5);
+    world.add_pod(4);
+    world.add_member(4, member(4), false);
+    world.retain_from(4, 1);
+    world.status(4, |status| status.cluster_id = CLUSTER_ID);
+    world.pod(4).unready_seconds = 7_200;
+    world.leader().unwrap().progress[2].caught_up = false;
+    assert_eq!(world.plan().trouble, None);
+    assert_eq!(world.next_step(), "waits until node 4 has caught up");
+    world.leader().unwrap().progress[2].last_contact_milliseconds = 60_000;
+    assert_eq!(world.plan().trouble.unwrap().reason, "RolloutStopped");
+}

@@ -1,0 +1,67 @@
+//! Condition `FeatureLevelPending`: a member supports a higher feature level than the cluster has, and why the leader does not raise it.
+
+use kube::ResourceExt as _;
+use raftlog_proto::v1::{FeatureLevelWait, FeatureLevelWaitKind};
+
+use super::Context;
+use crate::controller::report::condition::{ConditionState, FEATURE_LEVEL_PENDING};
+use crate::resources::names;
+use crate::text::excerpt;
+
+impl Context<'_> {
+    pub(super) fn feature_level_pending(&self) -> ConditionState {
+        let Some((node, leader)) = self.raft.leader else {
+            let message = "only a leader knows whether the feature level can be raised";
+            return ConditionState::unknown(FEATURE_LEVEL_PENDING, "NoLeader", message);
+        };
+        let level = self.observed.feature_levels().level;
+        let mut nodes = self.observed.pods.values().filter_map(|pod| pod.node.as_ref());
+        // A leader of an old version does not know that there is a higher level.
+        let is_old =
+            leader.feature_level_max <= level && nodes.any(|status| status.feature_level_max > level);
+        let of_old_leader = is_old.then(|| FeatureLevelWait {
+            kind: FeatureLevelWaitKind::OldNode.into(),
+            node,
+            ..FeatureLevelWait::default()
+        });
+        let Some(wait) = leader.feature_level_wait.as_ref().or(of_old_leader.as_ref()) else {
+            let message =
+                format!("the cluster is at feature level {level}, the highest that its nodes support");
+            return ConditionState::new(FEATURE_LEVEL_PENDING, false, "HighestLevel", message);
+        };
+        let (reason, why) = self.cause(wait);
+        let message = format!("the cluster is at feature level {level}: {why}");
+        ConditionState::new(FEATURE_LEVEL_PENDING, true, reason, message)
+    }
+
+    /// The leader's own message is for users without an operator, and changes every second.
+    fn cause(&self, wait: &FeatureLevelWait) -> (&'static str, String) {
+        let pod = names::pod(&self.desired.cluster.name_any(), wait.node);
+        let old = |container: &str| {
+            format!(
+                "the {container} of {pod} supports no higher level; upgrade spec.image.{container}, or wait for its rollout"
+            )
+        };
+        match wait.kind() {
+            FeatureLevelWaitKind::OldNode => ("OldNode", old("node")),
+            FeatureLevelWaitKind::OldReplicator => ("OldReplicator", old("replicator")),
+            FeatureLevelWaitKind::NoAnswer => (
+                "NoAnswer",
+                format!("the level is not raised while {pod} does not answer the leader"),
+            ),
+            FeatureLevelWaitKind::NoReplicator => (
+                "NoReplicator",
+                format!("the level is not raised while the replicator of {pod} is not connected"),
+            ),
+            FeatureLevelWaitKind::Delay => (
+                "Delay",
+                format!(
+                    "the leader raises it within {} min, and until then the upgrade can be undone; raftctl feature-level raise ends the wait",
+                    wait.remaining_milliseconds.div_ceil(60_000)
+                ),
+            ),
+            FeatureLevelWaitKind::Raising => ("Raising", "the leader is raising it".into()),
+            FeatureLevelWaitKind::Unspecified => ("HeldBack", excerpt(&wait.message)),
+        }
+    }
+}

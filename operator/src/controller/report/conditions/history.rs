@@ -1,0 +1,86 @@
+//! Condition `HistoryIncomplete`: the cluster is meant to keep every operation, and a member does not, or lacks early operations.
+
+use kube::ResourceExt as _;
+use raftlog_proto::v1::NodeStatus;
+
+use super::Context;
+use crate::controller::report::condition::{ConditionState, HISTORY_INCOMPLETE};
+use crate::resources::names;
+
+impl Context<'_> {
+    pub(super) fn history_incomplete(&self) -> ConditionState {
+        let state = |is, reason, message: &str| ConditionState::new(HISTORY_INCOMPLETE, is, reason, message);
+        let mut nodes = self.observed.pods.values().filter_map(|pod| pod.node.as_ref());
+        let is_wanted = self.desired.retains_all() || nodes.any(|status| settings(status).any(|all| all));
+        if !is_wanted {
+            let message = "spec.replicator.retention.all is not true: old operations are dropped";
+            return state(false, "NotRetained", message);
+        }
+        let drops = |status: &NodeStatus| settings(status).any(|all| !all);
+        let pods = self.observed.pods.values();
+        let dropping: Vec<&str> = pods
+            .filter(|pod| pod.node.as_ref().is_some_and(drops))
+            .map(|pod| pod.name.as_str())
+            .collect();
+        if !dropping.is_empty() {
+            let message = format!(
+                "node or replicator runs without --retain-all, and may drop operations, in {}: set spec.replicator.retention.all, and \
+                 wait for its rollout",
+                dropping.join(", ")
+            );
+            return state(true, "SettingsDiffer", &message);
+        }
+        let Some(beginnings) = self.beginnings() else {
+            let message = "the beginning of the history is not known for every voter";
+            return ConditionState::unknown(HISTORY_INCOMPLETE, "NotReported", message);
+        };
+        let cluster = self.desired.cluster.name_any();
+        let late: Vec<String> = beginnings
+            .iter()
+            .filter(|(_, first)| *first > 1)
+            .map(|(node, first)| format!("at operation {first} in {}", names::pod(&cluster, *node)))
+            .collect();
+        if late.is_empty() {
+            return state(false, "Complete", "every voter keeps all operations from index 1");
+        }
+        let message = format!(
+            "the history begins {}: earlier operations were dropped before all were retained, and only an archive may have them",
+            late.join(", ")
+        );
+        state(true, "OperationsDropped", &message)
+    }
+
+    /// Node number and first operation of each voter that still has its volume; none unless all are known.
+    fn beginnings(&self) -> Option<Vec<(u32, u64)>> {
+        self.raft.leader?;
+        let voters = self
+            .raft
+            .voters()
+            .filter(|voter| !self.observed.has_lost_volume(voter));
+        voters
+            .map(|voter| Some((voter.node, self.observed.first_index(voter)?)))
+            .collect()
+    }
+
+    /// The operation from which every voter has the history.
+    pub fn first_index(&self) -> Option<u64> {
+        self.beginnings()?.into_iter().map(|(_, first)| first).max()
+    }
+
+    /// The first operation of a retained history that the cluster would lose with the volume of a node.
+    pub(super) fn history_only_on(&self, node: u32) -> Option<u64> {
+        self.desired
+            .history_lost_with(self.observed, self.raft, |other| other == node)
+    }
+}
+
+/// Whether the node, and its replicator if that is connected, have --retain-all.
+fn settings(status: &NodeStatus) -> impl Iterator<Item = bool> {
+    let replicator = status
+        .replicator
+        .as_ref()
+        .filter(|replicator| replicator.connected);
+    [status.retain_all]
+        .into_iter()
+        .chain(replicator.map(|replicator| replicator.retain_all))
+}

@@ -1,0 +1,83 @@
+//! Learns feature levels from the statuses of nodes.
+
+use raftlog_proto::v1::NodeStatus;
+
+use super::Observed;
+use super::raft::hex;
+use crate::crd::status::Images;
+use crate::resources::feature_levels::{Container, FIRST, FeatureLevels};
+use crate::resources::pod;
+
+impl Observed {
+    /// The recorded levels, with what nodes report now.
+    pub fn feature_levels(&self) -> FeatureLevels {
+        let mut levels = self.record.feature_levels.clone();
+        self.learn_cluster_level(&mut levels);
+        for container in Container::ALL {
+            self.learn_image_levels(container, &mut levels);
+        }
+        levels
+    }
+
+    /// Revision and images of the StatefulSet's template, and then of the last template that worked. Pods are not asked for their images:
+    /// an admission webhook may have renamed them.
+    pub fn templates(&self) -> Vec<(&str, Images)> {
+        let set = self.stateful_set.as_ref();
+        let in_use = set.and_then(|set| Some((set.revision.as_deref()?, set.images.clone())));
+        let good = self.record.good_template.as_ref();
+        let good = good.and_then(|good| Some((pod::revision(good)?, pod::images_of(good))));
+        in_use.into_iter().chain(good).collect()
+    }
+
+    fn learn_cluster_level(&self, levels: &mut FeatureLevels) {
+        let nodes = self.pods.values().filter_map(|pod| pod.node.as_ref());
+        let formed = nodes.filter(|status| status.cluster_id != 0 && status.feature_level > 0);
+        let mut ids = formed.clone().map(|status| hex(status.cluster_id));
+        if ids.clone().all(|id| id != levels.cluster_id)
+            && let Some(id) = ids.next()
+        {
+            (levels.cluster_id, levels.level) = (id, 0);
+        }
+        // A node that has restarted may not know yet what is committed.
+        let own = formed.filter(|status| hex(status.cluster_id) == levels.cluster_id);
+        let level = own
+            .map(|status| status.feature_level)
+            .fold(levels.level, u32::max);
+        levels.level = level;
+    }
+
+    fn learn_image_levels(&self, container: Container, levels: &mut FeatureLevels) {
+        let templates = self.templates();
+        for (_, images) in &templates {
+            let image = container.image(images);
+            let has_image = |revision: Option<&str>| {
+                let mut all = templates.iter();
+                all.any(|(known, images)| Some(*known) == revision && container.image(images) == image)
+            };
+            let pods = self
+                .pods
+                .values()
+                .filter(|pod| has_image(pod.revision.as_deref()));
+            let mut statuses = pods.filter_map(|pod| pod.node.as_ref());
+            // While a tag moves, pods run different versions of it.
+            let reported = statuses.clone().filter_map(|status| highest(container, status));
+            if let Some(level) = reported.max() {
+                levels.note(container, image, level);
+            } else if levels.of(container, image).is_none()
+                && statuses.any(|status| status.feature_level_max == FIRST)
+            {
+                // An old node does not report the level of its replicator, which counts as old until a newer node does.
+                levels.note(container, image, FIRST);
+            }
+        }
+    }
+}
+
+/// The highest level that a container supports, if its node reports it.
+fn highest(container: Container, status: &NodeStatus) -> Option<u32> {
+    let level = match container {
+        Container::Node => status.feature_level_max,
+        Container::Replicator => status.replicator.as_ref()?.feature_level_max,
+    };
+    (level > 0).then_some(level)
+}

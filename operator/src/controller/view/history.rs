@@ -1,0 +1,50 @@
+//! Where the history of members begins, and whose volume has operations that no other has.
+
+use raftlog_proto::v1::{Member, NodeStatus};
+
+use super::Observed;
+use super::raft::{Raft, hex};
+
+/// The first operation that a node's replicator has, if it reports it.
+fn reported_first_index(status: &NodeStatus) -> Option<u64> {
+    let replicator = status.replicator.as_ref()?;
+    (replicator.connected && replicator.first_index > 0).then_some(replicator.first_index)
+}
+
+impl Observed {
+    /// The first operation of a member's history: as it reports it, or else as the last status has it.
+    pub fn first_index(&self, member: &Member) -> Option<u64> {
+        let status = self
+            .status_at(member)
+            .filter(|status| status.member_id == member.member_id);
+        status.and_then(reported_first_index).or_else(|| {
+            let (id, mut last) = (hex(member.member_id), self.last_status.members.iter());
+            u64::try_from(last.find(|last| last.member_id == id)?.first_index?).ok()
+        })
+    }
+
+    fn status_at(&self, member: &Member) -> Option<&NodeStatus> {
+        self.pods.get(&member.node)?.node.as_ref()
+    }
+
+    /// Whether the member's pod holds another member, as its volume was replaced.
+    pub fn has_lost_volume(&self, member: &Member) -> bool {
+        self.status_at(member)
+            .is_some_and(|status| status.member_id != member.member_id)
+    }
+
+    /// The first operation that the cluster would lose with the volumes of these nodes: no other voter that is up to date has it. A
+    /// voter that has never reported its history may have all of it.
+    pub fn history_only_on(&self, raft: &Raft<'_>, leaves: impl Fn(u32) -> bool) -> Option<u64> {
+        let members = raft.members().iter();
+        let members = members.filter(|member| !self.has_lost_volume(member));
+        let leaving = members.clone().filter(|member| leaves(member.node));
+        let first = leaving
+            .filter_map(|member| self.first_index(member).or(member.voter.then_some(1)))
+            .min()?;
+        let mut staying = members
+            .filter(|member| !leaves(member.node) && member.voter && raft.is_caught_up(member.member_id));
+        let is_kept = staying.any(|member| self.first_index(member).is_some_and(|other| other <= first));
+        (!is_kept).then_some(first)
+    }
+}
