@@ -306,6 +306,68 @@ tests:
         exp_samples: [{labels: '{alertname="RaftOperationsSkipped", pod="demo-0"}', value: 1}]
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: []}
 
+  # The clock of node 2 is corrected after three minutes.
+  - name: a clock is behind
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_clock_offset_seconds{raftcluster="demo", pod="demo-0", node="2"}', values: '30x3 0.02x16'}
+      - {series: 'raftlog_node_clock_offset_seconds{raftcluster="demo", pod="demo-0", node="3"}', values: '-90x20'}
+    alert_rule_test:
+      - {eval_time: 9m, alertname: RaftClocksDiffer, exp_alerts: []}
+      - eval_time: 11m
+        alertname: RaftClocksDiffer
+        exp_alerts:
+          - exp_labels: {raftcluster: demo, node: '3', severity: warning}
+            exp_annotations:
+              summary: The clocks of cluster demo differ
+              description: >-
+                The clock of node 3 of cluster demo differs from the leader's by 1m 30s. Operations get their time from these clocks.
+                Repair the time synchronization of the hosts.
+              runbook_url: docs/runbooks.md#raftclocksdiffer
+
+  - name: idempotency keys are evicted after ten minutes
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_idempotency_keys{raftcluster="busy"}', values: '500000x20'}
+      - {series: 'raftlog_node_idempotency_key_oldest_age_seconds{raftcluster="busy"}', values: '600x20'}
+      - {series: 'raftlog_node_idempotency_keys{raftcluster="steady"}', values: '500000x20'}
+      - {series: 'raftlog_node_idempotency_key_oldest_age_seconds{raftcluster="steady"}', values: '40000x20'}
+      - {series: 'raftlog_node_idempotency_keys{raftcluster="new"}', values: '0+100x20'}
+      - {series: 'raftlog_node_idempotency_key_oldest_age_seconds{raftcluster="new"}', values: '0+60x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: []}
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{alertname="RaftIdempotencyKeysEvicted", raftcluster="busy"}', value: 1}]
+
+  # Leadership moves in the cluster that is stuck.
+  - name: an upgrade is not completed
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_feature_level_held_back{raftcluster="stuck", pod="stuck-0"}', values: '1x30 0x39'}
+      - {series: 'raftlog_node_feature_level_held_back{raftcluster="stuck", pod="stuck-1"}', values: '0x30 1x39'}
+      - {series: 'raftlog_node_feature_level_held_back{raftcluster="done", pod="done-0"}', values: '1x20 0x49'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 59m, exp_samples: []}
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 61m
+        exp_samples: [{labels: '{alertname="RaftFeatureLevelHeldBack", raftcluster="stuck"}', value: 1}]
+
+  - name: a replicator does not retain all operations
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_retain_all{raftcluster="mixed", instance="host-1:8001"}', values: '1x20'}
+      - {series: 'raftlog_replicator_retain_all{raftcluster="mixed", instance="host-1:9001"}', values: '0x20'}
+      - {series: 'raftlog_node_retain_all{raftcluster="changed", instance="host-2:8001"}', values: '1x20'}
+      - {series: 'raftlog_node_retain_all{raftcluster="changed", instance="host-3:8001"}', values: '0x5 1x14'}
+      - {series: 'raftlog_node_retain_all{raftcluster="cache", instance="host-4:8001"}', values: '0x20'}
+      - {series: 'raftlog_replicator_retain_all{raftcluster="cache", instance="host-4:9001"}', values: '0x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 14m, exp_samples: []}
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 16m
+        exp_samples: [{labels: '{alertname="RaftRetentionDiffers", raftcluster="mixed"}', value: 1}]
+
   # The test begins at time 0. 14 days are 1,209,600 seconds. Processes without certificates have the value 0.
   - name: certificates expire
     interval: 5m

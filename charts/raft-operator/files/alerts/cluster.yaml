@@ -253,6 +253,67 @@ groups:
             minutes, and does not try them again. Its dead letters have the operations and the errors.
           runbook_url: docs/runbooks.md#raftoperationsskipped
 
+      # Only the leader has a series for each other member.
+      - alert: RaftClocksDiffer
+        expr: max by (namespace, raftcluster, node) (abs(raftlog_node_clock_offset_seconds)) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The clocks of cluster {{ $labels.raftcluster }} differ
+          description: >-
+            The clock of node {{ $labels.node }} of cluster
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} differs from the leader's by
+            {{ $value | humanizeDuration }}. Operations get their time from these clocks. Repair the time synchronization of the hosts.
+          runbook_url: docs/runbooks.md#raftclocksdiffer
+
+      # Only a full table evicts keys. Otherwise the oldest key is young because keys have not been in use for long.
+      - alert: RaftIdempotencyKeysEvicted
+        expr: |
+          min by (namespace, raftcluster) (
+            raftlog_node_idempotency_key_oldest_age_seconds < 3600
+            and raftlog_node_idempotency_keys >= 500000
+          )
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Cluster {{ $labels.raftcluster }} forgets idempotency keys early
+          description: >-
+            Cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} forgets idempotency keys after
+            {{ $value | humanizeDuration }} instead of a day, so a later retry is appended again. Let clients that submit much use
+            sessions instead of keys.
+          runbook_url: docs/runbooks.md#raftidempotencykeysevicted
+
+      # A rolling upgrade holds the level back for a while.
+      - alert: RaftFeatureLevelHeldBack
+        expr: max by (namespace, raftcluster) (raftlog_node_feature_level_held_back) == 1
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The upgrade of cluster {{ $labels.raftcluster }} is not complete
+          description: >-
+            A member has kept cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} from raising its
+            feature level for an hour, so new features are refused. Run raftctl status, which reports the member, and upgrade or start
+            its node and its replicator.
+          runbook_url: docs/runbooks.md#raftfeaturelevelheldback
+
+      # A rolling change of the settings takes a while.
+      - alert: RaftRetentionDiffers
+        expr: |
+          max by (namespace, raftcluster) (raftlog_node_retain_all or raftlog_replicator_retain_all)
+          > min by (namespace, raftcluster) (raftlog_node_retain_all or raftlog_replicator_retain_all)
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Only a part of cluster {{ $labels.raftcluster }} keeps all operations
+          description: >-
+            Some nodes or replicators of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} run
+            with --retain-all and others without, so history may be lost when members are replaced. Give all of them the same setting.
+          runbook_url: docs/runbooks.md#raftretentiondiffers
+
       - alert: RaftCertificateExpiring
         expr: |
           min by (namespace, raftcluster) (
