@@ -235,6 +235,52 @@ impl<'a> RaftCluster<'a> {
             .ok_or_else(|| format!("{} has no {pointer}", self.name))
     }
 
+    /// Waits until a field of its status has a value.
+    pub fn until_status(&self, field: &str, value: u64) {
+        eventually(&format!("{field} {value} of {}", self.name), || {
+            let object = self.object()?;
+            let now = &object["status"][field];
+            (*now == value)
+                .then_some(())
+                .ok_or_else(|| format!("it is {now}"))
+        });
+    }
+
+    /// Runs raftctl in the pod of a node, where it needs no flags.
+    pub fn raftctl(&self, node: u32, arguments: &[&str]) -> Result<String, String> {
+        let pod = self.pod(node);
+        let run = ["exec", &pod, "--container=node", "--", "/raftctl"];
+        self.installed.try_kubectl(&[&run, arguments].concat())
+    }
+
+    /// The UIDs of its pods, which change if a pod is deleted and created again.
+    pub fn pod_uids(&self) -> Vec<String> {
+        let pods = eventually("the pods", || self.pods());
+        let uid = |pod: &Value| pod.pointer("/metadata/uid")?.as_str().map(str::to_owned);
+        pods.iter().filter_map(uid).collect()
+    }
+
+    /// Deletes the PVC and the pod of a node, and waits until a new member votes in its place.
+    pub fn replace_member(&self, node: u32) {
+        let pod = self.pod(node);
+        let member = || {
+            let object = self.object()?;
+            let members = object.pointer("/status/members").and_then(Value::as_array);
+            let mut members = members.into_iter().flatten();
+            let found = members.find(|member| member["pod"] == pod.as_str() && member["voter"] == true);
+            let id = found.and_then(|member| member["memberId"].as_str());
+            id.map(str::to_owned).ok_or_else(|| format!("{pod} is no voter"))
+        };
+        let before = eventually("the member that loses its volume", member);
+        self.delete_volumes([node].into_iter());
+        eventually("another member in its place", || {
+            let now = member()?;
+            (now != before)
+                .then_some(())
+                .ok_or_else(|| format!("it is still {now}"))
+        });
+    }
+
     /// Waits for an Event about it with a reason and a part of its message, and returns the message.
     pub fn until_event(&self, reason: &str, part: &str) -> String {
         eventually(

@@ -101,6 +101,14 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     copy.until_ready(REPLICAS);
     assert_eq!(copy.text("/status/clusterId").unwrap(), id);
     until_verified(&copy);
+    assert_eq!(copy.until("HistoryIncomplete", false).reason, "Complete");
+    copy.until_status("featureLevel", 3);
+    let history = eventually("the restored operations", || {
+        copy.raftctl(1, &["watch", "--from", "1"])
+    });
+    for operation in ["saved-1", "saved-3", "after the restore"] {
+        assert!(history.contains(operation), "{history}");
+    }
 
     copy.delete();
     let again = RaftCluster::create(&installed, "copy", &spec);
@@ -113,12 +121,13 @@ pub(crate) fn an_archive_in_s3_is_the_origin_of_a_new_cluster(images: &Images) {
     again.until("Degraded", false);
 }
 
-/// A spec for a namespace with a quota of limits.
+/// A spec for a namespace with a quota of limits. The cluster keeps all operations.
 fn limited() -> Value {
     let mut spec = small(REPLICAS);
     let resources =
         json!({"requests": {"cpu": "10m", "memory": "32Mi"}, "limits": {"cpu": "1", "memory": "512Mi"}});
     spec["resources"] = json!({"node": resources, "replicator": resources});
+    spec["replicator"] = json!({"retention": {"all": true}});
     spec
 }
 
@@ -142,18 +151,13 @@ fn a_wrong_target_is_corrected(copy: &RaftCluster<'_>) {
 }
 
 fn submit(cluster: &RaftCluster<'_>, operation: &str) -> String {
-    raftctl(cluster, &["--output", "json", "submit", operation]).unwrap_or_else(|why| panic!("{why}"))
+    cluster
+        .raftctl(2, &["--output", "json", "submit", operation])
+        .unwrap_or_else(|why| panic!("{why}"))
 }
 
 fn until_verified(cluster: &RaftCluster<'_>) {
-    eventually("equal replicas", || raftctl(cluster, &["verify"]));
-}
-
-/// Runs raftctl in a pod of the cluster, where it needs no flags.
-fn raftctl(cluster: &RaftCluster<'_>, arguments: &[&str]) -> Result<String, String> {
-    let pod = cluster.pod(2);
-    let run = ["exec", &pod, "--container=node", "--", "/raftctl"];
-    cluster.installation().try_kubectl(&[&run, arguments].concat())
+    eventually("equal replicas", || cluster.raftctl(2, &["verify"]));
 }
 
 fn until_archived(cluster: &RaftCluster<'_>, index: u64) {

@@ -102,14 +102,14 @@ impl Life<'_> {
 
     /// Changes settings of Raft and resources. Every pod is replaced, one at a time.
     fn change_settings(&self) {
-        let before = self.uids();
+        let before = self.cluster.pod_uids();
         self.step("restarted with other settings", || {
             self.cluster.patch(&json!({
                 "raft": {"heartbeatInterval": "500ms"},
                 "resources": {"node": {"requests": {"cpu": "20m"}}},
             }));
         });
-        let after = self.uids();
+        let after = self.cluster.pod_uids();
         assert!(
             before.iter().all(|uid| !after.contains(uid)) && after.len() == before.len(),
             "{before:?} {after:?}"
@@ -131,12 +131,15 @@ impl Life<'_> {
 
     /// `kubectl rollout restart` replaces every pod.
     fn restart_on_request(&self) {
-        let before = self.uids();
+        let before = self.cluster.pod_uids();
         self.step("restarted by kubectl rollout restart", || {
             let installed = self.cluster.installation();
             installed.kubectl(&["rollout", "restart", "statefulset/demo"]);
             eventually("other pods", || {
-                let left = before.iter().filter(|uid| self.uids().contains(uid)).count();
+                let left = before
+                    .iter()
+                    .filter(|uid| self.cluster.pod_uids().contains(uid))
+                    .count();
                 (left == 0)
                     .then_some(())
                     .ok_or_else(|| format!("{left} pods are left"))
@@ -151,25 +154,25 @@ impl Life<'_> {
             let set = installed.object("statefulset", self.cluster.name());
             set.unwrap_or_default()["spec"]["template"].clone()
         };
-        let before = (self.uids(), template());
+        let before = (self.cluster.pod_uids(), template());
         self.cluster
             .patch(&json!({"paused": true, "podAnnotations": {"paused": "yes"}}));
         self.cluster.until("ReconciliationPaused", true);
         // Without the pause, the operator would make the change at once.
         let until = now_ms() + PAUSED_MS;
         while now_ms() < until {
-            assert_eq!((self.uids(), template()), before);
+            assert_eq!((self.cluster.pod_uids(), template()), before);
         }
         self.step("paused and resumed", || {
             self.cluster.patch(&json!({"paused": false}));
         });
-        assert!(!self.uids().iter().any(|uid| before.0.contains(uid)));
+        assert!(!self.cluster.pod_uids().iter().any(|uid| before.0.contains(uid)));
     }
 
     /// Only one pod gets the image that does not exist. Then the last working template is restored, and the spec is
     /// corrected.
     fn stop_broken_rollout(&self) {
-        let before = self.uids();
+        let before = self.cluster.pod_uids();
         self.cluster.patch(&json!({"image": {"node": BROKEN_IMAGE}}));
         let degraded = eventually("the rollout to stop", || {
             let degraded = self.cluster.condition("Degraded")?;
@@ -184,7 +187,7 @@ impl Life<'_> {
             let ready = self.cluster.text("/status/ready")?;
             (ready == "5/5").then_some(()).ok_or(ready)
         });
-        let after = self.uids();
+        let after = self.cluster.pod_uids();
         let replaced = before.iter().filter(|uid| !after.contains(uid)).count();
         assert_eq!(replaced, 1, "pods that the broken image reached");
         self.writer.wait_for_progress();
@@ -199,28 +202,7 @@ impl Life<'_> {
 
     /// A PVC and its pod are deleted, and a new member replaces them automatically.
     fn replace_lost_volume(&self) {
-        let installed = self.cluster.installation();
-        let pod = self.cluster.pod(3);
-        let member = || {
-            let object = self.cluster.object()?;
-            let members = object.pointer("/status/members").and_then(Value::as_array);
-            let mut members = members.into_iter().flatten();
-            let found = members.find(|member| member["pod"] == pod.as_str() && member["voter"] == true);
-            let id = found.and_then(|member| member["memberId"].as_str());
-            id.map(str::to_owned).ok_or_else(|| format!("{pod} is no voter"))
-        };
-        let before = eventually("the member that loses its volume", member);
-        self.step("lost volume replaced", || {
-            let claim = format!("data-{pod}");
-            installed.kubectl(&["delete", "persistentvolumeclaim", &claim, "--wait=false"]);
-            installed.kubectl(&["delete", "pod", &pod, "--wait=false"]);
-            eventually("another member in its place", || {
-                let now = member()?;
-                (now != before)
-                    .then_some(())
-                    .ok_or_else(|| format!("it is still {now}"))
-            });
-        });
+        self.step("lost volume replaced", || self.cluster.replace_member(3));
     }
 
     /// The storage class rejects the growth, and other changes still apply. A new volume has the new size, and then the
@@ -243,7 +225,7 @@ impl Life<'_> {
             ));
             return;
         }
-        let before = self.uids();
+        let before = self.cluster.pod_uids();
         self.cluster
             .patch(&json!({"storage": {"size": "512Mi"}, "podAnnotations": {"besides": "growth"}}));
         let refused = self.cluster.until("StorageResizeUnsupported", true);
@@ -251,7 +233,7 @@ impl Life<'_> {
         self.cluster.until_event("StorageResizeUnsupported", "");
         self.cluster.until_ready(5);
         assert!(
-            !self.uids().iter().any(|uid| before.contains(uid)),
+            !self.cluster.pod_uids().iter().any(|uid| before.contains(uid)),
             "the other change applied"
         );
         assert!(self.cluster.until("StorageResizeUnsupported", true).is);
@@ -313,15 +295,5 @@ impl Life<'_> {
             self.writer.wait_for_progress();
             drop(cordon);
         });
-    }
-
-    fn uids(&self) -> Vec<String> {
-        let pods = eventually("the pods", || self.cluster.pods());
-        let uid = |pod: &Value| {
-            pod.pointer("/metadata/uid")
-                .and_then(Value::as_str)
-                .map(str::to_owned)
-        };
-        pods.iter().filter_map(uid).collect()
     }
 }

@@ -75,6 +75,7 @@ const TESTS: &[Test] = &[
     test!(plugin::kubectl_raft_needs_only_the_name_of_a_cluster),
     test!(executors::a_hanging_endpoint_keeps_pods_in_their_service),
     test!(storage::a_cluster_with_full_disks_is_not_available),
+    test!(storage::a_retained_history_survives_the_replacement_of_every_member),
     // These run alone.
     test!(life::a_cluster_is_scaled_and_repaired_under_load),
     test!(operators::a_standby_operator_takes_over_within_twenty_seconds),

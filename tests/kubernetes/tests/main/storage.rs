@@ -1,4 +1,4 @@
-//! Volumes that are full, or lost with their Kubernetes node.
+//! Volumes that are full, replaced, or lost with their Kubernetes node.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use kubernetes_tests::machines::{Fault, Machines};
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::requirements::{self, Images};
 use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::Writer;
 use serde_json::{Value, json};
 use test_support::wait::poll;
@@ -46,6 +47,48 @@ pub(crate) fn a_cluster_with_full_disks_is_not_available(images: &Images) {
     cluster.until_event("NotAvailable", "submissions are refused");
     let wide = installed.kubectl(&["get", "raft", "demo", "--output", "wide"]);
     assert!(wide.contains("DISK") && wide.contains('%'), "{wide}");
+}
+
+pub(crate) fn a_retained_history_survives_the_replacement_of_every_member(images: &Images) {
+    let installed = Installation::new("history", images);
+    let mut spec = small(3);
+    spec["replicator"] = json!({"retention": {"all": true}});
+    // Without retention.all, a new member would begin with one of these snapshots.
+    spec["raft"]["snapshot"]["everyOperations"] = json!(100);
+    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    cluster.until_ready(3);
+    cluster.until_status("featureLevel", 3);
+    let toolbox = Toolbox::new(&installed, None);
+    // The Service's port for submissions serves reads as well.
+    let service = |arguments: &[&str]| {
+        let flags = ["--endpoints", "demo:5001", "--replicators", "demo:5001"];
+        toolbox.raftctl(&[&flags, arguments].concat())
+    };
+    eventually("the first event", || {
+        service(&[
+            "submit",
+            "--subject",
+            "orders/1",
+            "--idempotency-key",
+            "first",
+            "created",
+        ])
+    });
+    let writer = Writer::start(&toolbox, &cluster);
+    while writer.told().len() < 500 {
+        writer.wait_for_progress();
+    }
+    for node in 1..=3 {
+        cluster.replace_member(node);
+        cluster.until_ready(3);
+        writer.wait_for_progress();
+    }
+    assert_eq!(cluster.until("HistoryIncomplete", false).reason, "Complete");
+    cluster.until_status("firstIndex", 1);
+    let order = eventually("the first order", || service(&["watch", "--subject", "orders/1"]));
+    assert!(order.contains("created"), "{order}");
+    // It compares the operations of each replicator from index 1 on.
+    writer.check(&[], 3);
 }
 
 pub(crate) fn a_member_on_a_lost_machine_is_reported_and_replaced(images: &Images) {

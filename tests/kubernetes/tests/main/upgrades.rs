@@ -1,16 +1,17 @@
-//! Clusters of the first release, which had no TLS.
+//! Clusters of the first release, which had no TLS and only feature level 1.
 
 use kubernetes_tests::installation::Installation;
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::report::{now_ms, report};
 use kubernetes_tests::requirements::{self, Images};
 use kubernetes_tests::toolbox::Toolbox;
+use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::Writer;
 use serde_json::{Value, json};
 
 const REPLICAS: u32 = 3;
 
-/// The spec requires TLS from the beginning, which the images do not know.
+/// The spec requires TLS from the beginning, which the images do not know. There is no way back after the feature level is raised.
 pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images: &Images) {
     let node = requirements::image("node-released", images.node_released.as_deref());
     let replicator = requirements::image("replicator-released", images.replicator_released.as_deref());
@@ -35,7 +36,33 @@ pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images
         ));
     };
     change("upgraded from the first release", &latest, "Allow");
+    until_delayed(&cluster);
     change("returned to the first release", &released, "Allow");
+    cluster.until("FeatureLevelPending", false);
     change("upgraded again, and then to TLS only", &latest, "Require");
+    until_delayed(&cluster);
+
+    eventually("the raise", || cluster.raftctl(1, &["feature-level", "raise"]));
+    cluster.until_status("featureLevel", 3);
+    cluster.until_event("FeatureLevelRaised", "from 1 to 3");
+    let pods = cluster.pod_uids();
+    cluster.patch(&json!({"image": released}));
+    let refused = cluster.until_degraded("ImageTooOld");
+    assert!(refused.message.contains("feature level 3"), "{refused:?}");
+    cluster.until("Progressing", false);
+    assert_eq!(cluster.text("/status/images/node").as_ref(), Ok(&images.node));
+    change("corrected the spec after the raise", &latest, "Require");
+    assert_eq!(cluster.pod_uids(), pods);
     writer.check(&[], REPLICAS);
+}
+
+/// Waits until only the delay keeps the cluster at level 1.
+fn until_delayed(cluster: &RaftCluster<'_>) {
+    eventually("the delay before the raise", || {
+        let pending = cluster.condition("FeatureLevelPending")?;
+        (pending.reason == "Delay")
+            .then_some(())
+            .ok_or_else(|| format!("{pending:?}"))
+    });
+    cluster.until_status("featureLevel", 1);
 }
