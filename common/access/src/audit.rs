@@ -67,10 +67,10 @@ impl Audit {
         }
     }
 
-    /// A call while every client may do everything: logs changes of the members and of the leader.
+    /// A call while every client may do everything: logs changes of the members, the leader and the feature level.
     pub(crate) fn unguarded<B>(request: &http::Request<B>) {
         let method = request.uri().path().strip_prefix("/raftlog.v1.Cluster/");
-        if let Some(method @ ("ChangeMembership" | "TransferLeadership")) = method {
+        if let Some(method @ ("ChangeMembership" | "RaiseFeatureLevel" | "TransferLeadership")) = method {
             let from = Caller::of(request.extensions()).and_then(Caller::address);
             Self::admitted(method, from, &Identity::Anonymous);
         }

@@ -66,6 +66,27 @@ impl Identity {
         Some(STANDARD_NO_PAD.encode(&hash.finish().as_ref()[..OWNER_HASH_BYTES]))
     }
 
+    /// The submitter that the operations of this client record; empty for an anonymous client. The prefixes keep a certificate from naming
+    /// a ServiceAccount or a member.
+    pub fn as_submitter(&self) -> String {
+        match self {
+            Self::Anonymous => String::new(),
+            Self::Member => "member".to_owned(),
+            Self::ServiceAccount(name) => format!("serviceaccount:{name}"),
+            Self::Certificate {
+                common_name,
+                dns_names,
+                uris,
+            } => {
+                let names = common_name.iter().map(|name| ("cn:", name));
+                let names = names.chain(uris.iter().map(|name| ("uri:", name)));
+                let mut names = names.chain(dns_names.iter().map(|name| ("dns:", name)));
+                let first = names.find(|(_, name)| !name.is_empty());
+                first.map_or_else(String::new, |(kind, name)| [kind, name].concat())
+            }
+        }
+    }
+
     /// The identity of a client with these names in its certificate. The error is for the client.
     pub(crate) fn of_certificate(names: &Arc<Names>) -> Result<Self, String> {
         let Names {
@@ -114,6 +135,30 @@ impl fmt::Display for Identity {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn submitter_is_the_first_name_with_its_kind() {
+        let certificate =
+            |common_name: Option<&str>, uris: &[&str], dns_names: &[&str]| Identity::Certificate {
+                common_name: common_name.map(str::to_owned),
+                dns_names: dns_names.iter().map(|&name| name.to_owned()).collect(),
+                uris: uris.iter().map(|&name| name.to_owned()).collect(),
+            };
+        for (identity, expected) in [
+            (Identity::Anonymous, ""),
+            (Identity::Member, "member"),
+            (Identity::ServiceAccount("a/b".to_owned()), "serviceaccount:a/b"),
+            (certificate(Some("member"), &["u"], &["d"]), "cn:member"),
+            (
+                certificate(Some(""), &["spiffe://a", "v"], &["d"]),
+                "uri:spiffe://a",
+            ),
+            (certificate(None, &[], &["d", "e"]), "dns:d"),
+            (certificate(None, &[], &[]), ""),
+        ] {
+            assert_eq!(identity.as_submitter(), expected);
+        }
+    }
 
     #[test]
     fn owner_depends_on_the_names_and_not_on_their_order() {

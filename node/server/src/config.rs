@@ -53,6 +53,7 @@ pub(crate) struct Config {
     pub(crate) lease_reads: bool,
     /// The feature levels that this binary supports. There is no flag for them.
     pub(crate) supports: Supports,
+    pub(crate) feature_level_delay: Duration,
     pub(crate) http_listen: SocketAddr,
     pub(crate) log_format: LogFormat,
     pub(crate) otlp_endpoint: Option<OtlpEndpoint>,
@@ -147,6 +148,7 @@ impl Config {
             },
             lease_reads: flags.lease_reads,
             supports: Supports::default(),
+            feature_level_delay: flags.feature_level_delay,
             http_listen: flags.http_listen,
             log_format: flags.log_format,
             otlp_endpoint: flags.otlp_endpoint,

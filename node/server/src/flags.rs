@@ -103,6 +103,12 @@ pub(crate) struct Flags {
           action = clap::ArgAction::Set)]
     pub(crate) lease_reads: bool,
 
+    /// After an upgrade, raise the feature level once all members and their replicators have supported the higher level for this long.
+    /// Until then, the upgrade can be undone. The leader's value counts
+    #[arg(long, env = "RAFT_FEATURE_LEVEL_DELAY", value_name = "DURATION", default_value = "10m",
+          value_parser = quantity::duration)]
+    pub(crate) feature_level_delay: Duration,
+
     /// Address to serve /livez, /readyz, /metrics and /status on
     #[arg(
         long,

@@ -11,6 +11,7 @@ use raftlog_raft::membership::Member;
 use raftlog_raft::message::AppendEntries;
 use raftlog_time::UnixMicros;
 
+use crate::grpc::append::checks::{self, Sender};
 use crate::grpc::operation;
 use crate::grpc::runs::Reorder;
 use crate::grpc::submit_stream::Requests;
@@ -18,7 +19,8 @@ use crate::handle::StreamResult;
 use crate::peers::header;
 use crate::wire;
 use raftlog_core::{
-    Committed, FromReplicator, Input, MembershipChange, PeerReport, ReplicatorEvent, RequestId, SnapshotId,
+    Append, Committed, FromReplicator, Input, MembershipChange, PeerReport, ReplicatorEvent, RequestId,
+    SnapshotId,
 };
 
 /// The kinds of messages between members.
@@ -114,6 +116,7 @@ pub fn append_entries_bytes(
         to,
         term,
         level,
+        wall_clock: None,
     };
     wire::append_entries_to_wire(envelope, append, &mut wire::Packer::default()).encode_to_vec()
 }
@@ -152,6 +155,23 @@ pub fn operation(bytes: Bytes) -> Option<Operation> {
         request.acknowledged_through,
     )
     .ok()
+}
+
+/// An `AppendRequest` of an anonymous client: its valid submissions, with IDs from `first_id` on.
+pub fn append(first_id: RequestId, bytes: Bytes) -> Option<Vec<Append>> {
+    let request = v1::AppendRequest::decode(bytes).ok()?;
+    checks::request(&request).ok()?;
+    let mut sender = Sender::anonymous(&request);
+    let valid = request
+        .submissions
+        .into_iter()
+        .filter_map(|submission| sender.checked(submission).ok());
+    Some(
+        valid
+            .zip(first_id..)
+            .map(|(append, id)| Append { id, ..append })
+            .collect(),
+    )
 }
 
 /// A `ReplicateLogResponse`.

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_process::volume::{Volume, VolumeSpace};
 use raftlog_proto::v1;
+use raftlog_raft::attributes::Submitter;
 use raftlog_raft::entry::Operation;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
@@ -13,11 +14,12 @@ use raftlog_raft::message::Message;
 use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 
+use crate::grpc::limits::Reservation;
 use crate::telemetry::timings::Timings;
 use raftlog_core::{
-    BootstrapRefusal, Committed, Input, MembershipChange, MembershipRefusal, Proposed, Query, QueryRefusal,
-    QueryResult, Refusal, SnapshotChunk, SnapshotId, SnapshotRefusal, Status, StreamEnd, StreamId,
-    TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
+    Append, BootstrapRefusal, Committed, Input, MembershipChange, MembershipRefusal, Proposed, Query,
+    QueryRefusal, QueryResult, Refusal, SnapshotChunk, SnapshotId, SnapshotRefusal, Status, StreamEnd,
+    StreamId, TakenSnapshot, ToReplicator, TransferRefusal, Transferred,
 };
 
 /// Maximum number of commands queued for the core.
@@ -34,12 +36,16 @@ pub(crate) struct StreamResult {
     pub(crate) result: Result<Committed, Refusal>,
 }
 
+/// The results of the submissions of a request, in their order.
+pub(crate) type AppendResults = Vec<Result<Committed, Refusal>>;
+
 /// A command to the core task. The result goes to `answer`.
 pub(crate) enum Command {
     /// Passes an input to the node.
     Input(Input),
     Submit {
         proposed: Proposed,
+        submitter: Submitter,
         answer: oneshot::Sender<Result<Committed, Refusal>>,
     },
     SubmitStream {
@@ -47,8 +53,16 @@ pub(crate) enum Command {
         stream: Option<StreamId>,
         /// Operations with their positions in the stream, or their sequences.
         operations: Vec<(u64, Operation)>,
+        submitter: Submitter,
         /// Must have room for the results of all operations in progress.
         answers: mpsc::Sender<StreamResult>,
+    },
+    Append {
+        /// Not empty. The core task sets the IDs.
+        request: Vec<Append>,
+        /// Kept until the answer, also if the caller gives up: the request may wait in the core.
+        reservation: Reservation,
+        answer: oneshot::Sender<AppendResults>,
     },
     /// A submission with its trace context.
     Traced(Box<(TraceContext, Command)>),
@@ -113,7 +127,10 @@ impl Command {
     /// Adds the trace context of the current call to a submission.
     fn traced(self) -> Self {
         if raftlog_trace::is_on()
-            && matches!(self, Self::Submit { .. } | Self::SubmitStream { .. })
+            && matches!(
+                self,
+                Self::Submit { .. } | Self::SubmitStream { .. } | Self::Append { .. }
+            )
             && let Some(context) = TraceContext::current().filter(TraceContext::is_observed)
         {
             return Self::Traced(Box::new((context, self)));
@@ -183,20 +200,43 @@ impl Handle {
     }
 
     /// Submits a proposal and waits for its outcome. Refuses at once if the queue is full.
-    pub(crate) async fn submit(&self, proposed: Proposed) -> Result<Committed, Refusal> {
+    pub(crate) async fn submit(
+        &self,
+        proposed: Proposed,
+        submitter: Submitter,
+    ) -> Result<Committed, Refusal> {
         let (answer, result) = oneshot::channel();
-        match self
-            .commands
-            .try_send(Command::Submit { proposed, answer }.traced())
-        {
-            Ok(()) => {}
-            Err(mpsc::error::TrySendError::Full(_)) => return Err(Refusal::Backpressure),
-            Err(mpsc::error::TrySendError::Closed(_)) => {
-                return Err(Refusal::NotAppended("the node is stopping"));
-            }
-        }
+        self.try_submit(Command::Submit {
+            proposed,
+            submitter,
+            answer,
+        })?;
         // The outcome of a proposal in progress is unknown once the core has ended.
         result.await.unwrap_or(Err(Refusal::LeadershipLost))
+    }
+
+    /// Like [`Handle::submit`], for the submissions of a request.
+    pub(crate) async fn append(
+        &self,
+        request: Vec<Append>,
+        reservation: Reservation,
+    ) -> Result<AppendResults, Refusal> {
+        let (answer, results) = oneshot::channel();
+        self.try_submit(Command::Append {
+            request,
+            reservation,
+            answer,
+        })?;
+        results.await.map_err(|_| Refusal::LeadershipLost)
+    }
+
+    fn try_submit(&self, command: Command) -> Result<(), Refusal> {
+        self.commands
+            .try_send(command.traced())
+            .map_err(|error| match error {
+                mpsc::error::TrySendError::Full(_) => Refusal::Backpressure,
+                mpsc::error::TrySendError::Closed(_) => Refusal::NotAppended("the node is stopping"),
+            })
     }
 
     /// Queries the executor of this node's replicator; `None` once the core has ended. Refuses at once if the queue is full.

@@ -25,6 +25,7 @@ mod recover;
 mod replicator;
 mod run;
 mod telemetry;
+mod wall_clock;
 mod wire;
 
 use std::ffi::OsString;

@@ -49,6 +49,7 @@ use crate::peers::outbox::Outbox;
 use crate::replicator::history::{Connected, History};
 use crate::replicator::link::ReplicatorLink;
 use crate::replicator::results::Results;
+use crate::replicator::subjects::Subjects;
 use crate::telemetry::lines::Stories;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::probe::NodeProbe;
@@ -57,6 +58,8 @@ use raftlog_core::{Bounds, Node, NodeConfig, Role};
 
 /// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";
+/// How long the clients of a new cluster wait for its replicators, so that its first operation has the highest feature level.
+const FOUNDING_WAIT: Duration = Duration::from_secs(3);
 /// How long a stopping node still forwards requests: clients and load balancers need time to notice.
 const FORWARDING_AFTER_SIGNAL: Duration = Duration::from_secs(2);
 /// Time for calls in progress, and then for the disk, to finish at the end.
@@ -152,8 +155,8 @@ async fn open(config: Arc<Config>) -> Result<(Node, FileDisk), String> {
             bounds: Bounds::default(),
             supports: config.supports,
             planted: Planted::default(),
-            feature_level_delay: Duration::from_mins(10),
-            founding_wait: Duration::ZERO,
+            feature_level_delay: config.feature_level_delay,
+            founding_wait: FOUNDING_WAIT,
             retain_all: false,
         };
         open_directory(&config.data_dir, &node_config)
@@ -324,6 +327,7 @@ fn start_engine(
             config.election_timeout_min,
         ),
         formation: Formation::new(core.clone(), addresses.dialer.clone()),
+        subjects: Subjects::start(core.clone(), replicator.clone(), metrics.clone()),
         history: History::start(core.clone(), replicator, metrics.clone()),
         published,
         timings: core.timings().clone(),

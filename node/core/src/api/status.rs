@@ -155,6 +155,8 @@ pub struct KeyUse {
     pub count: u64,
     /// How much older the oldest key is than the last operation.
     pub oldest_age: Duration,
+    /// The time of the submission that has used the oldest key.
+    pub oldest_time: Option<raftlog_time::UnixMicros>,
 }
 
 /// What a leader keeps to decide conditions; nothing on other nodes.

@@ -72,6 +72,7 @@ impl ClusterMember {
         KeyUse {
             count: state.keys.len() as u64,
             oldest_age: state.time - state.keys.oldest().unwrap_or(state.time),
+            oldest_time: state.keys.oldest(),
         }
     }
 

@@ -15,8 +15,8 @@ pub use envelope::{
     check_subject,
 };
 
-/// The longest submitter, in bytes.
-pub const SUBMITTER_BYTES_MAX: usize = 4 << 10;
+/// The longest submitter, in bytes: the longest name in a certificate, after `uri:`.
+pub const SUBMITTER_BYTES_MAX: usize = 4 + (4 << 10);
 
 /// The identity of the client that submitted an operation, such as `cn:billing`. The default is an anonymous client.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -72,6 +72,11 @@ impl Raft {
         (self.subject_table().map_or(0, SubjectTable::len), lookups)
     }
 
+    /// The number of the lookup that was begun last.
+    pub fn last_lookup(&self) -> LookupId {
+        self.last_lookup
+    }
+
     /// Takes a request on a leader. Subjects are evicted only here, so that the floor stands still while a request is decided.
     pub(super) fn begin_request(&mut self, now: Time, request: Vec<Append>) {
         if let Role::Leader(leader_state) = &mut self.role {

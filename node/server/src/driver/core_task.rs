@@ -1,7 +1,6 @@
 //! The core task, which alone owns the node. It takes commands and completed disk operations in batches, and carries out the node's
 //! outputs after each batch. Between batches it sleeps until there is something to take, or until the node's deadline.
 
-use raftlog_raft::attributes::Submitter;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::mpsc::SyncSender;
@@ -16,22 +15,26 @@ use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::{AppendEntriesResponse, Body, Message};
 use raftlog_storage::{Op, OpId};
 use raftlog_time::Time;
+use raftlog_trace::TraceContext;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::driver::appends::Appends;
 use crate::driver::disk_thread::Completion;
 use crate::driver::formation::Formation;
 use crate::driver::responses::Responses;
 use crate::handle::{Command, StreamResult};
 use crate::peers::outbox::{Outbox, Outgoing, Sent};
 use crate::replicator::history::History;
+use crate::replicator::subjects::Subjects;
 use crate::telemetry::commits::{self, Commits};
 use crate::telemetry::lines;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::timings::Timings;
+use crate::wall_clock;
 use crate::wire::{self, Envelope};
 use raftlog_core::{
-    BootstrapRefusal, Committed, FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse,
+    BootstrapRefusal, Committed, FromReplicator, Input, InstallSnapshot, InstallSnapshotResponse, LookupId,
     MembershipChange, MembershipRefusal, Node, Notice, Output, Proposal, Proposed, Query, QueryRefusal,
     QueryResult, Refusal, ReplicatorEvent, RequestId, SnapshotRefusal, Status, StreamEnd, TakenSnapshot,
     ToReplicator, TransferRefusal, Transferred,
@@ -43,6 +46,8 @@ const BATCH_INPUTS_MAX: usize = 1_024;
 const GATHERING_TURNS_MAX: usize = 8;
 /// Minimum interval between published statuses in which only indexes, bytes or times changed.
 const PUBLISH_INTERVAL: Duration = Duration::from_millis(10);
+/// The node learns this soon that the wall clock was set.
+const WALL_CLOCK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The caller that waits for the result of a request.
 enum Waiter {
@@ -65,6 +70,7 @@ pub(crate) struct Edges {
     pub(crate) peers: Outbox,
     pub(crate) formation: Formation,
     pub(crate) history: History,
+    pub(crate) subjects: Subjects,
     pub(crate) published: watch::Sender<Arc<Status>>,
     pub(crate) timings: Timings,
     pub(crate) metrics: Metrics,
@@ -77,8 +83,12 @@ pub(crate) struct Core {
     status: Arc<Status>,
     published_at: Time,
     unpublished: bool,
+    wall_clock_due: Time,
     next_request: RequestId,
     waiters: BTreeMap<RequestId, Waiter>,
+    appends: Appends,
+    /// The trace contexts of requests that wait for a lookup of subjects.
+    traced_lookups: BTreeMap<LookupId, TraceContext>,
     /// Proposals of this batch that are not passed to the node yet.
     proposals: Vec<Proposal>,
     /// Inputs that resulted from carrying out outputs, for the next batch.
@@ -107,8 +117,11 @@ impl Core {
             status,
             published_at: Time::default(),
             unpublished: true,
+            wall_clock_due: Time::default(),
             next_request: 0,
             waiters: BTreeMap::new(),
+            appends: Appends::default(),
+            traced_lookups: BTreeMap::new(),
             proposals: Vec::new(),
             follow_up: Vec::new(),
             responses: Responses::default(),
@@ -132,7 +145,8 @@ impl Core {
     ) -> Result<(), String> {
         let mut done = Vec::new();
         let mut batch = Vec::new();
-        self.carry_out(clock::now());
+        let now = self.report_wall_clock(clock::now());
+        self.carry_out(now);
         loop {
             let wake = self.wake_in();
             tokio::select! {
@@ -166,6 +180,7 @@ impl Core {
             for (id, result) in done.drain(..) {
                 self.node.handle(now, Input::Disk(id, result));
             }
+            let now = self.report_wall_clock(now);
             for command in batch.drain(..) {
                 self.take(now, command);
             }
@@ -178,6 +193,21 @@ impl Core {
                 return Err(why);
             }
         }
+    }
+
+    /// Passes the wall clock to the node if that is due, and returns the current time. It is always due for a node that is no member yet,
+    /// which drops it, and becomes a member when its disk has completed a write.
+    fn report_wall_clock(&mut self, now: Time) -> Time {
+        if now < self.wall_clock_due {
+            return now;
+        }
+        // In this order, a pause between the two cannot put the time of operations into the future.
+        let (wall_clock, now) = (wall_clock::now(), clock::now());
+        self.node.handle(now, Input::WallClock(wall_clock));
+        if self.node.raft().is_some() {
+            self.wall_clock_due = now + WALL_CLOCK_INTERVAL;
+        }
+        now
     }
 
     /// Time to sleep if nothing arrives.
@@ -195,18 +225,23 @@ impl Core {
 
     fn take(&mut self, now: Time, command: Command) {
         match command {
-            Command::Submit { proposed, answer } => {
+            Command::Submit {
+                proposed,
+                submitter,
+                answer,
+            } => {
                 let id = self.register(Waiter::Submit(answer));
                 self.proposals.push(Proposal {
                     id,
                     stream: None,
                     proposed,
-                    submitter: Submitter::default(),
+                    submitter,
                 });
             }
             Command::SubmitStream {
                 stream,
                 operations,
+                submitter,
                 answers,
             } => {
                 for (position, operation) in operations {
@@ -219,7 +254,7 @@ impl Core {
                         id,
                         stream,
                         proposed,
-                        submitter: Submitter::default(),
+                        submitter: submitter.clone(),
                     });
                 }
             }
@@ -237,10 +272,27 @@ impl Core {
                 unreachable!("take() collects proposals")
             }
             Command::Traced(traced) => {
-                let ((context, submission), first) = (*traced, commits::next_index(&self.node));
-                self.take(now, submission);
-                self.propose(now);
-                self.commits.trace(&self.node, first, &context);
+                let (context, submission) = *traced;
+                self.take_traced(now, submission, context);
+            }
+            Command::Append {
+                mut request,
+                reservation,
+                answer,
+            } => {
+                for append in &mut request {
+                    self.next_request += 1;
+                    append.id = self.next_request;
+                }
+                self.appends.begin(&request, reservation, answer);
+                self.edges.metrics.proposals.inc_by(request.len() as u64);
+                self.node.handle(now, Input::Append(request));
+            }
+            Command::Input(input @ Input::SubjectsFound { id, .. }) => {
+                match self.traced_lookups.remove(&id) {
+                    Some(context) => self.take_traced(now, Command::Input(input), context),
+                    None => self.node.handle(now, input),
+                }
             }
             Command::Input(input) => {
                 if matches!(input, Input::Replicator(ReplicatorEvent::Closed)) {
@@ -323,6 +375,18 @@ impl Core {
         }
     }
 
+    /// Takes a command that may append the operations of a traced request.
+    fn take_traced(&mut self, now: Time, command: Command, context: TraceContext) {
+        let last_lookup = |node: &Node| node.raft().map(Raft::last_lookup);
+        let (first, earlier_lookup) = (commits::next_index(&self.node), last_lookup(&self.node));
+        self.take(now, command);
+        self.propose(now);
+        self.commits.trace(&self.node, first, &context);
+        if let Some(lookup) = last_lookup(&self.node).filter(|&lookup| Some(lookup) != earlier_lookup) {
+            self.traced_lookups.insert(lookup, context);
+        }
+    }
+
     /// Registers the caller of a request under a new ID.
     fn register(&mut self, waiter: Waiter) -> RequestId {
         self.next_request += 1;
@@ -390,8 +454,15 @@ impl Core {
                 }
             }
             Output::Send(message) => self.send(message),
-            Output::LookUpSubjects { id, .. } => {
-                self.follow_up.push(Input::SubjectsFound { id, found: None });
+            Output::LookUpSubjects {
+                id,
+                through,
+                conditions,
+            } => {
+                if !self.edges.subjects.ask(id, through, conditions) {
+                    self.traced_lookups.remove(&id);
+                    self.follow_up.push(Input::SubjectsFound { id, found: None });
+                }
             }
             Output::InstallSnapshot(message) => self.install_snapshot(message),
             Output::InstallSnapshotResponse(response) => self.respond_to_snapshot(response),
@@ -467,7 +538,7 @@ impl Core {
                 // The stream's window is the channel's capacity, so there is room.
                 let _ = answers.try_send(StreamResult { position, result });
             }
-            _ => {}
+            _ => self.appends.answer(id, result),
         }
     }
 
@@ -480,7 +551,7 @@ impl Core {
             to,
             term,
             level,
-            wall_clock: _,
+            wall_clock,
             body,
         } = message;
         let envelope = Envelope {
@@ -489,6 +560,7 @@ impl Core {
             to,
             term,
             level,
+            wall_clock,
         };
         let (own, receiver) = (
             self.status.node,
@@ -593,7 +665,10 @@ async fn gather(commands: &mut mpsc::Receiver<Command>, batch: &mut Vec<Command>
     let is_submission = |command: &Command| {
         matches!(
             command,
-            Command::Traced(_) | Command::Submit { .. } | Command::SubmitStream { .. }
+            Command::Traced(_)
+                | Command::Submit { .. }
+                | Command::SubmitStream { .. }
+                | Command::Append { .. }
         )
     };
     let mut seen = 0;
@@ -613,6 +688,7 @@ fn is_urgent(before: &Status, now: &Status) -> bool {
     let key = |status: &Status| {
         (
             (status.cluster_id, status.role, status.term, status.elected_by),
+            (status.feature_level, status.is_founding),
             (
                 status.leader_is_live,
                 status.is_member,

@@ -101,7 +101,7 @@ impl ClusterService {
     }
 
     /// The leader's peer address, a client of its service Cluster, and the request to forward.
-    async fn to_leader<T>(
+    pub(super) async fn to_leader<T>(
         &self,
         message: T,
         leader: &Leader,
@@ -205,6 +205,16 @@ impl Cluster for ClusterService {
         }
     }
 
+    async fn raise_feature_level(
+        &self,
+        request: Request<v1::RaiseFeatureLevelRequest>,
+    ) -> Result<Response<v1::RaiseFeatureLevelResponse>, Status> {
+        let origin = Origin::of(&request, self.core.published().member_id)?;
+        self.raise(&origin, deadline::of(request.metadata()))
+            .await
+            .map(Response::new)
+    }
+
     async fn take_snapshot(
         &self,
         request: Request<v1::TakeSnapshotRequest>,
@@ -217,7 +227,7 @@ impl Cluster for ClusterService {
             index: place.index.0,
             term: place.term.0,
             running_hash: place.running_hash,
-            attributes_hash: 0,
+            attributes_hash: place.attributes_hash,
         }))
     }
 

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use raftlog_access::{Guard, Identity, Permission};
+use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{MemberId, NodeNumber};
 use raftlog_tls::Settings;
@@ -77,6 +78,8 @@ pub(crate) struct Forwarder {
 pub(crate) enum Needed {
     /// Its identity, because the request belongs to a session.
     Identity,
+    /// Its identity, also without access rules: the log records it, and it is the scope of idempotency keys.
+    Submitter,
     /// That it has this permission.
     Permission(Permission),
 }
@@ -86,6 +89,7 @@ impl Needed {
     fn is_anonymous(self, guard: &Guard) -> bool {
         match self {
             Self::Identity => !guard.has_rules(),
+            Self::Submitter => false,
             Self::Permission(permission) => guard.allows_anonymous(permission),
         }
     }
@@ -131,6 +135,30 @@ impl Forwarder {
             Some(_) => return Err(refusal::no_leader(Some(leader))),
         }
         Ok(request)
+    }
+
+    /// The leader's status, which every version gives to every caller.
+    pub(crate) async fn status_of(&self, leader: &Leader) -> Result<v1::NodeStatus, Status> {
+        let mut client = OperationsClient::new(self.connection(leader)?.channel);
+        let request = request(
+            v1::GetStatusRequest {},
+            self.core.published().node,
+            leader.member_id,
+            None,
+        );
+        let status = match tokio::time::timeout(self.timeout, client.get_status(request)).await {
+            Ok(Ok(response)) => response.into_inner().status,
+            Ok(Err(status)) => {
+                return Err(unreachable(
+                    &leader.client_address,
+                    &raftlog_text::root_cause(&status),
+                ));
+            }
+            Err(_) => return Err(unreachable(&leader.client_address, "it does not answer")),
+        };
+        status
+            .filter(|status| status.member_id == leader.member_id.get())
+            .ok_or_else(|| unreachable(&leader.client_address, "another node is at its address"))
     }
 
     /// A connection to the leader: the existing connection, or a new connection that opens on first use.

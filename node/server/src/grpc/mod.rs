@@ -3,14 +3,16 @@
 //!
 //! - `serve` opens the ports for the services `operations`, `cluster` and `raft`, with their `health`. `callers` keeps clients from taking
 //!   the connections that are reserved for nodes. `shortcut` passes short submissions by the router.
-//! - `submit_stream` with `runs`, `query`, `status_watch` and `download` implement single methods.
+//! - `append`, `submit_stream` with `runs`, `query`, `feature_level`, `status_watch` and `download` implement single methods.
 //! - `operation`, `deadline`, `limits`, `forward` and `refusal` are shared: validation, deadlines, requests in progress, forwarding to
 //!   the leader, and errors. `sessions` binds sessions to their clients.
 
+pub(crate) mod append;
 mod callers;
 pub(crate) mod cluster;
 mod deadline;
 pub(crate) mod download;
+mod feature_level;
 pub(crate) mod forward;
 pub(crate) mod health;
 pub(crate) mod limits;

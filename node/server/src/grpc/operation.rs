@@ -24,6 +24,18 @@ pub(crate) fn checked(
             data.len()
         )));
     }
+    check_client_id(client_id)?;
+    let session = (!client_id.is_empty()).then(|| SessionStamp {
+        client_id: Arc::clone(client_id),
+        sequence,
+        acknowledged_through,
+    });
+    Ok(Operation { data, session })
+}
+
+/// Checks a `client_id`, which may be empty.
+#[inline]
+pub(crate) fn check_client_id(client_id: &str) -> Result<(), Status> {
     if client_id.len() > CLIENT_ID_BYTES_MAX {
         return Err(invalid(format!(
             "the client_id has {} bytes; the maximum is {CLIENT_ID_BYTES_MAX}",
@@ -36,12 +48,7 @@ pub(crate) fn checked(
             owner::SEPARATOR
         )));
     }
-    let session = (!client_id.is_empty()).then(|| SessionStamp {
-        client_id: Arc::clone(client_id),
-        sequence,
-        acknowledged_through,
-    });
-    Ok(Operation { data, session })
+    Ok(())
 }
 
 /// The error for an invalid request.

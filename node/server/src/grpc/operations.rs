@@ -8,8 +8,9 @@ use bytes::Bytes;
 use raftlog_access::{Guard, Permission};
 use raftlog_proto::v1::{self, operations_client::OperationsClient, operations_server::Operations};
 use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason};
+use raftlog_raft::attributes::Submitter;
 use raftlog_raft::ids::OperationIndex;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -87,12 +88,28 @@ impl OperationsService {
         });
     }
 
-    /// A client of the leader's service Operations, and the request to forward.
+    /// A client of the leader's service Operations, and the request to forward for the session `client_id`, if any.
     pub(crate) fn to_leader<T>(
         &self,
         message: T,
         leader: &Leader,
         (origin, client_id): (&Origin, &str),
+        timeout: Option<Duration>,
+    ) -> Result<(OperationsClient<Channel>, Request<T>), Status> {
+        let needed = if client_id.is_empty() {
+            Needed::Permission(Permission::Submit)
+        } else {
+            Needed::Identity
+        };
+        self.to_leader_with(message, leader, (origin, needed), timeout)
+    }
+
+    /// Like [`Self::to_leader`], for a request that needs these facts about its client.
+    pub(crate) fn to_leader_with<T>(
+        &self,
+        message: T,
+        leader: &Leader,
+        (origin, needed): (&Origin, Needed),
         timeout: Option<Duration>,
     ) -> Result<(OperationsClient<Channel>, Request<T>), Status> {
         self.stories.forward.say(Forward {
@@ -102,11 +119,6 @@ impl OperationsService {
         self.metrics.forwards.inc();
         let connection = self.forwarder.connection(leader)?;
         let to = (leader, connection.uses_tls());
-        let needed = if client_id.is_empty() {
-            Needed::Permission(Permission::Submit)
-        } else {
-            Needed::Identity
-        };
         let request = self.forwarder.request(message, to, origin, needed, timeout)?;
         let client = OperationsClient::new(connection.channel)
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -122,6 +134,16 @@ impl OperationsService {
         self.log("SubmitClientRequest");
         let (timeout, origin) = (deadline::of(request.metadata()), self.origin(&request)?);
         self.answer(self.submit(request.into_inner(), origin, timeout).await)
+    }
+
+    /// `Append`, without the allocation of the trait's future.
+    pub(crate) async fn append_unary(
+        &self,
+        request: Request<v1::AppendRequest>,
+    ) -> Result<Response<v1::AppendResponse>, Status> {
+        self.log("Append");
+        let (timeout, origin) = (deadline::of(request.metadata()), self.origin(&request)?);
+        self.answer(self.append_request(request.into_inner(), &origin, timeout).await)
     }
 
     async fn submit(
@@ -145,7 +167,13 @@ impl OperationsService {
             Route::Leader(leader) => leader,
             Route::ThisNode => {
                 let operation = self.claim(&request.client_id, &origin)?.mark(operation);
-                match in_time(deadline, self.core.submit(Proposed::Operation(operation))).await? {
+                let submitter = origin.submitter.clone();
+                match in_time(
+                    deadline,
+                    self.core.submit(Proposed::Operation(operation), submitter),
+                )
+                .await?
+                {
                     Ok(committed) => {
                         // Clients that wait for results must not take room from others: an executor may take long.
                         drop(reservation);
@@ -206,7 +234,17 @@ impl OperationsService {
 
     /// The result of a committed operation, once this node's replicator has executed it.
     async fn result(&self, index: OperationIndex, deadline: Option<Instant>) -> Result<Outcome, Status> {
-        let Some(result) = self.results.wait_for(index) else {
+        self.awaited(index, self.results.wait_for(index), deadline).await
+    }
+
+    /// Like [`Self::result`], after [`Results::wait_for`] has returned `result`.
+    pub(crate) async fn awaited(
+        &self,
+        index: OperationIndex,
+        result: Option<oneshot::Receiver<Outcome>>,
+        deadline: Option<Instant>,
+    ) -> Result<Outcome, Status> {
+        let Some(result) = result else {
             let why = "too many results are outstanding, as the executor of this node is far behind";
             return Err(refusal::maybe_executed(index, why));
         };
@@ -241,7 +279,11 @@ impl OperationsService {
     ) -> Result<v1::OpenSessionResponse, Status> {
         let leader = match self.route(origin.is_forwarded)? {
             Route::Leader(leader) => leader,
-            Route::ThisNode => match self.core.submit(Proposed::OpenSession).await {
+            Route::ThisNode => match self
+                .core
+                .submit(Proposed::OpenSession, Submitter::default())
+                .await
+            {
                 Ok(opened) => {
                     let client_id = opened.session_id();
                     self.reserve_session(&client_id, &origin);
@@ -280,7 +322,7 @@ async fn in_time<T>(deadline: Option<Instant>, call: impl Future<Output = T>) ->
 }
 
 /// The output of `future`, or `None` once the deadline has passed.
-async fn until<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn until<T>(deadline: Option<Instant>, future: impl Future<Output = T>) -> Option<T> {
     match deadline {
         None => Some(future.await),
         Some(deadline) => tokio::time::timeout_at(deadline, future).await.ok(),
@@ -327,6 +369,13 @@ impl Operations for OperationsService {
         let deadline = timeout.map(|timeout| Instant::now() + timeout);
         let call = self.many(request.into_inner(), origin, timeout);
         self.answer(in_time(deadline, call).await.flatten())
+    }
+
+    async fn append(
+        &self,
+        request: Request<v1::AppendRequest>,
+    ) -> Result<Response<v1::AppendResponse>, Status> {
+        self.append_unary(request).await
     }
 
     async fn open_session(

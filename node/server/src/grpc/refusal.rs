@@ -1,8 +1,11 @@
 //! Translates refusals of the core into gRPC errors: a code, a reason for applications, and one line for people.
 
-use raftlog_proto::{error, reason};
+use std::fmt::Display;
+
+use raftlog_proto::{ERROR_DOMAIN, error, reason};
 use raftlog_raft::ids::OperationIndex;
 use tonic::{Code, Status};
+use tonic_types::{ErrorDetails, StatusExt as _};
 
 use raftlog_core::{
     BootstrapRefusal, Leader, MembershipRefusal, QueryRefusal, QueryRefused, Refusal, ReplicatorView,
@@ -14,12 +17,38 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
     match refusal {
         Refusal::NotLeader { leader } => no_leader(leader.as_ref()),
         Refusal::NotAppended(why) => error::status(Code::Unavailable, reason::NOT_APPENDED, why),
-        Refusal::FeatureUnavailable(_)
-        | Refusal::ConditionFailed { .. }
-        | Refusal::ConditionTooOld { .. }
-        | Refusal::KeyReused(_)
-        | Refusal::KeysFull
-        | Refusal::Backpressure => backpressure(),
+        Refusal::Backpressure => backpressure(),
+        Refusal::FeatureUnavailable(holdback) => feature_unavailable(holdback),
+        Refusal::ConditionFailed { subject, index } => with_metadata(
+            Code::FailedPrecondition,
+            reason::CONDITION_FAILED,
+            format!(
+                "the subject {subject:?} was changed by operation {index}; read it again, and decide again"
+            ),
+            [("subject", subject), ("index", index.to_string())],
+        ),
+        Refusal::ConditionTooOld { first_index } => with_metadata(
+            Code::FailedPrecondition,
+            reason::CONDITION_TOO_OLD,
+            format!(
+                "the leader's history begins at operation {first_index}, which is too late to check unchanged_since; give an index from a \
+                 recent read, and start nodes and replicators with --retain-all to keep all history"
+            ),
+            [("first_index", first_index.to_string())],
+        ),
+        Refusal::KeyReused(first) => with_metadata(
+            Code::FailedPrecondition,
+            reason::IDEMPOTENCY_KEY_REUSED,
+            format!(
+                "the idempotency key was used for other operations, at index {first}; use a new key for each submission"
+            ),
+            [("index", first.to_string())],
+        ),
+        Refusal::KeysFull => error::status(
+            Code::ResourceExhausted,
+            reason::BACKPRESSURE,
+            "the cluster keeps as many idempotency keys as it can, and none is a minute old yet; try again later, or use a session",
+        ),
         Refusal::DiskFull => error::status(
             Code::ResourceExhausted,
             reason::DISK_FULL,
@@ -62,6 +91,38 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
             "leadership was lost before the commit: the outcome is unknown; retry with the same session and sequence",
         ),
     }
+}
+
+/// The error for an `Append` below feature level 3.
+pub(crate) fn feature_unavailable(why: impl Display) -> Status {
+    let message = format!("Append needs feature level 3, which the cluster does not have yet: {why}");
+    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
+}
+
+/// The error for a submission whose operation `index` the executor has given up.
+pub(crate) fn skipped(index: OperationIndex) -> Status {
+    with_metadata(
+        Code::Aborted,
+        reason::NOT_EXECUTED,
+        format!(
+            "operation {index} is committed, but the executor has given it up and skipped it; see 'raftctl health'"
+        ),
+        [("index", index.to_string()), ("cause", "skipped".to_owned())],
+    )
+}
+
+fn with_metadata<const N: usize>(
+    code: Code,
+    reason: &str,
+    message: String,
+    metadata: [(&str, String); N],
+) -> Status {
+    let metadata = metadata.map(|(name, value)| (name.to_owned(), value));
+    Status::with_error_details(
+        code,
+        message,
+        ErrorDetails::with_error_info(reason, ERROR_DOMAIN, metadata),
+    )
 }
 
 /// The error for a submission that is committed at `index`, while its execution could not be waited for.
@@ -303,7 +364,6 @@ pub(crate) fn bootstrap(refusal: BootstrapRefusal) -> Status {
 #[cfg(test)]
 mod tests {
     use raftlog_raft::feature::FeatureLevel;
-
     use raftlog_raft::ids::LogIndex;
     use std::sync::Arc;
 
@@ -375,6 +435,21 @@ mod tests {
             );
             assert_eq!(error::committed_index_of(&status), Some(9));
         }
+    }
+
+    #[test]
+    fn refusals_for_lack_of_history_or_room_say_what_to_do() {
+        let first_index = OperationIndex(7);
+        let too_old = proposal(Refusal::ConditionTooOld { first_index });
+        let info = too_old.get_details_error_info().unwrap();
+        assert_eq!(
+            (&*info.reason, &*info.metadata["first_index"]),
+            (reason::CONDITION_TOO_OLD, "7")
+        );
+        assert!(too_old.message().contains("--retain-all"));
+        let full = proposal(Refusal::KeysFull);
+        assert_eq!(error::reason_of(&full).as_deref(), Some(reason::BACKPRESSURE));
+        assert!(full.message().contains("idempotency keys"));
     }
 
     #[test]

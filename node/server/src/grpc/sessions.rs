@@ -22,6 +22,11 @@ impl Claim {
         }
         operation
     }
+
+    /// The ID with which the submissions of the session `client_id` reach the core.
+    pub(crate) fn into_id(self, client_id: &str) -> Arc<str> {
+        self.0.unwrap_or_else(|| client_id.into())
+    }
 }
 
 impl OperationsService {

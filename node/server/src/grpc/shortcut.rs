@@ -1,5 +1,6 @@
-//! A shortcut for the most frequent call: a short `SubmitClientRequest` whose message arrives in a single frame. Router, interceptor and
-//! codec take a quarter of the leader's time for such a call. All other requests, including every malformed request, pass through them.
+//! A shortcut for the most frequent calls: a short `SubmitClientRequest` or `Append` whose message arrives in a single frame. Router,
+//! interceptor and codec take a quarter of the leader's time for such a call. All other requests, including every malformed request, pass
+//! through them.
 
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -8,7 +9,6 @@ use bytes::{BufMut as _, Bytes};
 use http_body::Frame;
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use prost::Message;
-use raftlog_proto::v1::SubmitClientRequestRequest;
 use tokio_stream::StreamExt as _;
 use tonic::Status;
 use tonic::body::Body;
@@ -21,7 +21,8 @@ use tower::{Layer, Service, ServiceExt as _};
 use crate::grpc::callers;
 use crate::grpc::operations::{COPIED_BYTES_MAX, OperationsService};
 
-const PATH: &str = "/raftlog.v1.Operations/SubmitClientRequest";
+const SUBMIT: &str = "/raftlog.v1.Operations/SubmitClientRequest";
+const APPEND: &str = "/raftlog.v1.Operations/Append";
 /// A message begins with a byte that is 0 unless it is compressed, and with its length.
 const PREFIX_BYTES: usize = 5;
 
@@ -60,7 +61,8 @@ where
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if request.uri().path() != PATH
+        let is_append = request.uri().path() == APPEND;
+        if !is_append && request.uri().path() != SUBMIT
             || request.headers().contains_key("grpc-encoding")
             || raftlog_trace::is_on()
         {
@@ -71,21 +73,28 @@ where
             return Box::pin(std::future::ready(Ok(status.into_http())));
         }
         let Self { operations, router } = self.clone();
+        // Separate futures, so that neither call allocates the size of both.
+        if is_append {
+            return Box::pin(async move {
+                let Some(message) = take_message(request.body_mut()).await else {
+                    return Box::pin(router.oneshot(request)).await;
+                };
+                let request = tonic::Request::from_http(request.map(|_| message));
+                Ok(answer(operations.append_unary(request).await))
+            });
+        }
         Box::pin(async move {
             let Some(message) = take_message(request.body_mut()).await else {
                 return Box::pin(router.oneshot(request)).await;
             };
             let request = tonic::Request::from_http(request.map(|_| message));
-            Ok(match operations.submit_unary(request).await {
-                Ok(answer) => response(answer.get_ref()),
-                Err(status) => status.into_http(),
-            })
+            Ok(answer(operations.submit_unary(request).await))
         })
     }
 }
 
 /// The message, if the first frame contains it and nothing follows. Otherwise, `body` yields the same data and errors as before.
-async fn take_message(body: &mut Body) -> Option<SubmitClientRequestRequest> {
+async fn take_message<M: Message + Default>(body: &mut Body) -> Option<M> {
     let first = body.frame().await?;
     let message = first.as_ref().ok().and_then(Frame::data_ref).and_then(decode);
     let mut second = None;
@@ -107,13 +116,17 @@ async fn take_message(body: &mut Body) -> Option<SubmitClientRequestRequest> {
 }
 
 /// A long operation would share the buffer of the connection, and keep it for as long as the log has the operation in memory.
-fn decode(frame: &Bytes) -> Option<SubmitClientRequestRequest> {
+fn decode<M: Message + Default>(frame: &Bytes) -> Option<M> {
     let (&[compressed, length @ ..], message) = frame.split_first_chunk::<PREFIX_BYTES>()?;
     let is_whole = u32::try_from(message.len()) == Ok(u32::from_be_bytes(length));
     if compressed != 0 || !is_whole || message.len() > COPIED_BYTES_MAX {
         return None;
     }
     Message::decode(frame.slice(PREFIX_BYTES..)).ok()
+}
+
+fn answer(result: Result<tonic::Response<impl Message>, Status>) -> Response<Body> {
+    result.map_or_else(Status::into_http, |answer| response(answer.get_ref()))
 }
 
 fn response(answer: &impl Message) -> Response<Body> {
@@ -133,6 +146,8 @@ fn response(answer: &impl Message) -> Response<Body> {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_proto::v1::SubmitClientRequestRequest;
+
     use super::*;
 
     fn request(operation_bytes: usize) -> SubmitClientRequestRequest {
@@ -181,7 +196,11 @@ mod tests {
             ("a long operation", vec![encoded(COPIED_BYTES_MAX).await]),
         ] {
             let mut body = body(frames.iter().cloned().map(Ok));
-            assert_eq!(take_message(&mut body).await, None, "{case}");
+            assert_eq!(
+                take_message::<SubmitClientRequestRequest>(&mut body).await,
+                None,
+                "{case}"
+            );
             assert_eq!(
                 body.collect().await.unwrap().to_bytes(),
                 frames.concat(),
@@ -193,7 +212,7 @@ mod tests {
     #[tokio::test]
     async fn request_that_breaks_after_its_message_reaches_the_router_with_its_error() {
         let mut body = body([Ok(encoded(3).await), Err(Status::cancelled("reset"))]);
-        assert_eq!(take_message(&mut body).await, None);
+        assert_eq!(take_message::<SubmitClientRequestRequest>(&mut body).await, None);
         assert_eq!(body.collect().await.unwrap_err().code(), tonic::Code::Cancelled);
     }
 }

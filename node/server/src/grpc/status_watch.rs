@@ -92,6 +92,10 @@ fn is_urgent(before: &v1::NodeStatus, now: &v1::NodeStatus) -> bool {
             status.disk_full,
             status.disk_stalled,
             status.feature_level,
+            status
+                .feature_level_wait
+                .as_ref()
+                .map(|wait| (wait.kind, wait.node)),
         )
     };
     let connected = |status: &v1::NodeStatus| {

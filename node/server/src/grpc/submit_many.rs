@@ -71,6 +71,7 @@ impl OperationsService {
             let command = Command::SubmitStream {
                 stream: None,
                 operations: checked,
+                submitter: origin.submitter.clone(),
                 answers,
             };
             self.core.command(command).await;

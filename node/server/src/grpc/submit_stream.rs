@@ -327,6 +327,7 @@ impl<'a> LocalStream<'a> {
             let command = Command::SubmitStream {
                 stream: Some(self.open.stream),
                 operations: batch,
+                submitter: self.origin.submitter.clone(),
                 answers,
             };
             self.service.core.command(command).await;

@@ -12,7 +12,7 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower::Service;
 
-const METHODS: [&str; 3] = ["SubmitClientRequest", "SubmitMany", "SubmitStream"];
+const METHODS: [&str; 4] = ["Append", "SubmitClientRequest", "SubmitMany", "SubmitStream"];
 
 /// A service whose submissions are traced.
 #[derive(Clone)]

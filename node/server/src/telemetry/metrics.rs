@@ -1,5 +1,6 @@
 //! The metrics of a node, with the prefix `raftlog_node_`.
 
+use std::borrow::Cow;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
@@ -9,12 +10,19 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use raftlog_process::volume::VolumeSpace;
+use raftlog_proto::v1;
+use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::keys::KEY_AGE_MAX;
+use raftlog_time::UnixMicros;
 
 use raftlog_core::{Role, Status};
 
 /// An unsigned gauge.
 pub(crate) type Level = Gauge<u64, AtomicU64>;
+
+/// A gauge of seconds.
+type Seconds = Gauge<f64, AtomicU64>;
 
 /// Label `reason`: the reason of an error, as in `google.rpc.ErrorInfo`.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -46,6 +54,12 @@ pub(crate) struct QueryOutcome {
     pub(crate) outcome: String,
 }
 
+/// Label `outcome`: committed, or the reason of a refusal.
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct SubmissionOutcome {
+    outcome: Cow<'static, str>,
+}
+
 raftlog_metrics::declare! {
     /// All metrics of a node.
     pub(crate) struct Metrics {
@@ -55,6 +69,10 @@ raftlog_metrics::declare! {
         feature_level: Level = "raftlog_node_feature_level",
         /// Highest feature level that this node supports
         feature_level_supported: Level = "raftlog_node_feature_level_supported",
+        /// 1 while this node leads and cannot raise the feature level, because a member or its replicator is older or does not answer
+        feature_level_held_back: Level = "raftlog_node_feature_level_held_back",
+        /// On the leader: how far the wall clock of a member is ahead of the leader's; negative if it is behind
+        clock_offset_seconds: Family<Peer, Seconds> = "raftlog_node_clock_offset_seconds",
         /// 1 while this node leads
         is_leader: Level = "raftlog_node_is_leader",
         /// 1 while this node hears from an elected leader, or leads with the contact of a majority
@@ -130,6 +148,20 @@ raftlog_metrics::declare! {
         sessions_evicted: Counter = "raftlog_node_sessions_evicted",
         /// Times that a client session forgot all but its last answers, because the sessions reached their memory limit
         session_answers_forgotten: Counter = "raftlog_node_session_answers_forgotten",
+        /// Idempotency keys that the cluster keeps
+        idempotency_keys: Level = "raftlog_node_idempotency_keys",
+        /// Age of the oldest idempotency key, at most 24 hours; 0 without keys. At the limit of keys, a later retry is appended again
+        idempotency_key_oldest_age_seconds: Seconds = "raftlog_node_idempotency_key_oldest_age_seconds",
+        /// Subjects whose last operation this leader has in memory to check conditions, approximately
+        condition_subjects: Level = "raftlog_node_condition_subjects",
+        /// Requests whose conditions wait for the index of this leader's replicator
+        subject_lookups_waiting: Level = "raftlog_node_subject_lookups_waiting",
+        /// Times that this leader has asked its replicator for the subjects of a request
+        pub(crate) subject_lookups: Counter = "raftlog_node_subject_lookups",
+        /// Of these, the lookups that the replicator did not answer in time
+        pub(crate) subject_lookup_failures: Counter = "raftlog_node_subject_lookup_failures",
+        /// Submissions of Append that this node has answered as leader: committed, which includes repeats, or by reason
+        submissions: Family<SubmissionOutcome, Counter> = "raftlog_node_submissions",
         /// Proposals passed to the consensus core
         pub(crate) proposals: Counter = "raftlog_node_proposals",
         /// Client requests that failed, by reason
@@ -186,6 +218,50 @@ impl Metrics {
     pub(crate) fn observe_space(&self, space: VolumeSpace) {
         self.volume_bytes.set(space.bytes);
         self.volume_free_bytes.set(space.free_bytes);
+    }
+
+    /// Sets the gauges that only a scrape needs, so that they cost nothing per batch, and ages advance on an idle cluster.
+    pub(crate) fn observe_for_scrape(&self, status: &Status, wall_clock: UnixMicros) {
+        let member = status.feature_level_holdback.and_then(Holdback::node);
+        self.feature_level_held_back.set(member.is_some().into());
+        self.clock_offset_seconds.clear();
+        for member in &status.progress {
+            if let Some(micros) = member.clock_offset_micros {
+                let seconds = Duration::from_micros(micros.unsigned_abs()).as_secs_f64();
+                self.clock_offset_seconds
+                    .get_or_create(&Peer { node: member.node })
+                    .set(if micros < 0 { -seconds } else { seconds });
+            }
+        }
+        let keys = status.keys;
+        let age = keys
+            .oldest_time
+            .map(|used| keys.oldest_age.max(wall_clock - used).min(KEY_AGE_MAX));
+        self.idempotency_keys.set(keys.count);
+        self.idempotency_key_oldest_age_seconds
+            .set(age.unwrap_or_default().as_secs_f64());
+        self.condition_subjects.set(status.conditions.subjects);
+        self.subject_lookups_waiting.set(status.conditions.lookups);
+    }
+
+    /// Counts the outcomes of an `Append`.
+    pub(crate) fn observe_outcomes(&self, outcomes: &[v1::SubmissionOutcome]) {
+        for run in outcomes.chunk_by(|one, next| one.error_reason == next.error_reason) {
+            let count = run.len() as u64;
+            let outcome = match run.first().map(|first| &first.error_reason) {
+                Some(reason) if !reason.is_empty() => {
+                    let label = Reason {
+                        reason: reason.clone(),
+                    };
+                    self.refusals.get_or_create(&label).inc_by(count);
+                    label.reason.into()
+                }
+                _ => "committed".into(),
+            };
+            self.submissions
+                .get_or_create(&SubmissionOutcome { outcome })
+                .inc_by(count);
+        }
     }
 
     /// Sets the gauges from a status, and counts elections, leader changes and reads since the previous status.
@@ -322,6 +398,39 @@ mod tests {
     use super::*;
     use crate::telemetry::readiness::tests::{catching_up, follower, snapshot_failure};
     use raftlog_raft::ids::Term;
+
+    #[test]
+    fn scrapes_show_clocks_the_age_of_keys_and_a_member_that_holds_the_level_back() {
+        let mut registry = prometheus_client::registry::Registry::default();
+        let metrics = Metrics::default();
+        metrics.register(&mut registry);
+        let scrape = |status: &Status| {
+            metrics.observe_for_scrape(status, UnixMicros(9_000_000));
+            let mut text = String::new();
+            prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+            text
+        };
+        let mut leads = follower();
+        leads.feature_level_holdback = Some(Holdback::OldNode(4));
+        leads.progress = vec![catching_up()];
+        leads.progress[0].clock_offset_micros = Some(-1_500_000);
+        leads.keys.oldest_time = Some(UnixMicros(2_000_000));
+        let text = scrape(&leads);
+        for line in [
+            "feature_level_held_back 1",
+            "clock_offset_seconds{node=\"4\"} -1.5",
+            "idempotency_key_oldest_age_seconds 7.0",
+        ] {
+            assert!(text.contains(&format!("\nraftlog_node_{line}\n")), "{text}");
+        }
+        let mut waits = follower();
+        waits.feature_level_holdback = Some(Holdback::Delay(Duration::from_secs(1)));
+        let text = scrape(&waits);
+        assert!(
+            text.contains("held_back 0\n") && !text.contains("clock_offset_seconds{"),
+            "{text}"
+        );
+    }
 
     #[test]
     fn events_are_counted_once() {

@@ -6,12 +6,15 @@
 //! `{node, member_id, peer_address, client_address, voter}`), `old_voters` (while a joint configuration is in force, a list of
 //! `{member_id, leaves}`; else empty), `configuration_version`, `progress` (on the leader, a list of `{node, member_id,
 //! match_log_index, last_contact_milliseconds, in_flight_bytes, caught_up, feature_level_min, feature_level_max, execution_fails,
-//! log_kept_entries}`, of which the two levels are `null` until the member has reported them), `unreachable` (members that this node fails to reach, a list of
+//! log_kept_entries, replicator_feature_level, clock_offset_micros}`, of which the levels and the offset are `null`
+//! until the member has reported them), `unreachable` (members that this node fails to reach, a list of
 //! `{node, member_id, peer_address, message}`), `replicator` (`{name, connected, last_index,
-//! commit_index, executed_index}`), `first_index` (in the log; earlier operations are in a snapshot), `snapshot_index`,
+//! commit_index, executed_index, first_index, retain_all, feature_level_max}`), `first_index` (in the log; earlier operations are in a snapshot), `snapshot_index`,
 //! `snapshot_bytes`, `snapshot_failure` (`{message, attempts}`, or `null` while snapshots succeed), `log_bytes` (on disk, approximate), `sessions`, `session_bytes` (in memory, approximate), `ready`, `reason`,
 //! `disk_full`, `disk_stalled`, `disk_bytes` and `disk_free_bytes` (of the volume with the data directory), `log_full`, `feature_level`
 //! (of the cluster, `null` while unformed), `feature_level_min` and `feature_level_max` (the range that this node supports), `version`,
+//! `feature_level_wait` (on a leader that supports a higher level, `{kind, node, remaining_milliseconds, message}`; else `null`),
+//! `attributes_from`, `attributes_hash` (16 hex digits), `idempotency_keys`,
 //! `security` (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, access_sha256, problem}`).
 
 use std::sync::Arc;
@@ -19,7 +22,7 @@ use std::sync::Arc;
 use prometheus_client::registry::Registry;
 use raftlog_access::Guard;
 use raftlog_process::volume::VolumeSpace;
-use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::feature::{FeatureLevel, Holdback};
 use raftlog_telemetry::http::{Answer, Probe};
 use serde_json::{Value, json};
 
@@ -28,6 +31,7 @@ use crate::handle::Handle;
 use crate::lifecycle::Lifecycle;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::readiness::readiness;
+use crate::{wall_clock, wire};
 use raftlog_core::Status;
 
 /// Answers the HTTP requests of a node.
@@ -66,6 +70,8 @@ impl Probe for NodeProbe {
 
     fn refresh_metrics(&self) {
         self.metrics.observe_space(self.core.space());
+        self.metrics
+            .observe_for_scrape(&self.core.published(), wall_clock::now());
     }
 }
 
@@ -91,6 +97,8 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer
             "feature_level_max": member.supports.map(|supports| supports.max().get()),
             "execution_fails": member.execution_fails,
             "log_kept_entries": member.log_kept_entries,
+            "replicator_feature_level": member.replicator_level.map(FeatureLevel::get),
+            "clock_offset_micros": member.clock_offset_micros,
         })
     });
     let unreachable = status.unreachable.iter().map(|member| {
@@ -120,7 +128,7 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer
             "attempts": failure.attempts,
         })
     });
-    json!({
+    let mut value = json!({
         "node": status.node,
         "member_id": status.member_id.to_string(),
         "cluster_id": status.cluster_id.map(|id| id.to_string()),
@@ -145,6 +153,9 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer
             "last_index": status.replicator.progress.last_index,
             "commit_index": status.replicator.progress.commit_index,
             "executed_index": status.replicator.progress.executed_index,
+            "first_index": status.replicator.progress.first_index,
+            "retain_all": status.replicator.retain_all,
+            "feature_level_max": status.replicator.feature_level.map(FeatureLevel::get),
         },
         "ready": ready.yes,
         "reason": ready.why,
@@ -165,6 +176,25 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer
         "feature_level_max": status.supports.max().get(),
         "version": raftlog_version::VERSION,
         "git_commit": raftlog_version::COMMIT,
+    });
+    value["feature_level_wait"] = status.feature_level_holdback.map(wait_to_json).into();
+    value["attributes_from"] = status.attributes_from.0.into();
+    value["attributes_hash"] = format!("{:016x}", status.attributes_hash).into();
+    value["idempotency_keys"] = status.keys.count.into();
+    value
+}
+
+fn wait_to_json(holdback: Holdback) -> Value {
+    let wait = wire::holdback_to_wire(holdback);
+    let kind = wait
+        .kind()
+        .as_str_name()
+        .trim_start_matches("FEATURE_LEVEL_WAIT_KIND_");
+    json!({
+        "kind": kind.to_ascii_lowercase(),
+        "node": holdback.node(),
+        "remaining_milliseconds": wait.remaining_milliseconds,
+        "message": wait.message,
     })
 }
 

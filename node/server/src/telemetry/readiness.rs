@@ -141,6 +141,12 @@ pub(crate) fn not_ready_reasons(
         Some(waiting) => add(NotReadyKind::Recovering, waiting),
         None => {}
     }
+    if status.is_founding {
+        add(
+            NotReadyKind::Unformed,
+            "the new cluster waits a moment for all members and their replicators, to start with the highest feature level",
+        );
+    }
     if !status.is_member {
         add(
             NotReadyKind::NotInConfiguration,

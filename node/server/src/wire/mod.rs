@@ -16,14 +16,14 @@ pub(crate) use packed::{ACCEPTS_PACKED, Packer, unpack};
 pub(crate) use raft::{
     Envelope, append_entries_from_wire, append_entries_to_wire, append_response_from_wire,
     append_response_to_wire, compare_hash_from_wire, compare_hash_to_wire, compared_from_wire,
-    compared_to_wire, level_from_wire, request_vote_from_wire, request_vote_to_wire, timeout_now_from_wire,
-    timeout_now_to_wire, vote_from_wire, vote_to_wire,
+    compared_to_wire, level_from_wire, level_to_wire, request_vote_from_wire, request_vote_to_wire,
+    timeout_now_from_wire, timeout_now_to_wire, vote_from_wire, vote_to_wire,
 };
 pub(crate) use snapshot::{
     download_from_wire, install_snapshot_from_wire, install_snapshot_to_wire, manifest_to_wire,
     snapshot_response_from_wire, snapshot_response_to_wire,
 };
-pub(crate) use status::{peer_report, status_to_wire};
+pub(crate) use status::{holdback_to_wire, peer_report, status_to_wire};
 
 use raftlog_proto::{error, reason};
 use thiserror::Error;

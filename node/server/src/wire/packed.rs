@@ -1,5 +1,5 @@
-//! The field `packed_operations`: entries that a leader encodes once for all followers, and that they decode without an allocation for
-//! each.
+//! The fields `packed_operations` and `packed_entries`: entries that a leader encodes once for all followers, and that they decode without
+//! an allocation for each.
 
 use std::sync::Arc;
 
@@ -9,34 +9,88 @@ use raftlog_raft::entry::{Entry, Operation, Payload, SessionStamp};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 
 use super::Malformed;
-use super::entry::{check_lengths, entry_to_wire};
+use super::entry::{check_lengths, entry_from_wire, entry_to_wire};
 
-/// The response header by which a follower says that it reads the field.
+/// The response header by which a follower says that it reads `packed_operations`.
 pub(crate) const ACCEPTS_PACKED: &str = "raftlog-packed-operations";
 
 const SHORT: Malformed = Malformed("packed_operations: length");
+
+/// The content of one of the two fields.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Packed {
+    /// Only operations from before feature level 3.
+    Operations(Bytes),
+    /// Entries of any kind, among them a submission.
+    Entries(Bytes),
+}
 
 /// Remembers the last encoding, which the next follower usually needs as well.
 #[derive(Debug, Default)]
 pub(crate) struct Packer {
     /// The number of entries, with index and term of the last: they identify the entries (Raft 5.3).
     of: (usize, LogIndex, Term),
-    packed: Bytes,
+    packed: Option<Packed>,
 }
 
 impl Packer {
-    /// The encoding; `None` unless there are entries and all are operations.
-    pub(super) fn pack(&mut self, entries: &[Entry]) -> Option<Bytes> {
+    /// The encoding; `None` if neither field is for these entries.
+    pub(super) fn pack(&mut self, entries: &[Entry]) -> Option<Packed> {
         let last = entries.last()?;
         let of = (entries.len(), last.log_index, last.term);
         if self.of != of {
-            *self = Self {
-                of,
-                packed: encode(entries)?,
+            let is_submission = |entry: &Entry| matches!(entry.payload, Payload::Submission(_));
+            let packed = if entries.iter().any(is_submission) {
+                Some(Packed::Entries(encode_entries(entries)))
+            } else {
+                encode(entries).map(Packed::Operations)
             };
+            *self = Self { of, packed };
         }
-        Some(self.packed.clone())
+        self.packed.clone()
     }
+}
+
+fn encode_entries(entries: &[Entry]) -> Bytes {
+    let mut out = Vec::with_capacity(entries.iter().map(Entry::weight).sum());
+    for entry in entries {
+        out.put_u32_le(0);
+        let start = out.len();
+        entry.encode(&mut out);
+        let length = u32::try_from(out.len() - start).expect("an entry is bounded");
+        out[start - size_of::<u32>()..start].copy_from_slice(&length.to_le_bytes());
+    }
+    out.into()
+}
+
+/// Appends the entries of `packed_entries`.
+pub(super) fn decode_entries(mut packed: Bytes, entries: &mut Vec<Entry>) -> Result<(), Malformed> {
+    /// No entry is shorter, so a message cannot reserve much more than its own size.
+    const ENTRY_BYTES_MIN: usize = 33;
+    let mut rest = &packed[..];
+    let lengths = std::iter::from_fn(|| {
+        let length = next_length(&mut rest)?;
+        rest.advance(length);
+        Some(length)
+    });
+    entries.reserve(lengths.take_while(|&length| length >= ENTRY_BYTES_MIN).count());
+    while !packed.is_empty() {
+        let length = next_length(&mut packed).ok_or(Malformed("packed_entries: length"))?;
+        let entry = Entry::decode_after(packed.split_to(length), entries.last())
+            .map_err(|_| Malformed("packed_entries: entry"))?;
+        entries.push(match entry.payload {
+            Payload::Submission(_) => entry,
+            // The other kinds are checked as in the field `entries`, which is stricter than the decoder of the own disk.
+            _ => entry_from_wire(entry_to_wire(entry))?,
+        });
+    }
+    Ok(())
+}
+
+/// Takes a length, if that many bytes follow.
+fn next_length(from: &mut impl Buf) -> Option<usize> {
+    let length = from.try_get_u32_le().ok()?.try_into().ok()?;
+    (length <= from.remaining()).then_some(length)
 }
 
 fn encode(entries: &[Entry]) -> Option<Bytes> {
@@ -170,9 +224,12 @@ mod tests {
         let mut packer = Packer::default();
         for (term, range) in [(1, 0..6), (1, 0..6), (2, 0..6), (2, 1..6), (2, 0..5)] {
             let sent = entries(Term(term))[range].to_vec();
+            let Some(Packed::Operations(packed_operations)) = packer.pack(&sent) else {
+                panic!("operations are packed")
+            };
             let mut request = v1::AppendEntriesRequest {
                 previous_log_index: (sent[0].log_index - 1).0,
-                packed_operations: packer.pack(&sent).unwrap(),
+                packed_operations,
                 ..Default::default()
             };
             let mut received = Vec::new();
@@ -194,6 +251,23 @@ mod tests {
         let mut entries = entries(Term(1));
         entries[2].payload = Payload::SessionOpened;
         assert_eq!(Packer::default().pack(&entries), None);
+    }
+
+    #[test]
+    fn packed_entries_are_whole_and_pass_the_checks_of_other_entries() {
+        let mut entry = entries(Term(1)).swap_remove(1);
+        let packed = encode_entries(std::slice::from_ref(&entry));
+        assert_eq!(decode_entries(packed.clone(), &mut Vec::new()), Ok(()));
+        for length in 1..packed.len() {
+            assert!(decode_entries(packed.slice(..length), &mut Vec::new()).is_err());
+        }
+        if let Payload::Operation(Operation {
+            session: Some(stamp), ..
+        }) = &mut entry.payload
+        {
+            stamp.client_id = "x".repeat(257).into();
+        }
+        assert!(decode_entries(encode_entries(&[entry]), &mut Vec::new()).is_err());
     }
 
     #[test]

@@ -9,10 +9,11 @@ use raftlog_raft::message::{
     AppendEntries, AppendEntriesResponse, Body, Comparison, Conflict, Full, LogPosition, Message, READS_MAX,
     ReadAnswer, RequestVote, VoteAnswer,
 };
+use raftlog_time::UnixMicros;
 
 use super::Malformed;
 use super::entry::{entry_from_wire, entry_to_wire};
-use super::packed::{self, Packer};
+use super::packed::{self, Packed, Packer};
 
 /// The fields that all messages have in addition to their bodies.
 #[derive(Debug, Clone, Copy)]
@@ -22,12 +23,14 @@ pub(crate) struct Envelope {
     pub(crate) to: MemberId,
     pub(crate) term: Term,
     pub(crate) level: FeatureLevel,
+    pub(crate) wall_clock: Option<UnixMicros>,
 }
 
 impl Envelope {
     fn header(self) -> v1::Header {
         v1::Header {
             feature_level: self.level.get().into(),
+            wall_clock_micros: self.wall_clock.unwrap_or_default().0,
             ..header(self.cluster, self.from, self.to)
         }
     }
@@ -52,9 +55,19 @@ pub(crate) fn level_from_wire(header: Option<&v1::Header>) -> Result<FeatureLeve
     }
 }
 
+/// The sender's wall clock, unless its version does not report it.
+fn wall_clock_from_wire(header: Option<&v1::Header>) -> Option<UnixMicros> {
+    Some(UnixMicros(header?.wall_clock_micros)).filter(|clock| clock.0 > 0)
+}
+
 pub(super) fn feature_level(level: u32) -> Result<FeatureLevel, Malformed> {
     let level = u8::try_from(level).ok().and_then(FeatureLevel::new);
     level.ok_or(Malformed("feature_level"))
+}
+
+/// 0 stands for an unknown level.
+pub(crate) fn level_to_wire(level: Option<FeatureLevel>) -> u32 {
+    level.map_or(0, |level| level.get().into())
 }
 
 fn supports_from_wire(min: u32, max: u32) -> Result<Supports, Malformed> {
@@ -94,7 +107,7 @@ pub(crate) fn request_vote_from_wire(
         term: term(request.term)?,
         level: level_from_wire(request.header.as_ref())?,
         body: Body::RequestVote(body),
-        wall_clock: None,
+        wall_clock: wall_clock_from_wire(request.header.as_ref()),
     })
 }
 
@@ -134,7 +147,7 @@ pub(crate) fn vote_from_wire(
         term: Term(response.term),
         level: level_from_wire(response.header.as_ref())?,
         body,
-        wall_clock: None,
+        wall_clock: wall_clock_from_wire(response.header.as_ref()),
     })
 }
 
@@ -158,7 +171,7 @@ pub(crate) fn timeout_now_from_wire(
         term: term(request.term)?,
         level: level_from_wire(request.header.as_ref())?,
         body: Body::TimeoutNow,
-        wall_clock: None,
+        wall_clock: wall_clock_from_wire(request.header.as_ref()),
     })
 }
 
@@ -188,7 +201,7 @@ pub(crate) fn compare_hash_from_wire(
         term: Term(0),
         level: level_from_wire(request.header.as_ref())?,
         body: Body::Compare(theirs),
-        wall_clock: None,
+        wall_clock: wall_clock_from_wire(request.header.as_ref()),
     })
 }
 
@@ -218,7 +231,7 @@ pub(crate) fn compared_from_wire(
         term: Term(0),
         level: level_from_wire(response.header.as_ref())?,
         body: Body::Compared(theirs),
-        wall_clock: None,
+        wall_clock: wall_clock_from_wire(response.header.as_ref()),
     })
 }
 
@@ -228,33 +241,32 @@ pub(crate) fn append_entries_to_wire(
     append: AppendEntries,
     packer: &mut Packer,
 ) -> v1::AppendEntriesRequest {
-    let packed = packer.pack(&append.entries);
     let micros = append.minimum_election_timeout.as_micros();
     let read_answers = append.read_answers.iter().map(|answer| v1::ReadAnswer {
         id: answer.id,
         operation_index: answer.index.unwrap_or(OperationIndex(0)).0,
         refused: answer.index.is_none(),
     });
-    v1::AppendEntriesRequest {
+    let mut request = v1::AppendEntriesRequest {
         header: Some(envelope.header()),
         term: envelope.term.0,
         previous_log_index: append.previous.index.0,
         previous_log_term: append.previous.term.0,
         read_answers: read_answers.collect(),
         traces: raftlog_trace::operations::to_send(&append.entries, |it| (it.term.0, it.operation_index.0)),
-        entries: match packed {
-            Some(_) => Vec::new(),
-            None => append.entries.into_iter().map(entry_to_wire).collect(),
-        },
-        packed_operations: packed.unwrap_or_default(),
         commit_log_index: append.commit.0,
         round: append.round,
         heartbeat: append.heartbeat,
         minimum_election_timeout_micros: u64::try_from(micros).unwrap_or(u64::MAX),
-        bootstrap: Vec::new(),
         previous_running_hash: append.previous_hash,
-        packed_entries: bytes::Bytes::new(),
+        ..Default::default()
+    };
+    match packer.pack(&append.entries) {
+        Some(Packed::Operations(packed)) => request.packed_operations = packed,
+        Some(Packed::Entries(packed)) => request.packed_entries = packed,
+        None => request.entries = append.entries.into_iter().map(entry_to_wire).collect(),
     }
+    request
 }
 
 /// The message in a request.
@@ -273,6 +285,7 @@ pub(crate) fn append_entries_from_wire(
     let mut entries = entries.collect::<Result<Vec<_>, _>>()?;
     let last = entries.last().map_or(previous.index, |entry| entry.log_index);
     packed::decode(&request.packed_operations, last, &mut entries)?;
+    packed::decode_entries(request.packed_entries, &mut entries)?;
     let (mut index, mut entry_term) = (previous.index, previous.term);
     for entry in &entries {
         index = index.checked_add(1).ok_or(Malformed("entries: index"))?;
@@ -304,7 +317,7 @@ pub(crate) fn append_entries_from_wire(
         term,
         level,
         body: Body::AppendEntries(body),
-        wall_clock: None,
+        wall_clock: wall_clock_from_wire(request.header.as_ref()),
     })
 }
 
@@ -333,7 +346,7 @@ pub(crate) fn append_response_to_wire(
         wants_snapshot_behind: response.wants_snapshot.map(u64::from),
         execution_fails: response.execution_fails,
         history_after_log_index: 0,
-        replicator_feature_level: 0,
+        replicator_feature_level: level_to_wire(response.replicator_level),
         retain_all: false,
     }
 }
@@ -370,7 +383,10 @@ pub(crate) fn append_response_from_wire(
         supports: supports_from_wire(response.feature_level_min, response.feature_level_max)?,
         wants_snapshot: response.wants_snapshot_behind.map(LogIndex),
         execution_fails: response.execution_fails,
-        replicator_level: None,
+        replicator_level: match response.replicator_feature_level {
+            0 => None,
+            level => Some(feature_level(level)?),
+        },
     };
     Ok(Message {
         from,
@@ -378,7 +394,7 @@ pub(crate) fn append_response_from_wire(
         term: Term(response.term),
         level,
         body: Body::AppendEntriesResponse(body),
-        wall_clock: None,
+        wall_clock: wall_clock_from_wire(response.header.as_ref()),
     })
 }
 
@@ -406,7 +422,8 @@ mod tests {
     use bytes::Bytes;
     use proptest::prelude::*;
     use prost::Message as _;
-    use raftlog_raft::entry::{Entry, Operation, Payload, SessionStamp};
+    use raftlog_raft::attributes::{self, Submitter};
+    use raftlog_raft::entry::{Entry, Operation, Operations, Payload, SessionStamp, Submission};
     use raftlog_raft::membership::{Configuration, Member};
 
     use super::*;
@@ -414,6 +431,7 @@ mod tests {
     const TERM: u64 = 9;
 
     const LEVEL: FeatureLevel = FeatureLevel::REHEARSED;
+    const CLOCK: Option<UnixMicros> = Some(UnixMicros(1_800_000_000_000_000));
 
     fn envelope() -> Envelope {
         let (cluster, from, to) = ids();
@@ -423,6 +441,7 @@ mod tests {
             to,
             term: Term(TERM),
             level: LEVEL,
+            wall_clock: CLOCK,
         }
     }
 
@@ -453,7 +472,18 @@ mod tests {
             })
         });
         let operation = (proptest::collection::vec(any::<u8>(), 1..64), session);
+        let submission =
+            (operation.clone(), "[a-z]{0,3}", 1..4_usize).prop_map(|((data, session), text, count)| {
+                let envelope = attributes::Envelope::new(&text, []).unwrap();
+                let operations = Operations::new(&vec![(envelope, data.into()); count]).unwrap();
+                let submitter = Submitter::new(text.into()).unwrap();
+                Payload::Submission(Submission {
+                    session,
+                    ..Submission::new(operations, submitter, UnixMicros(7))
+                })
+            });
         prop_oneof![
+            submission,
             Just(Payload::Noop),
             Just(Payload::SessionOpened),
             any::<u64>().prop_map(|executed_through| Payload::ExecutionProgress {
@@ -475,7 +505,7 @@ mod tests {
     }
 
     fn append_entries() -> impl Strategy<Value = AppendEntries> {
-        let entries = proptest::collection::vec((payload(), any::<u64>(), any::<u64>()), 0..8);
+        let entries = proptest::collection::vec((payload(), 3_u64.., any::<u64>()), 0..8);
         let numbers = (
             0_u64..1 << 40,
             1_u64..TERM,
@@ -531,7 +561,7 @@ mod tests {
             let wire = v1::AppendEntriesRequest::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(
                 append_entries_from_wire(from, to, wire),
-                Ok(Message { from, to, term: Term(TERM), level: LEVEL, body: Body::AppendEntries(append),wall_clock: None, })
+                Ok(Message { from, to, term: Term(TERM), level: LEVEL, body: Body::AppendEntries(append), wall_clock: CLOCK })
             );
         }
 
@@ -574,7 +604,7 @@ mod tests {
             term: Term(TERM),
             level: LEVEL,
             body: Body::RequestVote(vote),
-            wall_clock: None,
+            wall_clock: CLOCK,
         };
         let wire = request_vote_to_wire(envelope(), vote);
         assert_eq!(request_vote_from_wire(from, to, &wire), Ok(message));
@@ -590,7 +620,7 @@ mod tests {
                 term: Term(TERM),
                 level: LEVEL,
                 body,
-                wall_clock: None,
+                wall_clock: CLOCK,
             };
             assert_eq!(vote_from_wire(from, to, &wire), Ok(message));
         }
@@ -604,7 +634,7 @@ mod tests {
             term: Term(0),
             level: LEVEL,
             body,
-            wall_clock: None,
+            wall_clock: CLOCK,
         };
         let wire = compare_hash_to_wire(envelope(), comparison);
         let read = compare_hash_from_wire(from, to, &wire);
@@ -635,7 +665,7 @@ mod tests {
                 supports: Supports::REHEARSAL,
                 wants_snapshot: conflict.map(|conflict| conflict.previous),
                 execution_fails: conflict.is_some(),
-                replicator_level: None,
+                replicator_level: conflict.map(|_| FeatureLevel::LATEST),
             };
             let wire = append_response_to_wire(envelope(), response.clone());
             let body = Body::AppendEntriesResponse(response);
@@ -647,7 +677,7 @@ mod tests {
                     term: Term(TERM),
                     level: LEVEL,
                     body,
-                    wall_clock: None,
+                    wall_clock: CLOCK,
                 })
             );
         }
@@ -777,8 +807,13 @@ mod tests {
             panic!("a response")
         };
         assert_eq!(
-            (message.level, response.supports),
-            (FeatureLevel::FIRST, Supports::UNSTATED)
+            (
+                message.level,
+                message.wall_clock,
+                response.supports,
+                response.replicator_level
+            ),
+            (FeatureLevel::FIRST, None, Supports::UNSTATED, None)
         );
         for (min, max) in [(0, 1), (2, 1), (1, 256)] {
             let response = v1::AppendEntriesResponse {

@@ -3,10 +3,12 @@
 use raftlog_access::Guard;
 use raftlog_process::clock;
 use raftlog_proto::v1;
+use raftlog_raft::feature::Holdback;
 use raftlog_raft::ids::{ClusterId, MemberId};
 
 use super::Malformed;
 use super::member::{configuration_from_wire, configuration_to_wire, leader_to_wire, members_from_wire};
+use super::raft::level_to_wire;
 use crate::config::Config;
 use crate::handle::Handle;
 use crate::telemetry::readiness;
@@ -33,8 +35,8 @@ pub(crate) fn status_to_wire(
         feature_level_min: member.supports.map_or(0, |supports| supports.min().get().into()),
         feature_level_max: member.supports.map_or(0, |supports| supports.max().get().into()),
         execution_fails: member.execution_fails,
-        clock_offset_micros: None,
-        replicator_feature_level: 0,
+        clock_offset_micros: member.clock_offset_micros,
+        replicator_feature_level: level_to_wire(member.replicator_level),
         retain_all: false,
     });
     let unreachable = status.unreachable.iter().map(|member| v1::UnreachableMember {
@@ -52,9 +54,9 @@ pub(crate) fn status_to_wire(
         executor: status.replicator.executor.as_deref().cloned(),
         client_address: config.replicator_address(status.replicator.client_port),
         backlog,
-        feature_level_max: 0,
-        first_index: 0,
-        retain_all: false,
+        feature_level_max: level_to_wire(status.replicator.feature_level),
+        first_index: status.replicator.progress.first_index.0,
+        retain_all: status.replicator.retain_all,
     };
     let snapshot_failure = status
         .snapshot_failure
@@ -103,7 +105,7 @@ pub(crate) fn status_to_wire(
         disk_stalled: status.disks.stalled,
         commit_hash: status.commit_hash,
         was_removed: status.was_removed,
-        feature_level: status.feature_level.map_or(0, |level| level.get().into()),
+        feature_level: level_to_wire(status.feature_level),
         feature_level_min: status.supports.min().get().into(),
         feature_level_max: status.supports.max().get().into(),
         disk_bytes: space.bytes,
@@ -115,7 +117,29 @@ pub(crate) fn status_to_wire(
         certificate_expires: security.expires().unwrap_or_default(),
         access_rules: guard.has_rules(),
         security_problem: guard.problem().unwrap_or_default(),
-        ..Default::default()
+        feature_level_wait: status.feature_level_holdback.map(holdback_to_wire),
+        attributes_from: status.attributes_from.0,
+        attributes_hash: status.attributes_hash,
+        retain_all: false,
+    }
+}
+
+/// Why a leader does not raise the feature level.
+pub(crate) fn holdback_to_wire(holdback: Holdback) -> v1::FeatureLevelWait {
+    use v1::FeatureLevelWaitKind as Kind;
+    let (kind, remaining) = match holdback {
+        Holdback::NoAnswer(_) => (Kind::NoAnswer, 0),
+        Holdback::OldNode(_) => (Kind::OldNode, 0),
+        Holdback::NoReplicator(_) => (Kind::NoReplicator, 0),
+        Holdback::OldReplicator(_) => (Kind::OldReplicator, 0),
+        Holdback::Delay(remaining) => (Kind::Delay, remaining.as_millis()),
+        Holdback::Raising => (Kind::Raising, 0),
+    };
+    v1::FeatureLevelWait {
+        kind: kind.into(),
+        node: holdback.node().unwrap_or_default(),
+        remaining_milliseconds: remaining.try_into().unwrap_or(u64::MAX),
+        message: holdback.to_string(),
     }
 }
 

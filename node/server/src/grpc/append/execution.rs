@@ -1,0 +1,93 @@
+//! `WAIT_FOR_EXECUTED`: adds the results of the operations to the outcomes of committed submissions.
+
+use raftlog_proto::v1;
+use raftlog_raft::ids::OperationIndex;
+use tokio::sync::oneshot::Receiver;
+use tokio::time::Instant;
+use tonic::Status;
+
+use super::fail;
+use crate::grpc::operations::OperationsService;
+use crate::grpc::refusal;
+use crate::replicator::results::Outcome;
+
+/// A request waits for about this many results at a time, so that it leaves places for other clients.
+const AWAITED_MAX: usize = 4_096;
+/// Maximum bytes of results in a response, which gRPC libraries limit to 4 MiB by default. Further results are not available.
+const RESULT_BYTES_MAX: usize = 3 << 20;
+
+/// The operations of a submission, each with what [`Results::wait_for`](crate::replicator::results::Results::wait_for) has returned.
+type Awaited = Vec<(OperationIndex, Option<Receiver<Outcome>>)>;
+
+impl OperationsService {
+    /// Waits until the submissions, which have `counts` operations, are executed. Those that are not get `NOT_EXECUTED`, and keep their
+    /// index.
+    pub(super) async fn add_results(
+        &self,
+        outcomes: &mut [v1::SubmissionOutcome],
+        counts: &[usize],
+        deadline: Option<Instant>,
+    ) {
+        let committed = outcomes
+            .iter_mut()
+            .zip(counts)
+            .filter(|(outcome, _)| outcome.first_index > 0);
+        let mut committed = committed.collect::<Vec<_>>().into_iter().peekable();
+        let mut room = RESULT_BYTES_MAX;
+        while committed.peek().is_some() {
+            let (mut batch, mut operations) = (Vec::new(), 0);
+            while let Some((outcome, &count)) = committed.next_if(|_| operations < AWAITED_MAX) {
+                operations += count;
+                batch.push((self.ask_for_results(outcome, count), outcome));
+            }
+            for (awaited, outcome) in batch {
+                if let Err(status) = self.take_results(outcome, awaited, &mut room, deadline).await {
+                    fail(outcome, &status);
+                }
+            }
+        }
+    }
+
+    fn ask_for_results(&self, outcome: &v1::SubmissionOutcome, count: usize) -> Awaited {
+        // A first copy that was not compared may have fewer operations, and the log may end with it.
+        let last = if outcome.not_compared {
+            self.core.published().commit_index.0.max(outcome.first_index)
+        } else {
+            u64::MAX
+        };
+        let indexes = (outcome.first_index..)
+            .take(count)
+            .map(|index| OperationIndex(index.min(last)));
+        indexes
+            .map(|index| (index, self.results.wait_for(index)))
+            .collect()
+    }
+
+    async fn take_results(
+        &self,
+        outcome: &mut v1::SubmissionOutcome,
+        awaited: Awaited,
+        room: &mut usize,
+        deadline: Option<Instant>,
+    ) -> Result<(), Status> {
+        let (mut results, mut first_skipped) = (Vec::with_capacity(awaited.len()), None);
+        for (index, result) in awaited {
+            let executed = self.awaited(index, result, deadline).await?;
+            // The later operations could be those of another client.
+            let is_own = !outcome.not_compared || results.is_empty();
+            let Outcome { result, skipped } = if is_own { executed } else { Outcome::default() };
+            let result = result.filter(|result| result.len() <= *room);
+            *room -= result.as_ref().map_or(0, bytes::Bytes::len);
+            if skipped == Some(true) {
+                first_skipped.get_or_insert(index);
+            }
+            results.push(v1::ExecutionResult {
+                result_available: result.is_some(),
+                result: result.unwrap_or_default(),
+                skipped,
+            });
+        }
+        outcome.results = results;
+        first_skipped.map_or(Ok(()), |index| Err(refusal::skipped(index)))
+    }
+}

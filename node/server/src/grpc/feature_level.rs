@@ -1,0 +1,86 @@
+//! `RaiseFeatureLevel`: ends the delay before the leader raises the feature level, and waits for the result.
+
+use std::time::Duration;
+
+use raftlog_proto::{error, reason, v1};
+use raftlog_raft::feature::Holdback;
+use tonic::{Code, Status};
+
+use crate::grpc::cluster::ClusterService;
+use crate::grpc::origin::Origin;
+use crate::grpc::{forward, refusal};
+use crate::wire;
+use raftlog_core::{Input, Role};
+
+/// Maximum time for the call, and the default if the caller sets no deadline.
+const RAISE_MAX: Duration = Duration::from_secs(30);
+
+impl ClusterService {
+    /// Raises the level, or forwards the call to the leader.
+    pub(super) async fn raise(
+        &self,
+        origin: &Origin,
+        timeout: Option<Duration>,
+    ) -> Result<v1::RaiseFeatureLevelResponse, Status> {
+        let timeout = timeout.map_or(RAISE_MAX, |timeout| timeout.min(RAISE_MAX));
+        let raised = tokio::time::timeout(timeout, self.route_raise(origin, timeout)).await;
+        raised.unwrap_or_else(|_| {
+            let message = "the feature level was not raised within the deadline, and may still be raised; repeat the call";
+            Err(error::status(Code::DeadlineExceeded, reason::TIMED_OUT, message))
+        })
+    }
+
+    async fn route_raise(
+        &self,
+        origin: &Origin,
+        timeout: Duration,
+    ) -> Result<v1::RaiseFeatureLevelResponse, Status> {
+        let status = self.core.published();
+        match (&status.leader, status.role) {
+            (_, Role::Leader) => Ok(v1::RaiseFeatureLevelResponse {
+                previous_level: wire::level_to_wire(status.feature_level),
+                level: self.raise_as_leader().await?,
+            }),
+            (Some(leader), _) if !origin.is_forwarded => {
+                let request = v1::RaiseFeatureLevelRequest {};
+                let (address, mut client, request) =
+                    self.to_leader(request, leader, origin, Some(timeout)).await?;
+                match client.raise_feature_level(request).await {
+                    Ok(response) => Ok(response.into_inner()),
+                    Err(status) if status.code() == Code::Unimplemented => {
+                        Err(held_back(Holdback::OldNode(leader.node)))
+                    }
+                    Err(status) => Err(forward::failure(&address, &status)),
+                }
+            }
+            (leader, _) => Err(refusal::no_leader(leader.as_ref())),
+        }
+    }
+
+    /// The highest level of this version, once it is committed.
+    async fn raise_as_leader(&self) -> Result<u32, Status> {
+        let mut watch = self.core.watch();
+        loop {
+            watch.mark_unchanged();
+            // Repeated, because the delay begins again if a member has been away for a moment.
+            self.core.input(Input::RaiseFeatureLevel).await;
+            let status = self.core.status().await;
+            if status.feature_level >= Some(status.supports.max()) {
+                return Ok(wire::level_to_wire(status.feature_level));
+            }
+            match status.feature_level_holdback {
+                Some(holdback) if holdback.node().is_some() => return Err(held_back(holdback)),
+                Some(_) if watch.changed().await.is_ok() => {}
+                _ => {
+                    let message = "leadership was lost before the feature level was raised: the outcome is unknown; repeat the call";
+                    return Err(error::status(Code::Aborted, reason::LEADERSHIP_LOST, message));
+                }
+            }
+        }
+    }
+}
+
+fn held_back(holdback: Holdback) -> Status {
+    let message = format!("the feature level cannot be raised: {holdback}");
+    error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
+}

@@ -1,0 +1,182 @@
+//! Asks the index of this node's replicator for the last operations of subjects. The core needs them for conditions that reach back further
+//! than its table of subjects. One call is in progress at a time, and the lookups that arrive meanwhile share the next.
+
+use std::time::Duration;
+
+use raftlog_core::{Condition, Found, Input, LookupId};
+use raftlog_proto::{LOOKED_UP_SUBJECTS_MAX, v1};
+use raftlog_raft::ids::OperationIndex;
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
+
+use crate::handle::Handle;
+use crate::replicator::history::Connected;
+use crate::telemetry::metrics::Metrics;
+
+/// Maximum number of queued lookups: more than the core lets wait.
+const LOOKUPS_MAX: usize = 8_192;
+/// Submissions do not wait longer for a replicator that lags, hangs or restarts. They are then refused, and clients retry them.
+const ANSWER_MAX: Duration = Duration::from_secs(2);
+
+struct Lookup {
+    id: LookupId,
+    through: OperationIndex,
+    conditions: Vec<Condition>,
+    deadline: Instant,
+}
+
+/// Takes the lookups of the core.
+pub(crate) struct Subjects {
+    lookups: mpsc::Sender<Lookup>,
+}
+
+impl Subjects {
+    /// Starts a task that passes the answers to the core, and ends when this is dropped.
+    pub(crate) fn start(core: Handle, replicator: watch::Receiver<Connected>, metrics: Metrics) -> Self {
+        let (lookups, queue) = mpsc::channel(LOOKUPS_MAX);
+        tokio::spawn(answer(queue, core, replicator, metrics));
+        Self { lookups }
+    }
+
+    /// Queues a lookup, which is then always answered; false if there is no room.
+    pub(crate) fn ask(&self, id: LookupId, through: OperationIndex, conditions: Vec<Condition>) -> bool {
+        let lookup = Lookup {
+            id,
+            through,
+            conditions,
+            deadline: Instant::now() + ANSWER_MAX,
+        };
+        self.lookups.try_send(lookup).is_ok()
+    }
+}
+
+async fn answer(
+    mut queue: mpsc::Receiver<Lookup>,
+    core: Handle,
+    mut replicator: watch::Receiver<Connected>,
+    metrics: Metrics,
+) {
+    while let Some(oldest) = queue.recv().await {
+        let (deadline, mut conditions) = (oldest.deadline, oldest.conditions.len());
+        let mut batch = vec![oldest];
+        while conditions < LOOKED_UP_SUBJECTS_MAX
+            && let Ok(next) = queue.try_recv()
+        {
+            conditions += next.conditions.len();
+            batch.push(next);
+        }
+        let search = async {
+            let cluster_id = core.published().cluster_id?.get();
+            let client = replicator.wait_for(Option::is_some).await.ok()?.clone()?;
+            let call = |request| {
+                let mut client = client.clone();
+                async move { Some(client.look_up_subjects(request).await.ok()?.into_inner()) }
+            };
+            search(cluster_id, &mut batch, call).await
+        };
+        let found = tokio::time::timeout_at(deadline, search).await.ok().flatten();
+        let mut found = found.into_iter().flatten();
+        for Lookup { id, .. } in batch {
+            let found = found.next();
+            metrics.subject_lookups.inc();
+            metrics.subject_lookup_failures.inc_by(found.is_none().into());
+            core.input(Input::SubjectsFound { id, found }).await;
+        }
+    }
+}
+
+/// The answer to each lookup, whose conditions it takes; `None` if a call fails. After several calls, only the range that all have searched
+/// counts.
+async fn search<F: Future<Output = Option<v1::LookUpSubjectsResponse>>>(
+    cluster_id: u64,
+    batch: &mut [Lookup],
+    call: impl Fn(v1::LookUpSubjectsRequest) -> F,
+) -> Option<Vec<Found>> {
+    let through = batch.iter().map(|lookup| lookup.through).max()?.0;
+    let counts: Vec<usize> = batch.iter().map(|lookup| lookup.conditions.len()).collect();
+    let mut asked = Vec::new();
+    for lookup in batch {
+        asked.extend(lookup.conditions.drain(..).map(|condition| v1::Condition {
+            subject: condition.subject,
+            unchanged_since: condition.unchanged_since.0,
+        }));
+    }
+    let (mut last_indexes, mut first_index, mut searched_through) = (Vec::new(), 0, u64::MAX);
+    let mut asked = asked.into_iter();
+    while asked.len() > 0 {
+        let conditions: Vec<_> = asked.by_ref().take(LOOKED_UP_SUBJECTS_MAX).collect();
+        let count = conditions.len();
+        let request = v1::LookUpSubjectsRequest {
+            cluster_id,
+            through,
+            conditions,
+        };
+        let response = call(request)
+            .await
+            .filter(|response| response.last_indexes.len() == count)?;
+        last_indexes.extend(response.last_indexes);
+        first_index = first_index.max(response.first_index);
+        searched_through = searched_through.min(response.searched_through);
+    }
+    let mut last_indexes = last_indexes.into_iter().map(OperationIndex);
+    let found = counts.into_iter().map(|count| Found {
+        last_indexes: last_indexes.by_ref().take(count).collect(),
+        first_index: OperationIndex(first_index),
+        searched_through: OperationIndex(searched_through),
+    });
+    Some(found.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::future::ready;
+    use std::ops::Range;
+
+    use super::*;
+
+    fn lookup(through: u64, since: Range<u64>) -> Lookup {
+        let condition = |since| Condition {
+            subject: "s".to_owned(),
+            unchanged_since: OperationIndex(since),
+        };
+        Lookup {
+            id: 1,
+            through: OperationIndex(through),
+            conditions: since.map(condition).collect(),
+            deadline: Instant::now(),
+        }
+    }
+
+    #[tokio::test]
+    async fn lookups_share_calls_and_get_the_range_that_all_calls_have_searched() {
+        let calls = Cell::new(0);
+        let call = |request: v1::LookUpSubjectsRequest| {
+            assert!(request.through == 9 && request.conditions.len() <= LOOKED_UP_SUBJECTS_MAX);
+            calls.set(calls.get() + 1);
+            ready(Some(v1::LookUpSubjectsResponse {
+                last_indexes: request.conditions.iter().map(|it| it.unchanged_since).collect(),
+                first_index: calls.get(),
+                searched_through: 10 * calls.get(),
+            }))
+        };
+        let ranges = [0..2, 2..5_000, 5_000..5_001];
+        let mut batch: Vec<_> = [7, 9, 8]
+            .into_iter()
+            .zip(ranges.clone())
+            .map(|(through, since)| lookup(through, since))
+            .collect();
+        let expected = ranges.map(|since| Found {
+            last_indexes: since.map(OperationIndex).collect(),
+            first_index: OperationIndex(2),
+            searched_through: OperationIndex(10),
+        });
+        assert_eq!(search(1, &mut batch, call).await.unwrap(), expected);
+    }
+
+    #[tokio::test]
+    async fn answer_of_another_length_does_not_count() {
+        let call = |_| ready(Some(v1::LookUpSubjectsResponse::default()));
+        assert_eq!(search(1, &mut [lookup(1, 0..1)], call).await, None);
+    }
+}
