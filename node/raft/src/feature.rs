@@ -208,8 +208,8 @@ mod tests {
         let error = Supports::default().check(FeatureLevel::REHEARSED).unwrap_err();
         assert_eq!(
             error,
-            "the cluster is at feature level 2, which cannot be lowered, and this version supports level 1: run a version that supports \
-             level 2"
+            "the cluster is at feature level 4, which cannot be lowered, and this version supports levels 1 to 3: run a version that \
+             supports level 4"
         );
     }
 

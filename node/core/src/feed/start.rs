@@ -185,18 +185,21 @@ fn place_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
 
 /// The reason for closing the stream to a replicator that has committed another operation at this place than the cluster.
 fn difference(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> String {
-    let OperationPosition {
-        index, running_hash, ..
-    } = place;
-    let at = view.log.log_index_of(index);
-    let entry = at.and_then(|at| read_back.entry(at).or(view.log.entry(at)));
-    let own = entry
-        .and_then(|entry| place_in(entry, index))
-        .map(|own| own.running_hash);
-    let own = own.unwrap_or(view.log.base().running_hash);
+    let index = place.index;
+    let entry = view
+        .log
+        .log_index_of(index)
+        .and_then(|at| read_back.entry(at).or(view.log.entry(at)));
+    let (name, theirs, own) = match entry.and_then(|entry| place_in(entry, index)) {
+        Some(own) if own.running_hash == place.running_hash => {
+            ("attributes", place.attributes_hash, own.attributes_hash)
+        }
+        Some(own) => ("running", place.running_hash, own.running_hash),
+        None => ("running", place.running_hash, view.log.base().running_hash),
+    };
     format!(
         "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \
-         running hash there is {running_hash:016x}, this node's {own:016x}; 'raftctl verify' names the first operation \
+         {name} hash there is {theirs:016x}, this node's {own:016x}; 'raftctl verify' names the first operation \
          that differs; empty its data folder so that it receives the operations again"
     )
 }

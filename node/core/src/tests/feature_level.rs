@@ -17,7 +17,6 @@ const REFUSAL: &str = "the cluster is at feature level 4, which cannot be lowere
 fn start(disk: &MemoryDisk, supports: Supports) -> Result<TestNode, OpenError> {
     let config = NodeConfig {
         supports,
-        feature_level_delay: Duration::ZERO,
         ..config(1)
     };
     let mut node = TestNode::open(config, disk.clone())?;

@@ -57,7 +57,7 @@ pub(super) fn config(node: NodeNumber) -> NodeConfig {
         supports: Supports::default(),
         bounds: Bounds::default(),
         planted: Planted::default(),
-        feature_level_delay: Duration::from_mins(10),
+        feature_level_delay: Duration::ZERO,
         founding_wait: Duration::ZERO,
         retain_all: false,
     }

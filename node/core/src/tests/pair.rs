@@ -97,7 +97,7 @@ pub(super) fn manifest(
             index: replicated_state.operation_index,
             term: last.term,
             running_hash: replicated_state.running_hash,
-            attributes_hash: 0,
+            attributes_hash: replicated_state.attributes_hash,
         },
         state_bytes: STATE_BYTES as u64,
         origin: origin(node),

@@ -129,12 +129,7 @@ impl TestReplicator {
         assert_eq!(index, self.last.index + 1, "operations are consecutive");
         let hash = running_hash(self.last.running_hash, index, term, &operation.data);
         assert_eq!(hash, operation.running_hash);
-        self.last = OperationPosition {
-            index,
-            term,
-            running_hash: hash,
-            attributes_hash: 0,
-        };
+        self.last = operation.place();
         self.waiting.push(self.last);
     }
 

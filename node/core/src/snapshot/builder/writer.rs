@@ -113,15 +113,21 @@ impl SnapshotWriter {
             (self.last.index, place.index),
             "the replicated state is at the operation of the replicator's state"
         );
-        if (replicated_state.running_hash, replicated_state.attributes_hash)
-            == (place.running_hash, place.attributes_hash)
-        {
-            return Ok(());
+        let hashes = [
+            ("running", place.running_hash, replicated_state.running_hash),
+            (
+                "attributes",
+                place.attributes_hash,
+                replicated_state.attributes_hash,
+            ),
+        ];
+        match hashes.into_iter().find(|(_, theirs, own)| theirs != own) {
+            None => Ok(()),
+            Some((name, theirs, own)) => Err(format!(
+                "it has executed other operations up to index {} than are committed here ({name} hash {theirs:016x}, here {own:016x})",
+                place.index
+            )),
         }
-        Err(format!(
-            "it has executed other operations up to index {} than are committed here (running hash {:016x}, here {:016x})",
-            place.index, place.running_hash, replicated_state.running_hash
-        ))
     }
 
     /// Writes as much of the replicated state as the disk's queue has room for, and finishes the snapshot after the last piece.
