@@ -1,4 +1,4 @@
-// Lists the latest operations, and shows the details of one of them.
+// Lists the latest operations, all or those with some subjects, and shows the details of one of them.
 
 import { find, make, write } from './dom.js';
 import { bytes, nodes, number } from './words.js';
@@ -6,10 +6,51 @@ import { bytes, nodes, number } from './words.js';
 const REFRESH_MS = 1_000;
 
 let selected = null;
+let latest = null;
+let isSearching = false;
+let searchedAt = 0;
 
-export function showOperations({ operations, unreadable, members }) {
-  const isEmpty = operations.length === 0 && members.length > 0 && members.every((member) => member.committed === 0);
-  find('no-operations').hidden = !isEmpty || unreadable !== null;
+export function showOperations(cluster) {
+  latest = cluster;
+  if (find('filter').value === '') {
+    const { operations, unreadable, members } = cluster;
+    const isEmpty = members.length > 0 && members.every((member) => member.committed === 0);
+    showList(operations, unreadable, isEmpty ? 'no-operations' : null);
+  } else if (performance.now() - searchedAt >= REFRESH_MS) {
+    search();
+  }
+}
+
+// At most one request is under way. If the filter has changed meanwhile, the next follows at once.
+async function search() {
+  const prefix = find('filter').value;
+  if (isSearching || prefix === '') return;
+  isSearching = true;
+  let operations = [];
+  let unreadable = null;
+  try {
+    const answer = await fetch(`/subjects/prefix=${encodeURIComponent(prefix)}`, { signal: AbortSignal.timeout(15_000) });
+    if (!answer.ok) throw new Error((await answer.text()).trim());
+    operations = await answer.json();
+  } catch (error) {
+    unreadable = error.message;
+  }
+  isSearching = false;
+  searchedAt = performance.now();
+  if (find('filter').value === prefix) showList(operations, unreadable, 'no-matches');
+  else search();
+}
+
+// The local time, with the date unless it is today.
+function moment(text) {
+  const date = new Date(text);
+  const time = date.toLocaleTimeString('en-GB');
+  return date.toDateString() === new Date().toDateString() ? time : `${date.toLocaleDateString('sv')} ${time}`;
+}
+
+// `ifEmpty` is the ID of the paragraph that explains an empty list.
+function showList(operations, unreadable, ifEmpty) {
+  for (const id of ['no-operations', 'no-matches']) find(id).hidden = id !== ifEmpty || operations.length > 0 || unreadable !== null;
   find('unreadable').hidden = unreadable === null;
   write(find('unreadable'), unreadable === null ? '' : `Operations cannot be read: ${unreadable}`);
   const list = find('operations');
@@ -18,20 +59,23 @@ export function showOperations({ operations, unreadable, members }) {
     const item = make('li');
     const button = make('button');
     button.type = 'button';
-    button.append(make('span', 'index'), make('bdi', 'text'), make('span'), make('span', 'quiet'));
+    button.append(make('span', 'index'), make('bdi', 'text'), make('span'), make('span', 'quiet'), make('bdi', 'subject'), make('time', 'quiet'));
     button.addEventListener('click', () => open(Number(button.value)));
     item.append(button);
     list.append(item);
   }
   operations.forEach((operation, position) => {
     const button = list.children[position].firstElementChild;
-    const [index, text, state, size] = button.children;
+    const [index, text, state, size, subject, time] = button.children;
     button.value = operation.index;
     write(index, number(operation.index));
     write(text, operation.text);
     write(state, operation.state.replace('-', ' '));
     state.className = operation.state === 'skipped' ? 'bad' : 'quiet';
     write(size, bytes(operation.bytes));
+    write(subject, operation.subject);
+    write(time, operation.time === null ? '' : moment(operation.time));
+    time.dateTime = operation.time ?? '';
   });
 }
 
@@ -42,6 +86,10 @@ function fact(name, value) {
 function show(details) {
   write(find('explanation'), details.explanation);
   const facts = [];
+  for (const [name, value] of [['Subject', details.subject], ['Time', details.time], ['Submitter', details.submitter]]) {
+    if (value) facts.push(...fact(name, value));
+  }
+  for (const [name, value] of Object.entries(details.headers ?? {})) facts.push(...fact(`Header ${name}`, value));
   if (details.term !== null) facts.push(...fact('Term', number(details.term)), ...fact('Size', bytes(details.bytes)));
   facts.push(...fact('On the disks of', nodes(details.persisted_on)));
   for (const [name, numbers] of [['Executed by', details.executed_on], ['Skipped by', details.skipped_on], ['Unknown to', details.unknown_on]]) {
@@ -78,6 +126,10 @@ function open(index) {
   refresh(index);
 }
 
+find('filter').addEventListener('input', () => {
+  searchedAt = -Infinity;
+  if (latest !== null) showOperations(latest);
+});
 find('details').addEventListener('close', () => { selected = null; });
 find('find').addEventListener('submit', (event) => {
   event.preventDefault();

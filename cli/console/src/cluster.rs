@@ -1,5 +1,7 @@
 //! The state of a cluster, as the page reads it.
 
+use std::collections::BTreeMap;
+
 use serde::Serialize;
 
 /// The state of a cluster at a moment.
@@ -83,6 +85,10 @@ pub struct Operation {
     pub bytes: usize,
     /// The beginning of its content.
     pub text: String,
+    /// Empty if it has none.
+    pub subject: String,
+    /// In RFC 3339; `None` before feature level 3.
+    pub time: Option<String>,
     /// As in [`Details::state`].
     pub state: String,
 }
@@ -110,6 +116,14 @@ pub struct Details {
     pub bytes: Option<usize>,
     /// Its content, or the beginning of it.
     pub content: Option<String>,
+    /// As in [`Operation::time`].
+    pub time: Option<String>,
+    /// Empty if it has none.
+    pub subject: Option<String>,
+    /// Empty for an anonymous client.
+    pub submitter: Option<String>,
+    /// By name.
+    pub headers: Option<BTreeMap<String, String>>,
 }
 
 /// Something that is wrong.

@@ -9,12 +9,12 @@ use tokio::{
     time::Instant,
 };
 
-use crate::cluster::{Cluster, Details};
+use crate::cluster::{Cluster, Details, Operation};
 
 /// A state is served to all requests that arrive within this time after it was requested.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Maximum number of operations that are looked up at the same time. A page looks up one at a time.
+/// Maximum number of operations that are looked up at the same time. A page has at most one lookup and one search.
 const LOOKUPS_MAX: usize = 4;
 
 /// Gathers the state of a cluster.
@@ -24,6 +24,10 @@ pub trait Source: Send + Sync + 'static {
 
     /// Returns what is known about the operation with this index. Must have a time limit.
     fn operation(&self, index: u64) -> impl Future<Output = Details> + Send;
+
+    /// Returns the latest operations whose subject begins with `prefix`, the newest first, or why they cannot be read. Must have a time
+    /// limit.
+    fn matching(&self, prefix: &str) -> impl Future<Output = Result<Vec<Operation>, String>> + Send;
 }
 
 /// The answer to the page.
@@ -59,6 +63,12 @@ impl<S: Source> Sampler<S> {
         Some(self.source.operation(index).await)
     }
 
+    /// Searches operations by subject; `None` while too many others are looked up.
+    pub(crate) async fn matching(&self, prefix: &str) -> Option<Result<Vec<Operation>, String>> {
+        let _turn = self.lookups.try_acquire().ok()?;
+        Some(self.source.matching(prefix).await)
+    }
+
     /// Returns a state that is at most [`INTERVAL`] old, as JSON.
     pub(crate) async fn json(&self) -> Result<Bytes, serde_json::Error> {
         let arrived = Instant::now();
@@ -92,6 +102,10 @@ mod tests {
     struct Counting(Arc<AtomicU64>);
 
     impl Source for Counting {
+        async fn matching(&self, _: &str) -> Result<Vec<Operation>, String> {
+            Ok(Vec::new())
+        }
+
         async fn cluster(&self) -> Cluster {
             tokio::time::sleep(Duration::from_secs(2)).await;
             Cluster {

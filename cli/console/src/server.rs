@@ -38,6 +38,11 @@ const HEADERS: [(&str, &str); 7] = [
     ("cache-control", "no-store"),
 ];
 
+const BUSY: (StatusCode, &str) = (
+    StatusCode::SERVICE_UNAVAILABLE,
+    "too many operations are looked up: try again\n",
+);
+
 /// Serves the page until the future is dropped. There is no login: everyone who can connect to the listener can read the page. Requests
 /// must name a loopback address or one of `names` as their host.
 pub async fn serve(listener: TcpListener, source: impl Source, names: Vec<String>) {
@@ -52,7 +57,14 @@ fn router<S: Source>(source: S, names: Arc<[String]>) -> Router {
             operation(&sampler, index).await
         },
     );
+    let search = get(
+        |State(sampler): State<Arc<Sampler<S>>>, Path(prefix): Path<String>| async move {
+            matching(&sampler, &prefix).await
+        },
+    );
     let mut router = Router::new()
+        // Browsers would resolve a segment that is only `.` or `..`.
+        .route("/subjects/prefix={prefix}", search)
         .route("/cluster", data)
         .route("/operations/{index}", lookup)
         .with_state(Arc::new(Sampler::new(source)));
@@ -75,11 +87,15 @@ async fn cluster<S: Source>(sampler: &Sampler<S>) -> Response {
 async fn operation<S: Source>(sampler: &Sampler<S>, index: u64) -> Response {
     match sampler.operation(index).await {
         Some(details) => Json(details).into_response(),
-        None => (
-            StatusCode::SERVICE_UNAVAILABLE,
-            "too many operations are looked up: try again\n",
-        )
-            .into_response(),
+        None => BUSY.into_response(),
+    }
+}
+
+async fn matching<S: Source>(sampler: &Sampler<S>, prefix: &str) -> Response {
+    match sampler.matching(prefix).await {
+        Some(Ok(operations)) => Json(operations).into_response(),
+        Some(Err(reason)) => (StatusCode::BAD_GATEWAY, format!("{reason}\n")).into_response(),
+        None => BUSY.into_response(),
     }
 }
 
@@ -104,11 +120,18 @@ mod tests {
     };
 
     use super::*;
-    use crate::cluster::{Cluster, Details};
+    use crate::cluster::{Cluster, Details, Operation};
 
     struct Fixed;
 
     impl Source for Fixed {
+        async fn matching(&self, prefix: &str) -> Result<Vec<Operation>, String> {
+            Ok(vec![Operation {
+                subject: prefix.to_owned(),
+                ..Operation::default()
+            }])
+        }
+
         async fn cluster(&self) -> Cluster {
             Cluster {
                 term: 7,
@@ -138,6 +161,8 @@ mod tests {
             ("GET /operations/12", 200, "\"index\":12"),
             ("GET /operations/-1", 400, ""),
             ("GET /operations/last", 400, "text/plain"),
+            ("GET /subjects/prefix=a%2F%C3%A4", 200, "\"subject\":\"a/ä\""),
+            ("GET /subjects/prefix=%FF", 400, ""),
             ("GET /other", 404, ""),
             ("POST /cluster", 405, ""),
         ] {

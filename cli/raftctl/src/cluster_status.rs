@@ -16,7 +16,11 @@ use serde::Serialize;
 
 use crate::common::Origin;
 use crate::executor_status::ExecutorView;
+use crate::feature_status::Features;
 use crate::{released, text};
+
+/// The feature level with subjects and `Append`. Nodes that support it also serve the logs of their replicators.
+pub(crate) const EVENT_STORE_LEVEL: u32 = 3;
 
 /// Why an address gives no status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -158,6 +162,8 @@ pub(crate) struct View {
     /// The range that the node supports.
     pub(crate) feature_level_min: u32,
     pub(crate) feature_level_max: u32,
+    #[serde(flatten)]
+    pub(crate) features: Features,
     pub(crate) client_address: String,
     pub(crate) peer_address: String,
     /// HOST:PORT of its replicator for clients; empty if the node does not know it.
@@ -390,6 +396,7 @@ fn node_view((endpoint, status): Answer) -> NodeView {
 fn view(mut status: NodeStatus) -> View {
     released::add_typed_reasons(&mut status);
     let role = role_name(status.role());
+    let features = Features::of(&status);
     let members = status.configuration.unwrap_or_default().members;
     let replicator_address = status
         .replicator
@@ -448,6 +455,7 @@ fn view(mut status: NodeStatus) -> View {
         feature_level: status.feature_level,
         feature_level_min: status.feature_level_min,
         feature_level_max: status.feature_level_max,
+        features,
         client_address: status.client_address,
         peer_address: status.peer_address,
         replicator_address: replicator_address.unwrap_or_default(),
@@ -516,6 +524,7 @@ pub(crate) mod tests {
             feature_level: 1,
             feature_level_min: 1,
             feature_level_max: 2,
+            features: Features::default(),
             client_address: format!("127.0.0.1:500{node}"),
             peer_address: format!("127.0.0.1:500{node}"),
             replicator_address: format!("127.0.0.1:600{node}"),

@@ -3,6 +3,7 @@
 use std::{io, process::ExitCode};
 
 use raftlog_client::Error;
+use raftlog_proto::reason;
 
 /// Failed, unhealthy, or replicas differ.
 pub(crate) const FAILED: u8 = 1;
@@ -10,6 +11,8 @@ pub(crate) const USAGE: u8 = 2;
 /// Refused with nothing appended, or no leader within the timeout.
 pub(crate) const REFUSED: u8 = 3;
 pub(crate) const UNKNOWN: u8 = 4;
+/// The subject has changed, and nothing was appended.
+pub(crate) const CONDITION_FAILED: u8 = 5;
 
 /// The reason why a command ends early.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,7 +76,8 @@ impl Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
-        let code = match error {
+        let code = match &error {
+            Error::Refused { reason, .. } if reason == reason::CONDITION_FAILED => CONDITION_FAILED,
             Error::Invalid(_) | Error::Refused { .. } | Error::NoLeader(_) => REFUSED,
             Error::Unknown { .. } => UNKNOWN,
             Error::NoLongerHeld { .. } | Error::OtherPast(_) | Error::Failed(_) => FAILED,

@@ -56,3 +56,12 @@ pub(crate) fn file_name(text: &str) -> Result<String, String> {
         ),
     }
 }
+
+/// Parses a subject, or a prefix of subjects.
+pub(crate) fn subject(text: &str) -> Result<String, String> {
+    if text.is_empty() {
+        return Err("it is empty".to_owned());
+    }
+    raftlog_raft::attributes::check_subject(text).map_err(|error| error.to_string())?;
+    Ok(text.to_owned())
+}

@@ -4,6 +4,7 @@
 //! when it is called by that name. So `raftctl demo` starts a whole cluster of real processes from a single file.
 
 mod advice;
+mod attributes;
 mod binary;
 mod certificates;
 mod cluster_status;
@@ -14,6 +15,7 @@ mod credentials;
 mod diagnosis;
 mod executor_status;
 mod failure;
+mod feature_status;
 mod flags;
 mod kubectl;
 mod listening;

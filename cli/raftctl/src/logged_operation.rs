@@ -1,9 +1,12 @@
 //! Prints committed operations, in the same way for `watch`, `get` and `archive read`.
 
+use std::{io::IsTerminal as _, sync::LazyLock};
+
 use raftlog_proto::v1::LoggedOperation;
 use serde::Serialize;
 
 use crate::{
+    attributes::Attributes,
     failure::Failure,
     output::{Output, Records},
     text,
@@ -18,9 +21,19 @@ struct OperationView {
     operation: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     operation_hex: Option<String>,
+    #[serde(flatten)]
+    attributes: Attributes,
     /// The argument for `--resume`; only with the last operation of each batch.
     #[serde(skip_serializing_if = "Option::is_none")]
     resume_token: Option<String>,
+}
+
+/// The columns of the table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Columns {
+    /// With time and subject only in a terminal, as the columns that scripts read never change.
+    Usual,
+    WithSubjects,
 }
 
 pub(crate) fn print(
@@ -29,15 +42,37 @@ pub(crate) fn print(
     output: &mut Output,
     records: &mut Records,
 ) -> Result<(), Failure> {
+    print_with(Columns::Usual, operation, resume_token, output, records)
+}
+
+pub(crate) fn print_with(
+    columns: Columns,
+    operation: &LoggedOperation,
+    resume_token: Option<String>,
+    output: &mut Output,
+    records: &mut Records,
+) -> Result<(), Failure> {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
     let LoggedOperation {
-        index, term, data, ..
+        index,
+        term,
+        data,
+        subject,
+        ..
     } = operation;
-    let cells = [
-        ("INDEX", 8, index.to_string()),
-        ("TERM", 6, term.to_string()),
-        ("OPERATION", 0, text::printable(data)),
-    ];
-    records.record(output, &view(operation, resume_token), &cells, data)
+    if records.is_raw() {
+        return output.bytes(data);
+    }
+    let view = view(operation, resume_token);
+    let mut cells = vec![("INDEX", 8, index.to_string()), ("TERM", 6, term.to_string())];
+    if columns == Columns::WithSubjects || *IS_TERMINAL {
+        let subject = Some(text::printable(subject.as_bytes())).filter(|subject| !subject.is_empty());
+        let or_dash = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+        cells.push(("TIME", 27, or_dash(view.attributes.time.clone())));
+        cells.push(("SUBJECT", 16, or_dash(subject)));
+    }
+    cells.push(("OPERATION", 0, text::printable(data)));
+    records.record(output, &view, &cells, data)
 }
 
 fn view(operation: &LoggedOperation, resume_token: Option<String>) -> OperationView {
@@ -48,6 +83,7 @@ fn view(operation: &LoggedOperation, resume_token: Option<String>) -> OperationV
         term: operation.term,
         operation: utf8.map(str::to_owned),
         operation_hex: utf8.is_none().then(hex),
+        attributes: Attributes::of(operation),
         resume_token,
     }
 }
@@ -59,16 +95,20 @@ mod tests {
     #[test]
     fn json_contains_every_byte_of_the_operation() {
         for (data, token, expected) in [
-            (&b"a\nb"[..], None, r#"{"index":7,"term":2,"operation":"a\nb"}"#),
+            (
+                &b"a\nb"[..],
+                None,
+                r#"{"index":7,"term":2,"operation":"a\nb","subject":"","headers":{},"time":null,"submitter":""}"#,
+            ),
             (
                 b"\xff\x00",
                 None,
-                r#"{"index":7,"term":2,"operation_hex":"ff00"}"#,
+                r#"{"index":7,"term":2,"operation_hex":"ff00","subject":"","headers":{},"time":null,"submitter":""}"#,
             ),
             (
                 b"c",
                 Some("1.f"),
-                r#"{"index":7,"term":2,"operation":"c","resume_token":"1.f"}"#,
+                r#"{"index":7,"term":2,"operation":"c","subject":"","headers":{},"time":null,"submitter":"","resume_token":"1.f"}"#,
             ),
         ] {
             let operation = LoggedOperation {

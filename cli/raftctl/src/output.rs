@@ -98,6 +98,10 @@ impl Records {
         }
     }
 
+    pub(crate) fn is_raw(&self) -> bool {
+        self.format == Format::Raw
+    }
+
     /// Prints a result. Each cell has a title, a width (0 for the last) and a text.
     pub(crate) fn record(
         &mut self,

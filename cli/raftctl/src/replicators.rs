@@ -7,7 +7,7 @@ use raftlog_proto::v1::GetLogStatusResponse;
 use tokio::task::JoinSet;
 
 use crate::{
-    cluster_status::{self, NodeView},
+    cluster_status::{self, EVENT_STORE_LEVEL, NodeView, View},
     common::{Common, Endpoints, Origin},
     failure::Failure,
     text,
@@ -37,6 +37,26 @@ impl From<Vec<Endpoint>> for Replicators {
 /// Returns the addresses in `--replicators`, or else those that the nodes report. So a command never reads the log of another cluster
 /// than that of `--endpoints`. Waits up to `limit` for a node that answers.
 pub(crate) async fn find(common: &Common, limit: Duration) -> Result<Replicators, Failure> {
+    search(common, limit, false).await
+}
+
+/// Like [`find`], for commands that read from any replicator. If none can be reached from here, the nodes pass their logs on.
+pub(crate) async fn find_any(common: &Common, limit: Duration) -> Result<Vec<Endpoint>, Failure> {
+    Ok(search(common, limit, true).await?.endpoints)
+}
+
+/// The addresses of the nodes that answer, and serve the logs of their replicators.
+pub(crate) fn serving_nodes(nodes: &[NodeView]) -> Vec<Endpoint> {
+    let serves = |view: &View| !view.cluster_id.is_empty() && view.feature_level_max >= EVENT_STORE_LEVEL;
+    let serving = nodes
+        .iter()
+        .filter(|node| node.status.as_ref().is_some_and(serves));
+    serving
+        .filter_map(|node| Endpoint::parse(&node.endpoint).ok())
+        .collect()
+}
+
+async fn search(common: &Common, limit: Duration, may_use_nodes: bool) -> Result<Replicators, Failure> {
     if let Some(given) = &common.replicators {
         return Ok(given.to_vec().into());
     }
@@ -47,8 +67,15 @@ pub(crate) async fn find(common: &Common, limit: Duration) -> Result<Replicators
         let named = named(&nodes);
         let mut clusters = nodes.iter().filter_map(|node| node.status.as_ref());
         if let Some(view) = clusters.find(|view| !view.cluster_id.is_empty()) {
-            if !named.endpoints.is_empty() && !answering(common, &named.endpoints, None).await?.is_empty() {
+            let serving = Some(serving_nodes(&nodes)).filter(|serving| may_use_nodes && !serving.is_empty());
+            // Seen from here, the address of a replicator may belong to another cluster.
+            let cluster = serving.as_ref().map(|_| view.cluster_id.as_str());
+            if !named.endpoints.is_empty() && !answering(common, &named.endpoints, cluster).await?.is_empty()
+            {
                 return Ok(named);
+            }
+            if let Some(serving) = serving {
+                return Ok(serving.into());
             }
             // Earlier versions do not report them. Or their host names are unknown here, as those of containers and pods, and their ports are
             // forwarded.

@@ -8,7 +8,8 @@ use raftlog_client::Options;
 use crate::{
     binary,
     commands::{
-        Arguments, Command, archive, bench, cert, client, completions, context, demo, explain, get, health,
+        Arguments, Command, archive, bench, cert, client, completions, context, demo, explain, feature_level,
+        get, health,
         leader::{self, LeaderCommand},
         member, query,
         snapshot::{self, SnapshotCommand},
@@ -107,6 +108,7 @@ async fn run(common: &Common, command: Command) -> Result<(), Failure> {
             leader::transfer(common, node, timeout).await
         }
         Command::Member(command) => member::run(common, command).await,
+        Command::FeatureLevel(level) => feature_level::run(common, &level).await,
         Command::Snapshot(command) => snapshot::run(common, command).await,
         Command::Archive(archive) => archive::run(common, *archive).await,
         Command::Bench(bench) => bench::run(common, &bench).await,
@@ -136,6 +138,7 @@ fn wait(common: &Common, command: &Command) -> Option<Wait> {
         | Command::Explain(_)
         | Command::Ui(_)
         | Command::Verify(_)
+        | Command::FeatureLevel(_)
         | Command::Snapshot(_)
         | Command::Archive(_)
         | Command::Context(_)

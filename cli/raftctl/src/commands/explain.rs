@@ -3,18 +3,20 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
-use raftlog_client::{Endpoint, Options};
+use raftlog_client::{Endpoint, OperationLog, Options};
 use raftlog_proto::v1::GetLogStatusResponse;
 use serde::Serialize;
 use tokio::task::JoinSet;
 
 use crate::{
+    attributes::Attributes,
     cluster_status::{self, NodeView},
     common::Common,
-    diagnosis::{Finding, Location, Situation, dead_letters, findings, locate},
+    diagnosis::{Finding, Location, Situation, dead_letters, findings, locate, notes},
     failure::Failure,
     flags::duration,
     output::Output,
+    replicators, text,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -39,6 +41,8 @@ struct Explanation {
     #[serde(skip_serializing_if = "Option::is_none")]
     operation: Option<Location>,
     findings: Vec<Finding>,
+    /// What holds the feature level back, and where history begins.
+    notes: Vec<String>,
 }
 
 /// Prints what is wrong, and where the operation is if an index is given. Fails if anything is wrong.
@@ -49,13 +53,15 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
     let operation = match arguments.index {
         None => None,
         Some(index) => {
-            let logs = logs(common, &nodes, arguments.timeout).await?;
+            let (logs, attributes) = read(common, &nodes, index, arguments.timeout).await?;
             // After the statuses: an operation that they show as skipped has its letter by now.
             let letters = match &arguments.dead_letters {
                 Some(directory) => dead_letters::find(directory, index)?,
                 None => None,
             };
-            Some(locate(index, &situation, &logs, letters))
+            let mut location = locate(index, &situation, &logs, letters);
+            location.attributes = attributes;
+            Some(location)
         }
     };
     let findings = findings(&situation);
@@ -64,6 +70,7 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
         summary,
         operation,
         findings,
+        notes: notes(&situation),
     };
     Output::stdout().result(
         common.output,
@@ -77,12 +84,13 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
     }
 }
 
-/// The logs of the replicators that answer.
-async fn logs(
+/// The logs of the replicators that answer, and the attributes of the operation if one of them has it.
+async fn read(
     common: &Common,
     nodes: &[NodeView],
+    index: u64,
     timeout: Duration,
-) -> Result<Vec<GetLogStatusResponse>, Failure> {
+) -> Result<(Vec<GetLogStatusResponse>, Option<Attributes>), Failure> {
     let named = nodes.iter().filter_map(|node| {
         let address = &node.status.as_ref()?.replicator_address;
         Endpoint::parse(address).ok()
@@ -94,23 +102,54 @@ async fn logs(
         None => named.collect(),
     };
     if replicators.is_empty() {
-        return Ok(Vec::new());
+        return Ok((Vec::new(), None));
     }
     let log = common.log_of(replicators.clone(), Options::default())?;
+    let mut logs = statuses(&log, replicators, timeout).await;
+    if logs.is_empty() && common.replicators.is_none() {
+        logs = statuses(&log, replicators::serving_nodes(nodes), timeout).await;
+    }
+    let cluster = Situation::new(nodes).clusters.first().copied();
+    let holder = logs.iter().find(|(_, status)| {
+        (status.first_index..=status.commit_index).contains(&index)
+            && cluster.is_none_or(|cluster| cluster == text::id(status.cluster_id))
+    });
+    let operation = match holder {
+        Some((replicator, _)) => log.operation_of(replicator, index, timeout).await.ok(),
+        None => None,
+    };
+    let logs = logs.into_iter().map(|(_, status)| status).collect();
+    Ok((logs, operation.as_ref().map(Attributes::of)))
+}
+
+async fn statuses(
+    log: &OperationLog,
+    replicators: Vec<Endpoint>,
+    timeout: Duration,
+) -> Vec<(Endpoint, GetLogStatusResponse)> {
     let mut requests = JoinSet::new();
     for replicator in replicators {
         let log = log.clone();
-        requests.spawn(async move { log.status_of(&replicator, timeout).await });
+        requests.spawn(async move {
+            let status = log.status_of(&replicator, timeout).await.ok()?;
+            Some((replicator, status))
+        });
     }
-    Ok(requests.join_all().await.into_iter().flatten().collect())
+    requests.join_all().await.into_iter().flatten().collect()
 }
 
 fn render(explanation: &Explanation) -> String {
-    let operation = explanation.operation.iter().map(|location| location.text.clone());
+    let operation = explanation.operation.iter().map(|location| {
+        match location.attributes.as_ref().and_then(Attributes::describe) {
+            Some(attributes) => format!("{}\n  It has {attributes}.", location.text),
+            None => location.text.clone(),
+        }
+    });
     let findings = explanation.findings.iter().map(Finding::render);
     let paragraphs: Vec<String> = operation
         .chain(findings)
         .chain(explanation.summary.clone())
+        .chain(explanation.notes.iter().map(|note| format!("{note}.")))
         .collect();
     paragraphs.join("\n\n")
 }

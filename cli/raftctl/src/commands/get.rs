@@ -37,7 +37,7 @@ pub(crate) async fn run(common: &Common, arguments: &GetArgs) -> Result<(), Fail
         timeout,
         ..Options::default()
     };
-    let log = common.log_of(replicators::find(common, timeout).await?.endpoints, options)?;
+    let log = common.log_of(replicators::find_any(common, timeout).await?, options)?;
     let found = log.read(index, index, stale).next().await?;
     let operations = found.map(|batch| batch.operations).unwrap_or_default();
     let operation = operations.first().ok_or_else(|| {

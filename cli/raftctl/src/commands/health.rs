@@ -61,6 +61,8 @@ struct Health {
     problems: Vec<String>,
     /// Findings that do not make the result unhealthy; one line each.
     remarks: Vec<String>,
+    /// What holds the feature level back, and where history begins; one line each.
+    notes: Vec<String>,
     /// Members that ready nodes fail to reach, one line each. Nodes that are not ready list them in their reason. A member may be
     /// none of the endpoints, so this does not affect the health.
     unreachable_members: Vec<String>,
@@ -135,6 +137,7 @@ fn render(health: &Health) -> String {
         .problems
         .iter()
         .chain(&health.remarks)
+        .chain(&health.notes)
         .chain(&health.unreachable_members);
     lines.extend(details.map(|detail| format!("  {detail}")));
     lines.join("\n")
@@ -202,6 +205,10 @@ fn judge(nodes: &[NodeView], is_problem: impl Fn(&Finding) -> bool) -> Health {
         asked: nodes.len(),
         problems,
         remarks: lines(false),
+        notes: diagnosis::notes(&situation)
+            .iter()
+            .map(|note| diagnosis::continued(note))
+            .collect(),
         unreachable_members: unreachable_members(&views),
         findings,
     }

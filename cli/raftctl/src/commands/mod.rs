@@ -9,6 +9,7 @@ pub(crate) mod completions;
 pub(crate) mod context;
 pub(crate) mod demo;
 pub(crate) mod explain;
+pub(crate) mod feature_level;
 pub(crate) mod get;
 pub(crate) mod health;
 pub(crate) mod leader;
@@ -31,7 +32,7 @@ use crate::flags::CommonFlags;
 /// Command line client for clusters of the Raft Log Replicator.
 ///
 /// Exit codes: 0 success; 1 failed, unhealthy, or replicas differ; 2 invalid usage; 3 refused with nothing appended, or no
-/// leader within the timeout; 4 outcome unknown.
+/// leader within the timeout; 4 outcome unknown; 5 the condition of `submit` failed.
 #[derive(Debug, Parser)]
 #[command(name = "raftctl", version = raftlog_version::WITH_COMMIT, max_term_width = 110)]
 pub(crate) struct Arguments {
@@ -80,7 +81,7 @@ pub(crate) enum Command {
     ///
     /// Reads them from a replicator, up to the last operation that is committed, and with --follow also later
     /// operations. Replicators drop old operations: by default, each keeps up to a quarter of its volume, at most 4 GiB;
-    /// its --retain flags change that.
+    /// its --retain flags change that, and --retain-all keeps everything.
     Watch(watch::WatchArgs),
     /// Print the committed operation with an index
     Get(get::GetArgs),
@@ -95,6 +96,11 @@ pub(crate) enum Command {
     /// List and change the members of the cluster
     #[command(subcommand)]
     Member(member::MemberCommand),
+    /// Show the feature level and what holds it back, or raise it
+    ///
+    /// Subjects, conditions and atomic appends need level 3. An upgraded cluster raises its level by itself, once all members have
+    /// supported it for --feature-level-delay.
+    FeatureLevel(feature_level::FeatureLevelArgs),
     /// Save, inspect and restore snapshots, which hold the state of the cluster and no operations
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),

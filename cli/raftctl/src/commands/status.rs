@@ -10,6 +10,7 @@ use serde::Serialize;
 use crate::{
     cluster_status::{self, NodeView, View},
     common::Common,
+    diagnosis::{self, Situation},
     executor_status::ExecutorView,
     failure::Failure,
     flags::duration,
@@ -27,6 +28,8 @@ pub(crate) struct StatusArgs {
 #[derive(Serialize)]
 struct Status {
     nodes: Vec<NodeView>,
+    /// About the feature level, the history and the clocks of the cluster; one line each.
+    notes: Vec<String>,
 }
 
 /// Prints the status of each node. Fails only if no node answers.
@@ -34,12 +37,15 @@ pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), F
     let client = common.client(Options::default())?;
     let nodes = cluster_status::fetch(&client, arguments.timeout, common.origin).await;
     let has_answer = nodes.iter().any(|node| node.status.is_some());
-    let status = Status { nodes };
+    let notes = notes(&nodes);
+    let status = Status { nodes, notes };
     Output::stdout().result(
         common.output,
         &status,
         || match terminal_width() {
-            Some(width) => render_for_terminal(&status.nodes, width),
+            Some(width) => [&[render_for_terminal(&status.nodes, width)], &status.notes[..]]
+                .concat()
+                .join("\n"),
             None => render(&status.nodes),
         },
         || raw(&status.nodes),
@@ -54,6 +60,17 @@ pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), F
             crate::advice::demo(&endpoints)
         )))
     }
+}
+
+fn notes(nodes: &[NodeView]) -> Vec<String> {
+    let situation = Situation::new(nodes);
+    let findings = diagnosis::feature_findings(&situation).into_iter();
+    let sentences = findings
+        .map(|finding| finding.cause)
+        .chain(diagnosis::notes(&situation));
+    sentences
+        .map(|sentence| diagnosis::continued(&sentence))
+        .collect()
 }
 
 /// The columns for a terminal. Those that may be left out follow in [`EXPENDABLE`].
@@ -141,12 +158,12 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
     std::iter::once(table).chain(notes).collect::<Vec<_>>().join("\n")
 }
 
-/// Renders the table for scripts, whose columns never change.
+/// Renders the table for scripts, whose columns and lines never change. The notes follow the reason of the first node that answers.
 fn render(nodes: &[NodeView]) -> String {
-    let rows = nodes.iter().map(|node| {
-        node.status
-            .as_ref()
-            .map_or_else(|| unreachable_row(node), |view| row(node, view))
+    let mut notes = notes(nodes);
+    let rows = nodes.iter().map(|node| match &node.status {
+        Some(view) => row(node, view, &std::mem::take(&mut notes)),
+        None => unreachable_row(node),
     });
     let titles = [
         "NODE",
@@ -166,7 +183,7 @@ fn render(nodes: &[NodeView]) -> String {
     table(&titles, rows.collect())
 }
 
-fn row(node: &NodeView, view: &View) -> Vec<String> {
+fn row(node: &NodeView, view: &View, notes: &[String]) -> Vec<String> {
     vec![
         view.node.to_string(),
         node.endpoint.clone(),
@@ -180,7 +197,9 @@ fn row(node: &NodeView, view: &View) -> Vec<String> {
         number(Some(view.feature_level.into()).filter(|&level| level > 0)),
         text::levels(view.feature_level_min, view.feature_level_max),
         yes_or_no(view.ready),
-        format!("{}{}", view.reason, remark(view)),
+        [&[format!("{}{}", view.reason, remark(view))], notes]
+            .concat()
+            .join("; "),
     ]
 }
 

@@ -3,10 +3,11 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use raftlog_client::{Client, Options};
-use raftlog_console::{Cluster, Details, Finding, Member, Source};
+use raftlog_console::{Cluster, Details, Finding, Member, Operation, Source};
 
 use super::{operations::Operations, reads::Reads};
 use crate::{
+    attributes,
     cluster_status::{self, NodeView, View},
     common::{Common, Origin},
     diagnosis::{self, Impact, Situation, State},
@@ -55,14 +56,7 @@ impl Source for Gatherer {
             self.reads.measure(&nodes, &places)
         );
         let situation = Situation::new(&nodes);
-        for operation in &mut operations {
-            let state = match diagnosis::locate(operation.index, &situation, &[], None).state {
-                // The replicator has answered later than the nodes.
-                State::Unknown | State::NotAppended | State::Appended => State::Committed,
-                state => state,
-            };
-            state.name().clone_into(&mut operation.state);
-        }
+        add_states(&mut operations, &situation);
         let findings = diagnosis::findings(&situation);
         let unavailable =
             findings.iter().any(|finding| finding.impact != Impact::Notice) && !situation.is_available();
@@ -103,8 +97,34 @@ impl Source for Gatherer {
             unknown_on: location.unknown_on,
             term: read.as_ref().map(|read| read.term),
             bytes: read.as_ref().map(|read| read.data.len()),
-            content: read.map(|read| text::with_lines(&read.data, CONTENT_BYTES_MAX)),
+            content: read
+                .as_ref()
+                .map(|read| text::with_lines(&read.data, CONTENT_BYTES_MAX)),
+            time: read.as_ref().and_then(|read| attributes::time(read.time_micros)),
+            subject: read.as_ref().map(|read| read.subject.clone()),
+            submitter: read.as_ref().map(|read| read.submitter.clone()),
+            headers: read.map(|read| read.headers),
         }
+    }
+
+    async fn matching(&self, prefix: &str) -> Result<Vec<Operation>, String> {
+        let nodes = self.nodes().await;
+        // Also tells whether the page may read operations.
+        self.operations.places(&nodes).await?;
+        let mut operations = self.operations.matching(prefix).await?;
+        add_states(&mut operations, &Situation::new(&nodes));
+        Ok(operations)
+    }
+}
+
+fn add_states(operations: &mut [Operation], situation: &Situation<'_>) {
+    for operation in operations {
+        let state = match diagnosis::locate(operation.index, situation, &[], None).state {
+            // The replicator has answered later than the nodes.
+            State::Unknown | State::NotAppended | State::Appended => State::Committed,
+            state => state,
+        };
+        state.name().clone_into(&mut operation.state);
     }
 }
 

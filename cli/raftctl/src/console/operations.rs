@@ -3,23 +3,26 @@
 use std::{
     cmp::Reverse,
     sync::{Mutex, PoisonError},
+    time::Duration,
 };
 
-use raftlog_client::{Endpoint, OperationLog, Options};
+use raftlog_client::{Endpoint, Error, OperationLog, Options, Selection};
 use raftlog_console::Operation;
 use raftlog_proto::v1::LoggedOperation;
 use tokio::task::JoinSet;
 
 use super::gatherer::ANSWER_TIMEOUT;
-use crate::{cluster_status::NodeView, common::Common, failure::Failure, text};
+use crate::{attributes, cluster_status::NodeView, common::Common, failure::Failure, replicators, text};
 
 /// The variable with the path of a file that says why the page may not read operations, or is empty. The operator maintains it.
 const REFUSAL_FILE: &str = "RAFTCTL_UI_REFUSAL_FILE";
 /// Number of operations that the page lists.
 const LATEST_MAX: u64 = 8;
+/// Time limit for a search by subject that makes no progress.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) struct Operations {
-    /// Each request selects its replicator.
+    /// Searches go through the nodes; each other request selects its replicator.
     log: OperationLog,
     /// The latest operations of the previous answer.
     latest: Mutex<Vec<Operation>>,
@@ -33,7 +36,13 @@ pub(super) type Places = Vec<(u64, Endpoint)>;
 impl Operations {
     pub(super) fn new(common: &Common) -> Result<Self, Failure> {
         Ok(Self {
-            log: common.log_of(common.endpoints.to_vec(), Options::default())?,
+            log: common.log_of(
+                common.endpoints.to_vec(),
+                Options {
+                    timeout: SEARCH_TIMEOUT,
+                    ..Options::default()
+                },
+            )?,
             latest: Mutex::default(),
             given: common.replicators.as_ref().map(|given| given.to_vec()),
         })
@@ -46,8 +55,22 @@ impl Operations {
         if let Some(refusal) = refusal.filter(|refusal| !refusal.is_empty()) {
             return Err(refusal);
         }
+        if let Some(given) = &self.given {
+            return self.answering(given.clone()).await;
+        }
+        match self.answering(named(nodes)).await {
+            // Only the nodes may be reachable from here.
+            Err(error) => self
+                .answering(replicators::serving_nodes(nodes))
+                .await
+                .map_err(|_| error),
+            places => places,
+        }
+    }
+
+    async fn answering(&self, replicators: Vec<Endpoint>) -> Result<Places, String> {
         let mut requests = JoinSet::new();
-        for replicator in self.given.clone().unwrap_or_else(|| named(nodes)) {
+        for replicator in replicators {
             let log = self.log.clone();
             requests.spawn(async move { (log.status_of(&replicator, ANSWER_TIMEOUT).await, replicator) });
         }
@@ -95,13 +118,7 @@ impl Operations {
                 .await
                 .into_iter()
                 .flatten()
-                .map(|read| Operation {
-                    index: read.index,
-                    term: read.term,
-                    bytes: read.data.len(),
-                    text: text::printable(&read.data),
-                    ..Operation::default()
-                }),
+                .map(|read| listed(&read)),
         );
         operations.sort_by_key(|operation| Reverse(operation.index));
         self.latest
@@ -109,6 +126,22 @@ impl Operations {
             .unwrap_or_else(PoisonError::into_inner)
             .clone_from(&operations);
         operations
+    }
+
+    /// Reads the latest operations whose subject begins with `prefix`, among those that are still kept. The newest is the first.
+    pub(super) async fn matching(&self, prefix: &str) -> Result<Vec<Operation>, String> {
+        let selection = Selection::new().prefix(prefix).last(LATEST_MAX).allow_stale(true);
+        let read = |from| {
+            self.log
+                .read_selected(selection.clone().from_index(from))
+                .collect()
+        };
+        let history = match read(1).await {
+            Err(Error::NoLongerHeld { first_index, .. }) => read(first_index).await,
+            history => history,
+        };
+        let operations = history.map_err(|error| error.to_string())?.operations;
+        Ok(operations.iter().rev().map(listed).collect())
     }
 
     /// Reads an operation from the first replicator that still has it.
@@ -119,6 +152,18 @@ impl Operations {
             }
         }
         None
+    }
+}
+
+fn listed(operation: &LoggedOperation) -> Operation {
+    Operation {
+        index: operation.index,
+        term: operation.term,
+        bytes: operation.data.len(),
+        text: text::printable(&operation.data),
+        subject: operation.subject.clone(),
+        time: attributes::time(operation.time_micros),
+        state: String::new(),
     }
 }
 

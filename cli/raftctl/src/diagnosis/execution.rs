@@ -36,7 +36,7 @@ fn disconnected(situation: &Situation<'_>) -> Option<Finding> {
         situation
             .members
             .iter()
-            .filter(|view| view.executed_index.is_none())
+            .filter(|view| view.executed_index.is_none() && !super::features::has_old_replicator(view))
     };
     let nodes: Vec<u32> = views().map(|view| view.node).collect();
     let first = views().next()?;

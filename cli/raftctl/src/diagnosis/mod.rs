@@ -5,6 +5,7 @@
 
 pub(crate) mod dead_letters;
 mod execution;
+mod features;
 mod finding;
 mod leadership;
 mod members;
@@ -16,6 +17,7 @@ mod space;
 pub(crate) mod tests;
 mod words;
 
+pub(crate) use features::{findings as feature_findings, holdback, notes};
 pub(crate) use finding::{Finding, Impact};
 pub(crate) use operation::{Location, State, locate};
 pub(crate) use security::SECURITY_FILES;
@@ -31,6 +33,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         findings.extend(space::findings(situation));
         findings.extend(execution::findings(situation));
         findings.extend(security::findings(situation));
+        findings.extend(features::findings(situation));
     }
     findings.sort_by_key(|finding| finding.impact != Impact::Unavailable);
     findings

@@ -4,6 +4,7 @@ use raftlog_proto::v1::{ExecutionOutcome, GetLogStatusResponse};
 use serde::Serialize;
 
 use crate::{
+    attributes::Attributes,
     cluster_status::View,
     diagnosis::{dead_letters::Letter, situation::Situation, words},
     executor_status::ExecutorView,
@@ -72,6 +73,9 @@ pub(crate) struct Location {
     pub(crate) kept: Option<bool>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) dead_letter: Option<Letter>,
+    /// `None` unless a replicator has returned the operation.
+    #[serde(flatten)]
+    pub(crate) attributes: Option<Attributes>,
     /// All of this in a few sentences.
     pub(crate) text: String,
 }
@@ -147,6 +151,7 @@ pub(crate) fn locate(
         not_executed,
         kept: kept.filter(|_| commit.is_some_and(|commit| commit >= index)),
         dead_letter,
+        attributes: None,
         text: String::new(),
     };
     location.text = describe(&location, situation, last.unwrap_or(0));

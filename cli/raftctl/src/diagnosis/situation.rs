@@ -100,6 +100,11 @@ impl<'a> Situation<'a> {
         self.members.iter().copied().find(leads)
     }
 
+    /// The highest feature level that a member uses; `None` if none answers. Versions without levels are at 1.
+    pub(crate) fn feature_level(&self) -> Option<u32> {
+        self.members.iter().map(|view| view.feature_level.max(1)).max()
+    }
+
     pub(crate) fn writes(&self) -> Writes {
         let Some(leader) = self.leading() else {
             return if self.leader.is_some() {

@@ -22,18 +22,33 @@ Commands, with the arguments of raftctl:
   member   List and change the members, as in `member NAME list`
   leader   Transfer the leadership
   snapshot Save a backup, as in `snapshot NAME save - > FILE`
+  feature-level  Show the feature level, or raise it as in `feature-level NAME raise`
 With the arguments of kubectl logs:
   logs     Print the log lines of all pods";
 
-const COMMANDS: [&str; 13] = [
-    "status", "explain", "health", "verify", "submit", "watch", "get", "query", "ui", "member", "leader",
-    "snapshot", "logs",
+const COMMANDS: [&str; 14] = [
+    "status",
+    "explain",
+    "health",
+    "verify",
+    "submit",
+    "watch",
+    "get",
+    "query",
+    "ui",
+    "member",
+    "leader",
+    "snapshot",
+    "feature-level",
+    "logs",
 ];
 /// Commands that need the port of nodes for each other, which only pods reach by the addresses that nodes report.
-const IN_A_POD: [&str; 3] = ["member", "leader", "snapshot"];
+const IN_A_POD: [&str; 4] = ["member", "leader", "snapshot", "feature-level"];
 
 /// Their subcommands, which may come before or after the name.
-const SUBCOMMANDS: [&str; 7] = ["list", "add", "promote", "remove", "replace", "transfer", "save"];
+const SUBCOMMANDS: [&str; 8] = [
+    "raise", "list", "add", "promote", "remove", "replace", "transfer", "save",
+];
 
 /// Flags of kubectl, which have a value.
 const KUBECTL_FLAGS: [&str; 25] = [
@@ -163,17 +178,18 @@ impl Arguments {
     /// Whether the command runs in a pod of the cluster.
     pub(super) fn runs_in_a_pod(&self) -> bool {
         IN_A_POD.contains(&self.command.as_str())
+            && (self.command != "feature-level" || self.has_flag("raise"))
     }
 
     /// Whether the command connects to replicators.
     pub(super) fn uses_replicators(&self) -> bool {
-        !["status", "health", "submit", "query"].contains(&self.command.as_str())
+        !["status", "health", "feature-level", "submit", "query"].contains(&self.command.as_str())
     }
 
     /// The permission that the command needs, by its name in access rules.
     pub(super) fn permission(&self) -> Option<&'static str> {
         match self.command.as_str() {
-            "status" | "health" => None,
+            "status" | "health" | "feature-level" => None,
             "explain" if !self.has_index() => None,
             "submit" => Some("submit"),
             _ => Some("read"),

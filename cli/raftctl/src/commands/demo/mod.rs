@@ -8,6 +8,7 @@ mod paint;
 mod plan;
 mod ports;
 mod progress;
+mod ready;
 mod restart;
 
 use std::{
@@ -68,6 +69,9 @@ pub(crate) struct DemoArgs {
     /// Hide heartbeats
     #[arg(long)]
     no_heartbeats: bool,
+    /// Keep every operation, as an event store needs
+    #[arg(long)]
+    retain_all: bool,
     /// Require TLS and certificates on all connections
     #[arg(long)]
     tls: bool,
@@ -91,6 +95,7 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
         data: data.path(),
         interval: arguments.interval,
         operations: arguments.operations,
+        retain_all: arguments.retain_all,
         certificates: certificates.as_ref(),
     };
     let processes = plan::processes(&options);
@@ -106,7 +111,7 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
         .await;
     }
     demo.say(&page::serve(&options).await).await;
-    let end = demo.watch(&mut signals).await;
+    let end = demo.watch(ready::wait(&options), &mut signals).await;
     let result = demo.stop(end, &mut signals).await;
     data.remove()?;
     result
@@ -258,11 +263,19 @@ impl Demo {
         self.printer.print("demo", 0, line).await;
     }
 
-    /// Prints log lines until the demo has to end.
-    async fn watch(&mut self, signals: &mut Signals) -> End {
+    /// Prints log lines until the demo has to end, and the line of `ready` when it comes.
+    async fn watch(&mut self, ready: impl Future<Output = String>, signals: &mut Signals) -> End {
+        let (mut ready, mut is_ready) = (Box::pin(ready), false);
         loop {
             let event = tokio::select! {
                 event = self.events.recv() => event,
+                line = &mut ready, if !is_ready => {
+                    is_ready = true;
+                    tokio::select! {
+                        () = self.say(&line) => continue,
+                        () = signals.next() => return End::Interrupted,
+                    }
+                }
                 place = self.children.next_restart() => {
                     let Err(error) = self.children.start(place) else {
                         continue;

@@ -24,17 +24,22 @@ pub(super) async fn serve(options: &plan::Options<'_>) -> String {
     }
 }
 
-/// Listens on the port of the page, or on a free port if that is in use.
-async fn open(options: &plan::Options<'_>) -> Result<Page, Failure> {
+/// The addresses and credentials of the demo's cluster.
+pub(super) fn cluster(options: &plan::Options<'_>) -> Result<Common, Failure> {
     let nodes = Endpoint::parse_list(&plan::all_nodes(options)).map_err(Failure::failed)?;
     let certificates = options.certificates;
-    let common = Common {
+    Ok(Common {
         endpoints: Endpoints(nodes),
         credentials: certificates.map_or_else(Credentials::default, Certificates::of_client),
         origin: Origin::Chosen,
         name: Some("demo".to_owned()),
         ..Common::on_localhost(Format::Table)?
-    };
+    })
+}
+
+/// Listens on the port of the page, or on a free port if that is in use.
+async fn open(options: &plan::Options<'_>) -> Result<Page, Failure> {
+    let common = cluster(options)?;
     let open = async |port| Page::open(&common, "--port", console::on_localhost(port), Vec::new()).await;
     match open(plan::page_port(options)).await {
         Ok(page) => Ok(page),

@@ -64,6 +64,7 @@ pub(super) struct Options<'a> {
     pub(super) data: &'a Path,
     pub(super) interval: Duration,
     pub(super) operations: Option<u64>,
+    pub(super) retain_all: bool,
     /// `None` without TLS.
     pub(super) certificates: Option<&'a Certificates>,
 }
@@ -109,7 +110,7 @@ fn replicator(options: &Options<'_>, number: u16) -> Process {
         "--data-dir".into(),
         options.data.join(&name).into(),
     ];
-    arguments.extend(tls_flags(options, number));
+    arguments.extend(member_flags(options, number));
     Process {
         name,
         role: Role::Replicator(number),
@@ -148,7 +149,7 @@ fn node(options: &Options<'_>, number: u16) -> Process {
         "--data-dir".into(),
         options.data.join(&name).into(),
     ];
-    arguments.extend(tls_flags(options, number));
+    arguments.extend(member_flags(options, number));
     Process {
         name,
         role: Role::Node,
@@ -159,9 +160,12 @@ fn node(options: &Options<'_>, number: u16) -> Process {
     }
 }
 
-fn tls_flags(options: &Options<'_>, number: u16) -> Vec<OsString> {
+/// The flags that a node and its replicator share.
+fn member_flags(options: &Options<'_>, number: u16) -> Vec<OsString> {
     let certificates = options.certificates;
-    certificates.map_or_else(Vec::new, |certificates| certificates.flags_of_member(number))
+    let mut flags = certificates.map_or_else(Vec::new, |certificates| certificates.flags_of_member(number));
+    flags.extend(options.retain_all.then(|| "--retain-all".into()));
+    flags
 }
 
 /// The port of the page that shows the cluster.
@@ -216,6 +220,7 @@ mod tests {
             data,
             interval: Duration::from_millis(1500),
             operations: Some(3),
+            retain_all: false,
             certificates: None,
         }
     }

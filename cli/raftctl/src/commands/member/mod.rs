@@ -155,7 +155,21 @@ fn check_levels(cluster: u32, address: &Endpoint, node: &NodeStatus) -> Result<(
     let level = cluster.max(1);
     let (min, max) = (node.feature_level_min.max(1), node.feature_level_max.max(1));
     if (min..=max).contains(&level) {
-        return Ok(());
+        let replicator = node
+            .replicator
+            .as_ref()
+            .map_or(0, |replicator| replicator.feature_level_max);
+        if !(1..level).contains(&replicator) {
+            return Ok(());
+        }
+        return Err(Failure::Exit {
+            code: REFUSED,
+            message: format!(
+                "the replicator of node {} at {address} supports feature level {replicator}, and the cluster is at {level}: upgrade it to \
+                 the version of its node",
+                node.node
+            ),
+        });
     }
     Err(Failure::Exit {
         code: REFUSED,

@@ -1,14 +1,15 @@
 //! Submits operations one after the other.
 
-use std::io::Write as _;
+use std::{collections::BTreeMap, io::Write as _};
 
 use bytes::Bytes;
-use raftlog_client::{Client, Committed, Error};
+use raftlog_client::{Client, Committed, Error, Session};
 use raftlog_trace::TraceContext;
 use serde::Serialize;
 
-use super::{WaitFor, failed_after};
+use super::{AppendArgs, WaitFor, failed_after, short_session};
 use crate::{
+    attributes,
     failure::Failure,
     output::{Format, Output, Records},
     text::printable,
@@ -28,8 +29,25 @@ struct Submitted<'a> {
     /// `None` without `--wait-for executed`.
     #[serde(flatten)]
     outcome: Option<Outcome>,
+    #[serde(flatten)]
+    attributes: Option<&'a Given>,
     #[serde(skip_serializing_if = "Option::is_none")]
     trace_id: Option<String>,
+}
+
+/// What is known about an operation that was submitted with `Append`.
+#[derive(Clone, Serialize)]
+struct Given {
+    subject: String,
+    headers: BTreeMap<String, String>,
+    time: Option<String>,
+}
+
+/// A committed operation.
+struct Answer {
+    committed: Committed,
+    outcome: Option<Outcome>,
+    attributes: Option<Given>,
 }
 
 #[derive(Clone, Copy, Serialize)]
@@ -44,36 +62,33 @@ pub(super) async fn run(
     format: Format,
     operations: Vec<Bytes>,
     wait_for: WaitFor,
+    options: &AppendArgs,
 ) -> Result<(), Failure> {
     let widths = operations
         .iter()
         .map(|operation| printable(operation).chars().count());
     let width = widths.fold("OPERATION".len(), usize::max);
-    // A random ID is sufficient for a short session, and saves the request that would open a session.
-    let session = client.session(format!("raftctl-{:032x}", rand::random::<u128>()), 1)?;
+    let session = short_session(client)?;
     let (mut output, mut records) = (Output::stdout(), Records::new(format));
-    for (appended, operation) in (0..).zip(operations) {
-        let answer = match wait_for {
-            WaitFor::Committed => session
-                .submit(operation.clone())
+    let together = if options.is_single() {
+        operations.len().max(1)
+    } else {
+        1
+    };
+    for (appended, operations) in (0..).zip(operations.chunks(together)) {
+        let answers = match operations {
+            [operation] if options.is_plain() => submit(&session, operation, wait_for)
                 .await
-                .map(|committed| (committed, None)),
-            WaitFor::Executed => session
-                .submit_with_receipt(operation.clone(), raftlog_client::WaitFor::Executed)
-                .await
-                .map(|receipt| {
-                    let skipped = receipt.skipped;
-                    (receipt.committed, Some(Outcome { skipped }))
-                }),
+                .map(|answer| vec![answer]),
+            _ => append(&session, operations, wait_for, options).await,
         };
-        match answer {
-            Ok((committed, outcome)) => print(
-                &mut output,
-                &mut records,
-                (&committed, outcome),
-                (&operation, width),
-            )
-            .map_err(|failure| failure.with_note(&is_committed(committed.index)))?,
+        match answers {
+            Ok(answers) => {
+                for (answer, operation) in answers.iter().zip(operations) {
+                    print(&mut output, &mut records, answer, (operation, width))
+                        .map_err(|failure| failure.with_note(&is_committed(answer.committed.index)))?;
+                }
+            }
             Err(error) => {
                 let failure = failed_after(&error, appended, &format!("argument {appended}"));
                 let may_be_stuck = wait_for == WaitFor::Executed && matches!(error, Error::Unknown { .. });
@@ -88,6 +103,62 @@ pub(super) async fn run(
     Ok(())
 }
 
+async fn submit(session: &Session, operation: &Bytes, wait_for: WaitFor) -> Result<Answer, Error> {
+    let (committed, outcome) = match wait_for {
+        WaitFor::Committed => (session.submit(operation.clone()).await?, None),
+        WaitFor::Executed => {
+            let receipt = session
+                .submit_with_receipt(operation.clone(), raftlog_client::WaitFor::Executed)
+                .await?;
+            let skipped = receipt.skipped;
+            (receipt.committed, Some(Outcome { skipped }))
+        }
+    };
+    Ok(Answer {
+        committed,
+        outcome,
+        attributes: None,
+    })
+}
+
+/// Appends the operations as one submission, and returns an answer for each.
+async fn append(
+    session: &Session,
+    operations: &[Bytes],
+    wait_for: WaitFor,
+    options: &AppendArgs,
+) -> Result<Vec<Answer>, Error> {
+    let append = options
+        .append(operations.iter().cloned())
+        .wait_for(match wait_for {
+            WaitFor::Committed => raftlog_client::WaitFor::Committed,
+            WaitFor::Executed => raftlog_client::WaitFor::Executed,
+        });
+    let appended = session.append(append).await?;
+    let given = Given {
+        subject: options.subject.clone().unwrap_or_default(),
+        headers: options.headers(),
+        time: appended.time_micros.and_then(attributes::time),
+    };
+    let answers = (0..operations.len()).map(|position| {
+        let execution = appended.results.get(position);
+        Answer {
+            committed: Committed {
+                index: appended.first_index.saturating_add(position as u64),
+                term: appended.term,
+                leader_node: appended.leader_node,
+                leader_address: appended.leader_address.clone(),
+                result: execution.and_then(|execution| execution.result.clone()),
+            },
+            outcome: (wait_for == WaitFor::Executed).then(|| Outcome {
+                skipped: execution.and_then(|execution| execution.skipped),
+            }),
+            attributes: Some(given.clone()),
+        }
+    });
+    Ok(answers.collect())
+}
+
 fn is_committed(index: u64) -> String {
     format!("the operation is committed, at index {index}: submitting it again would append it twice")
 }
@@ -95,7 +166,7 @@ fn is_committed(index: u64) -> String {
 fn print(
     output: &mut Output,
     records: &mut Records,
-    (committed, outcome): (&Committed, Option<Outcome>),
+    answer: &Answer,
     (operation, width): (&[u8], usize),
 ) -> Result<(), Failure> {
     let Committed {
@@ -104,7 +175,8 @@ fn print(
         leader_node,
         leader_address,
         result,
-    } = committed;
+    } = &answer.committed;
+    let outcome = answer.outcome;
     let submitted = Submitted {
         index: *index,
         term: *term,
@@ -113,6 +185,7 @@ fn print(
         operation: printable(operation),
         result: result.as_deref().map(printable),
         outcome,
+        attributes: answer.attributes.as_ref(),
         trace_id: TraceContext::current().map(|context| context.trace_id()),
     };
     let mut cells = vec![

@@ -2,6 +2,7 @@
 
 mod each;
 mod lines;
+mod options;
 mod piped;
 mod plain_text;
 mod whole_file;
@@ -10,7 +11,7 @@ use std::{ffi::OsString, os::unix::ffi::OsStrExt as _, path::PathBuf, time::Dura
 
 use bytes::Bytes;
 use clap::{Args, ValueEnum};
-use raftlog_client::{Error, Options};
+use raftlog_client::{Client, Error, Options, Session};
 use raftlog_trace::OtlpEndpoint;
 
 use crate::{
@@ -19,6 +20,7 @@ use crate::{
     flags::duration,
     text, traced,
 };
+use options::AppendArgs;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SubmitArgs {
@@ -39,6 +41,8 @@ pub(crate) struct SubmitArgs {
     /// line if it ends every line, and UTF-16 and NUL bytes are rejected
     #[arg(long)]
     raw: bool,
+    #[command(flatten)]
+    append: AppendArgs,
     /// State to wait for; `executed` also prints the result of the operation
     #[arg(
         long,
@@ -88,16 +92,29 @@ async fn submit(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> 
             .map(|operation| Bytes::copy_from_slice(operation.as_bytes()))
             .collect(),
     };
+    arguments.append.check(operations.len())?;
     let options = Options {
         timeout: arguments.timeout,
         ..Options::default()
     };
     let client = common.client(options)?;
     if has_lines {
-        piped::run(&client, common.output, arguments.raw).await
+        piped::run(&client, common.output, arguments.raw, &arguments.append).await
     } else {
-        each::run(&client, common.output, operations, arguments.wait_for).await
+        each::run(
+            &client,
+            common.output,
+            operations,
+            arguments.wait_for,
+            &arguments.append,
+        )
+        .await
     }
+}
+
+/// A random ID is sufficient for a short session, and saves the request that would open a session.
+fn short_session(client: &Client) -> Result<Session, Error> {
+    client.session(format!("raftctl-{:032x}", rand::random::<u128>()), 1)
 }
 
 /// Whether the only operation is `-`. Among others it is rejected, as it could mean either.

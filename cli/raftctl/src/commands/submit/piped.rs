@@ -1,4 +1,4 @@
-//! Submits the lines of standard input, pipelined and in order through one stream.
+//! Submits the lines of standard input, in order: pipelined through one stream, or in groups if they need `Append`.
 
 use std::{
     cell::RefCell,
@@ -10,14 +10,18 @@ use std::{
     time::Instant,
 };
 
+use bytes::Bytes;
 use indicatif::{ProgressBar, ProgressStyle};
-use raftlog_client::{Answered, Client, Error, OperationReceiver, OperationSender};
+use raftlog_client::{
+    APPEND_OPERATIONS_MAX, Answered, Client, Error, OperationReceiver, OperationSender, Session,
+};
 use raftlog_process::signals::Signals;
+use raftlog_proto::OPERATION_BYTES_MAX;
 use serde::Serialize;
 use tokio::sync::mpsc;
 
 use super::{
-    failed_after,
+    AppendArgs, failed_after,
     lines::{Line, Lines},
 };
 use crate::{
@@ -52,6 +56,10 @@ struct Tally {
 }
 
 impl Tally {
+    fn sent(&mut self, line: u64, operation: &Bytes) {
+        self.unanswered.push_back((line, operation.len() as u64 + 1));
+    }
+
     /// Counts the answered operations and returns the size of their lines in bytes.
     fn answered(&mut self, answered: &Answered) -> u64 {
         let mut bytes = 0;
@@ -86,21 +94,44 @@ struct Summary {
 }
 
 /// Submits the lines of standard input and prints a summary.
-pub(super) async fn run(client: &Client, format: Format, is_raw: bool) -> Result<(), Failure> {
+pub(super) async fn run(
+    client: &Client,
+    format: Format,
+    is_raw: bool,
+    options: &AppendArgs,
+) -> Result<(), Failure> {
     let session = client.open_session().await?;
     let mut signals = Signals::listen()
         .map_err(|error| Failure::failed(format!("cannot listen for signals: {error}; see ulimit -n")))?;
-    let (sender, receiver) = session.into_stream();
     let bar = progress_bar();
     let tally = RefCell::new(Tally::default());
     let started = Instant::now();
-    let result = pump(read_stdin(is_raw)?, sender, receiver, &tally, &bar, &mut signals).await;
+    let lines = read_stdin(is_raw)?;
+    let result = if options.is_plain() {
+        let (sender, receiver) = session.into_stream();
+        pump(lines, sender, receiver, &tally, &bar, &mut signals).await
+    } else {
+        let groups = Groups {
+            lines,
+            options,
+            ahead: None,
+        };
+        groups.append(&session, &tally, &bar, &mut signals).await?
+    };
     bar.finish_and_clear();
     let tally = tally.into_inner();
+    let with_options = |failure: Failure| {
+        if options.is_plain() {
+            failure
+        } else {
+            failure.with_note("give the same options again")
+        }
+    };
     match result {
         Ok(None) => {}
-        Ok(Some(signal)) => return Err(interrupted(signal, &tally, is_raw)),
-        Err(error) => return Err(failed(&error, &tally, is_raw)),
+        Ok(Some(signal)) => return Err(with_options(interrupted(signal, &tally, is_raw))),
+        Err(error) if tally.operations == 0 => return Err(failed(&error, &tally, is_raw)),
+        Err(error) => return Err(with_options(failed(&error, &tally, is_raw))),
     }
     let summary = summary(&tally, started.elapsed().as_secs_f64());
     let printed = Output::stdout().result(
@@ -211,10 +242,7 @@ async fn send(
     while let Some(input) = lines.recv().await {
         match input {
             Input::Line(Line { number, operation }) => {
-                let bytes = u64::try_from(operation.len())
-                    .unwrap_or(u64::MAX)
-                    .saturating_add(1);
-                tally.borrow_mut().unanswered.push_back((number, bytes));
+                tally.borrow_mut().sent(number, &operation);
                 if !sender.send(operation).await? {
                     return Ok(());
                 }
@@ -224,6 +252,103 @@ async fn send(
         }
     }
     Ok(())
+}
+
+/// Appends the lines that wait as one submission, which keeps their order without a round trip for each.
+struct Groups<'a> {
+    lines: mpsc::Receiver<Input>,
+    options: &'a AppendArgs,
+    /// What did not fit into the previous group.
+    ahead: Option<Input>,
+}
+
+impl Groups<'_> {
+    /// Returns what [`pump`] does, or a mistake in the options.
+    async fn append(
+        mut self,
+        session: &Session,
+        tally: &RefCell<Tally>,
+        bar: &ProgressBar,
+        signals: &mut Signals,
+    ) -> Result<Result<Option<&'static str>, Error>, Failure> {
+        loop {
+            let group = tokio::select! {
+                group = self.next(tally) => group,
+                signal = signals.next() => return Ok(Ok(Some(signal))),
+            };
+            let group = match group {
+                Ok(group) if !group.is_empty() => group,
+                end => return Ok(end.map(|_| None)),
+            };
+            self.options.check(group.len())?;
+            for line in &group {
+                tally.borrow_mut().sent(line.number, &line.operation);
+            }
+            let count = group.len() as u64;
+            let append = self.options.append(group.into_iter().map(|line| line.operation));
+            let mut stopped = None;
+            let mut appending = std::pin::pin!(session.append(append));
+            let appended = loop {
+                tokio::select! {
+                    appended = &mut appending => break appended,
+                    signal = signals.next() => if stopped.replace(signal).is_some() { return Ok(Ok(stopped)) },
+                }
+            };
+            let first_index = match appended {
+                Ok(appended) => appended.first_index,
+                Err(error) => return Ok(Err(error.into())),
+            };
+            let answered = Answered {
+                first_sequence: 0,
+                first_index,
+                count,
+            };
+            bar.inc(tally.borrow_mut().answered(&answered));
+            bar.set_message(text::count(tally.borrow().operations, "operation"));
+            if stopped.is_some() {
+                return Ok(Ok(stopped));
+            }
+        }
+    }
+
+    /// The lines of the next submission; none at the end. If all have to be in one, they are read until they exceed its limits.
+    async fn next(&mut self, tally: &RefCell<Tally>) -> Result<Vec<Line>, Error> {
+        let is_single = self.options.is_single();
+        let (mut group, mut bytes) = (Vec::new(), 0);
+        loop {
+            let must_wait = is_single || group.is_empty();
+            let input = match self.ahead.take() {
+                None if must_wait => self.lines.recv().await,
+                None => self.lines.try_recv().ok(),
+                ahead => ahead,
+            };
+            match input {
+                Some(Input::Line(line)) => {
+                    bytes += line.operation.len() + self.options.bytes();
+                    if group.is_empty()
+                        || (group.len() < APPEND_OPERATIONS_MAX && bytes <= OPERATION_BYTES_MAX)
+                    {
+                        group.push(line);
+                    } else if is_single {
+                        return Err(Error::Invalid(format!(
+                            "line {} exceeds the limits of one submission, {APPEND_OPERATIONS_MAX} operations and {OPERATION_BYTES_MAX} \
+                             bytes with subjects and headers: split the input; nothing was appended",
+                            line.number
+                        )));
+                    } else {
+                        self.ahead = Some(Input::Line(line));
+                        return Ok(group);
+                    }
+                }
+                Some(Input::Failed(message)) if must_wait => return Err(Error::Invalid(message)),
+                Some(Input::End { empty_lines }) => tally.borrow_mut().empty_lines = empty_lines,
+                failed_or_none => {
+                    self.ahead = failed_or_none;
+                    return Ok(group);
+                }
+            }
+        }
+    }
 }
 
 /// Reads standard input on a separate thread, as it blocks.

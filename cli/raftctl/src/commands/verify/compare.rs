@@ -9,7 +9,7 @@ pub(super) struct HeldRange {
     /// Index of the first operation; 0 if it holds none.
     pub(super) first: u64,
     pub(super) commit: u64,
-    /// Running hash at the commit index.
+    /// The running hash at the commit index, combined with the attributes hash.
     pub(super) hash: u64,
 }
 

@@ -22,7 +22,7 @@ use crate::{
     text,
 };
 use compare::{Difference, Hashes, HeldRange, Outcome, Replica, compare, has_hash};
-use report::{At, DifferenceView, NodeView, ReplicatorView, Report, Side};
+use report::{At, DifferenceView, HashPair, NodeView, ReplicatorView, Report, Side};
 use results::Results;
 
 /// How long the replicators may take to receive the operations that the nodes have committed.
@@ -108,13 +108,13 @@ async fn verify(common: &Common, timeout: Duration, bar: &ProgressBar) -> Result
                 HeldRange {
                     first: status.first_index,
                     commit: status.commit_index,
-                    hash: status.commit_hash,
+                    hash: commit_hashes(status).combined(),
                 },
             );
         }
     }
     let outcome = compare(&held, members, &mut lookup).await;
-    let nodes = compare_nodes(&client.endpoints(), &nodes, &held, &outcome, &mut lookup).await;
+    let nodes = compare_nodes(&client.endpoints(), &nodes, &statuses, &outcome, &lookup).await;
     let mut differences = Vec::new();
     for difference in &outcome.differences {
         differences.push(view(difference, &held, &statuses, &mut lookup).await);
@@ -275,7 +275,9 @@ impl Lookup<'_> {
 
 impl Hashes for Lookup<'_> {
     async fn hash(&mut self, replica: Replica, index: u64) -> Result<u64, String> {
-        self.operation(replica, index).await.map(|at| at.hash)
+        self.operation(replica, index)
+            .await
+            .map(|at| at.hashes.combined())
     }
 }
 
@@ -315,14 +317,19 @@ async fn view(
     }
 }
 
-/// Compares the running hash at the commit index of each node with the replicators that agree.
+/// Compares the hashes of each node with the replicators that agree.
 async fn compare_nodes(
     endpoints: &[Endpoint],
     nodes: &Statuses<NodeStatus>,
-    held: &BTreeMap<Replica, HeldRange>,
+    statuses: &Statuses<GetLogStatusResponse>,
     outcome: &Outcome,
-    lookup: &mut Lookup<'_>,
+    lookup: &Lookup<'_>,
 ) -> Vec<NodeView> {
+    let agreeing = outcome
+        .agree
+        .iter()
+        .filter_map(|replica| Some((*replica, statuses.get(replica)?.as_ref().ok()?)));
+    let agreeing: Vec<_> = agreeing.collect();
     let mut views = Vec::new();
     for (endpoint, status) in endpoints.iter().zip(nodes.values()) {
         let view = NodeView {
@@ -335,11 +342,15 @@ async fn compare_nodes(
                 ..view
             },
             Ok(status) => {
-                let agrees = compare_node(status, held, outcome, lookup).await;
+                let agrees = compare_node(status, &agreeing, lookup).await;
                 NodeView {
                     node: status.node,
                     commit_index: status.commit_index,
-                    agrees: agrees.as_ref().ok().copied(),
+                    agrees: agrees
+                        .as_ref()
+                        .ok()
+                        .map(|agreement| *agreement != Agreement::Differs),
+                    attributes_unchecked: agrees == Ok(Agreement::InData),
                     problem: agrees.err(),
                     ..view
                 }
@@ -349,35 +360,77 @@ async fn compare_nodes(
     views
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Agreement {
+    Whole,
+    /// The attributes could not be compared.
+    InData,
+    Differs,
+}
+
+fn commit_hashes(status: &GetLogStatusResponse) -> HashPair {
+    HashPair {
+        running: status.commit_hash,
+        attributes: status.commit_attributes_hash,
+    }
+}
+
 /// Whether a node agrees with the replicators; an error if it cannot be compared.
 async fn compare_node(
     status: &NodeStatus,
-    held: &BTreeMap<Replica, HeldRange>,
-    outcome: &Outcome,
-    lookup: &mut Lookup<'_>,
-) -> Result<bool, String> {
+    agreeing: &[(Replica, &GetLogStatusResponse)],
+    lookup: &Lookup<'_>,
+) -> Result<Agreement, String> {
     let index = status.commit_index;
     if index == 0 {
-        return Ok(true);
+        return Ok(Agreement::Whole);
     }
     let hash = status
         .commit_hash
         .ok_or("it does not report the running hash of its committed operations")?;
-    let mut agree = outcome
-        .agree
-        .iter()
-        .filter_map(|replica| Some((*replica, *held.get(replica)?)));
-    let Some((replica, held)) = agree.find(|(_, held)| has_hash(*held, index)) else {
+    let holds = |log: &GetLogStatusResponse| {
+        has_hash(
+            HeldRange {
+                first: log.first_index,
+                commit: log.commit_index,
+                hash: 0,
+            },
+            index,
+        )
+    };
+    let Some(&(replica, log)) = agreeing.iter().find(|(_, log)| holds(log)) else {
         return Err(format!(
             "no replicator that agrees with the others holds index {index}, up to which it committed"
         ));
     };
-    let expected = if index == held.commit {
-        held.hash
-    } else {
-        lookup.hash(replica, index).await?
+    let hashes_at = async |index| {
+        if index == log.commit_index {
+            return Ok(commit_hashes(log));
+        }
+        lookup.operation(replica, index).await.map(|at| at.hashes)
     };
-    Ok(expected == hash)
+    let committed = hashes_at(index).await?;
+    if committed.running != hash {
+        return Ok(Agreement::Differs);
+    }
+    // A node reports its attributes hash only for its last operation, which under load is committed a moment later.
+    let deadline = Instant::now() + LAG_MAX;
+    let last = loop {
+        if status.last_index == index || committed.attributes == 0 {
+            break committed;
+        }
+        match hashes_at(status.last_index).await {
+            Ok(last) if last.running == status.running_hash => break last,
+            Err(_) if Instant::now() < deadline => tokio::time::sleep(POLL_INTERVAL).await,
+            _ => return Ok(Agreement::InData),
+        }
+    };
+    let is_equal = last.attributes == 0 || last.attributes == status.attributes_hash;
+    Ok(if is_equal {
+        Agreement::Whole
+    } else {
+        Agreement::Differs
+    })
 }
 
 #[cfg(test)]

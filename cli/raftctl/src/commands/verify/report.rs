@@ -4,7 +4,7 @@ use raftlog_proto::v1::LoggedOperation;
 use serde::Serialize;
 
 use super::results::Results;
-use crate::text;
+use crate::{attributes::Attributes, text};
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {
@@ -39,6 +39,8 @@ pub(super) struct NodeView {
     pub(super) commit_index: u64,
     /// Whether it agrees with the replicators up to its commit index; `None` if it could not be compared.
     pub(super) agrees: Option<bool>,
+    /// Only the data of its operations were compared: its log ends with operations that no replicator has.
+    pub(super) attributes_unchecked: bool,
     /// The reason why it could not be compared.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) problem: Option<String>,
@@ -69,16 +71,39 @@ pub(super) struct Side {
 pub(super) struct At {
     pub(super) term: u64,
     #[serde(skip)]
-    pub(super) hash: u64,
+    pub(super) hashes: HashPair,
     running_hash: String,
+    attributes_hash: String,
     operation: String,
+    #[serde(flatten)]
+    attributes: Attributes,
+}
+
+/// The two chained hashes at an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct HashPair {
+    pub(super) running: u64,
+    /// 0 before feature level 3.
+    pub(super) attributes: u64,
+}
+
+impl HashPair {
+    /// A hash that differs from the first index on at which either does.
+    pub(super) fn combined(self) -> u64 {
+        self.running ^ self.attributes
+    }
 }
 
 impl At {
     pub(super) fn new(operation: &LoggedOperation) -> Self {
         Self {
             term: operation.term,
-            hash: operation.running_hash,
+            hashes: HashPair {
+                running: operation.running_hash,
+                attributes: operation.attributes_hash,
+            },
+            attributes_hash: format!("{:016x}", operation.attributes_hash),
+            attributes: Attributes::of(operation),
             running_hash: format!("{:016x}", operation.running_hash),
             operation: text::printable(&operation.data),
         }
@@ -149,6 +174,12 @@ impl Report {
             lines.push(format!(
                 "node {} at {} holds something else at or before index {}",
                 node.node, node.endpoint, node.commit_index
+            ));
+        }
+        for node in self.nodes.iter().filter(|node| node.attributes_unchecked) {
+            lines.push(format!(
+                "subjects, headers, times and submitters of node {} were not compared, as its log ends with uncommitted operations",
+                node.node
             ));
         }
         lines.extend(self.not_compared());
@@ -251,8 +282,11 @@ impl Side {
         let held = self.at.as_ref().map_or_else(
             || "hold something that could not be read".to_owned(),
             |at| {
+                let attributes = at.attributes.describe().map_or_else(String::new, |attributes| {
+                    format!(", attributes hash {}, {attributes}", at.attributes_hash)
+                });
                 format!(
-                    "term {}, running hash {}: {}",
+                    "term {}, running hash {}{attributes}: {}",
                     at.term, at.running_hash, at.operation
                 )
             },
@@ -282,6 +316,7 @@ mod tests {
             node,
             commit_index: 9,
             agrees,
+            attributes_unchecked: false,
             problem: agrees.is_none().then(|| "no answer".to_owned()),
         }
     }

@@ -5,26 +5,35 @@ mod resume_file;
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::Args;
-use raftlog_client::{Batch, Error, OperationLog, Options, Watch};
+use clap::{Args, builder::NonEmptyStringValueParser};
+use raftlog_client::{Batch, Error, OperationLog, Options, Selection, Watch};
+use raftlog_proto::FILTERS_MAX;
+use serde::Serialize;
 
 use crate::{
     common::Common,
     failure::Failure,
-    flags::duration,
-    logged_operation,
-    output::{Output, Records},
+    flags::{duration, subject},
+    logged_operation::{self, Columns},
+    output::{Format, Output, Records},
     replicators,
 };
 use resume_file::ResumeFile;
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct WatchArgs {
-    /// Index of the first operation to print [default: the first operation that the cluster still holds]
+    /// Print only operations with this subject; can be repeated, and combined with --prefix
+    #[arg(long = "subject", value_name = "SUBJECT", value_parser = subject)]
+    subjects: Vec<String>,
+    /// Print only operations whose subject begins with PREFIX; can be repeated
+    #[arg(long = "prefix", value_name = "PREFIX", value_parser = subject)]
+    prefixes: Vec<String>,
+    /// Index of the first operation to print [default: the first operation that the cluster still holds; with --subject or --prefix 1, so
+    /// that the command fails instead of printing a part of the history]
     #[arg(long, value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
     from: Option<u64>,
     /// Continue after the operation with this `resume_token` in the output of -o json
-    #[arg(long, value_name = "TOKEN", conflicts_with = "from", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(long, value_name = "TOKEN", conflicts_with = "from", value_parser = NonEmptyStringValueParser::new())]
     resume: Option<String>,
     /// Store the position of the output in FILE, and continue from the position that it already holds; --from applies only
     /// if it holds none
@@ -44,6 +53,9 @@ pub(crate) struct WatchArgs {
     /// Keep printing operations as they are committed
     #[arg(short, long)]
     follow: bool,
+    /// End with a line that has the index through which the log was read, for `submit --unchanged-since`
+    #[arg(long, conflicts_with_all = ["follow", "limit", "to"])]
+    searched_through: bool,
     /// Stop at the last operation that the replicator holds, which may lag behind the leader
     #[arg(long, conflicts_with = "follow")]
     stale: bool,
@@ -52,81 +64,192 @@ pub(crate) struct WatchArgs {
     pub(crate) timeout: Duration,
 }
 
+impl WatchArgs {
+    fn has_filter(&self) -> bool {
+        !self.subjects.is_empty() || !self.prefixes.is_empty()
+    }
+
+    fn selection(&self) -> Selection {
+        let selection = Selection::new().allow_stale(self.stale);
+        let selection = self.subjects.iter().fold(selection, Selection::subject);
+        self.prefixes.iter().fold(selection, Selection::prefix)
+    }
+
+    fn check(&self) -> Result<(), Failure> {
+        if let (Some(from), Some(to)) = (self.from, self.to)
+            && from > to
+        {
+            return Err(Failure::usage(format!(
+                "--from {from} is after --to {to}, so the range is empty: give the lower index to --from"
+            )));
+        }
+        if self.subjects.len() + self.prefixes.len() > FILTERS_MAX {
+            return Err(Failure::usage(format!(
+                "at most {FILTERS_MAX} of --subject and --prefix are allowed together: give a shorter --prefix that covers several"
+            )));
+        }
+        Ok(())
+    }
+}
+
 /// Prints committed operations, up to the present or continuously.
 pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Failure> {
-    if let (Some(from), Some(to)) = (arguments.from, arguments.to)
-        && from > to
-    {
-        return Err(Failure::usage(format!(
-            "--from {from} is after --to {to}, so the range is empty: give the lower index to --from"
-        )));
-    }
+    arguments.check()?;
     let options = Options {
         timeout: arguments.timeout,
         ..Options::default()
     };
-    let replicators = replicators::find(common, arguments.timeout).await?.endpoints;
+    let replicators = replicators::find_any(common, arguments.timeout).await?;
     let log = common.log_of(replicators.clone(), options)?;
-    let file = arguments.resume_file.as_deref().map(ResumeFile::new);
-    let stored = file.as_ref().map_or(Ok(None), ResumeFile::token)?;
-    let is_stored = stored.is_some();
-    let token = arguments.resume.clone().or(stored);
-    let (from, mut to) = (arguments.from, arguments.to.unwrap_or(u64::MAX));
-    let start = match arguments.last {
-        Some(count) => {
+    let mut printer = Printer::new(common.output, arguments);
+    let stored = printer.file.as_ref().map_or(Ok(None), ResumeFile::token)?;
+    let origin = printer
+        .file
+        .as_ref()
+        .filter(|_| stored.is_some())
+        .map(ResumeFile::origin);
+    let start = match (arguments.resume.clone().or(stored), arguments.last) {
+        (Some(token), _) => Start::After(token),
+        (None, Some(count)) if arguments.has_filter() => {
+            let mut read = log.read_selected(arguments.selection().last(count));
+            let first = read.next().await?;
+            let searched = printer.print(read, first).await?;
+            if !arguments.follow || printer.is_done(searched) {
+                return printer.finish(searched);
+            }
+            Start::Exactly(searched.saturating_add(1))
+        }
+        (None, Some(count)) => {
             let last = last::committed_index(&log, &replicators, arguments).await?;
-            let first = last.saturating_sub(count) + 1;
+            let (first, to) = (last.saturating_sub(count) + 1, printer.to);
             if first > to {
                 return Err(Failure::failed(format!(
                     "--last {count} starts at index {first}, after --to {to}: give --from instead of --last, or a higher --to"
                 )));
             }
             if !arguments.follow {
-                to = to.min(last);
+                printer.to = to.min(last);
+            }
+            if printer.to == 0 {
+                // The log is empty.
+                return printer.finish(0);
             }
             Start::Held(first)
         }
-        None => from.map_or(Start::Held(1), Start::Exactly),
+        (None, None) if arguments.has_filter() => Start::Exactly(arguments.from.unwrap_or(1)),
+        (None, None) => arguments.from.map_or(Start::Held(1), Start::Exactly),
     };
-    let start = token.map_or(start, Start::After);
-    let mut remaining = arguments.limit.unwrap_or(u64::MAX);
-    if to == 0 {
-        // The log is empty.
-        return Ok(());
+    let (watch, first) = begin(&log, arguments, start)
+        .await
+        .map_err(|failure| match &origin {
+            Some(origin) => failure.with_note(origin),
+            None => failure,
+        })?;
+    let searched = printer.print(watch, first).await?;
+    printer.finish(searched)
+}
+
+/// Prints operations within the limits of the command.
+struct Printer<'a> {
+    arguments: &'a WatchArgs,
+    format: Format,
+    output: Output,
+    records: Records,
+    file: Option<ResumeFile>,
+    /// The highest index to print.
+    to: u64,
+    /// The number of operations that may still be printed.
+    remaining: u64,
+}
+
+#[derive(Serialize)]
+struct Searched {
+    searched_through: u64,
+}
+
+impl<'a> Printer<'a> {
+    fn new(format: Format, arguments: &'a WatchArgs) -> Self {
+        Self {
+            arguments,
+            format,
+            output: Output::stdout(),
+            records: Records::new(format),
+            file: arguments.resume_file.as_deref().map(ResumeFile::new),
+            to: arguments.to.unwrap_or(u64::MAX),
+            remaining: arguments.limit.unwrap_or(u64::MAX),
+        }
     }
-    let begun = begin(&log, arguments, start).await;
-    let (mut watch, mut next) = begun.map_err(|failure| match &file {
-        Some(file) if is_stored => failure.with_note(&file.origin()),
-        _ => failure,
-    })?;
-    let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
-    while let Some(batch) = next {
+
+    fn is_done(&self, searched: u64) -> bool {
+        searched >= self.to || self.remaining == 0
+    }
+
+    /// Prints a first batch and the rest of its watch. Returns the index through which the log was read.
+    async fn print(&mut self, mut watch: Watch, mut next: Option<Batch>) -> Result<u64, Failure> {
+        let searched = |watch: &Watch| watch.searched_through().unwrap_or(0);
+        while let Some(batch) = next {
+            self.print_batch(&batch)?;
+            if self.is_done(watch.next_index().map_or(0, |next| next.saturating_sub(1))) {
+                break;
+            }
+            if self.arguments.follow {
+                self.output.flush()?;
+            }
+            // The position is stored after the output, so that a crash in between repeats operations instead of losing them.
+            if let Some(file) = &self.file {
+                self.output.sync()?;
+                file.store(batch.resume_token.as_deref())?;
+            }
+            next = watch.next_or_progress().await?;
+        }
+        Ok(searched(&watch).min(self.to))
+    }
+
+    fn print_batch(&mut self, batch: &Batch) -> Result<(), Failure> {
+        let columns = if self.arguments.has_filter() {
+            Columns::WithSubjects
+        } else {
+            Columns::Usual
+        };
         let last = batch.operations.last().map(|last| last.index);
         for operation in &batch.operations {
-            if operation.index > to || remaining == 0 {
-                return output.flush();
+            if operation.index > self.to || self.remaining == 0 {
+                break;
             }
-            remaining -= 1;
+            self.remaining -= 1;
             let token = batch
                 .resume_token
-                .clone()
+                .as_ref()
                 .filter(|_| Some(operation.index) == last);
-            logged_operation::print(operation, token, &mut output, &mut records)?;
+            logged_operation::print_with(
+                columns,
+                operation,
+                token.cloned(),
+                &mut self.output,
+                &mut self.records,
+            )?;
         }
-        if last >= Some(to) || remaining == 0 {
-            break;
-        }
-        if arguments.follow {
-            output.flush()?;
-        }
-        // The position is stored after the output, so that a crash in between repeats operations instead of losing them.
-        if let Some(file) = &file {
-            output.sync()?;
-            file.store(batch.resume_token.as_deref())?;
-        }
-        next = watch.next().await?;
+        Ok(())
     }
-    output.flush()
+
+    fn finish(mut self, searched_through: u64) -> Result<(), Failure> {
+        if !self.arguments.searched_through {
+            return self.output.flush();
+        }
+        if self.format == Format::Table {
+            self.output
+                .line(&format!("searched through index {searched_through}"))?;
+        } else {
+            let raw = searched_through.to_string();
+            self.records.record(
+                &mut self.output,
+                &Searched { searched_through },
+                &[],
+                raw.as_bytes(),
+            )?;
+        }
+        self.output.flush()
+    }
 }
 
 /// The place in the log where a watch starts.
@@ -147,8 +270,8 @@ async fn begin(
 ) -> Result<(Watch, Option<Batch>), Failure> {
     let (mut from, is_exact) = match start {
         Start::After(token) => {
-            let mut watch = log.resume(token, !arguments.follow, arguments.stale);
-            let first = watch.next().await?;
+            let mut watch = log.watch_selected(arguments.selection().resume(token), !arguments.follow);
+            let first = watch.next_or_progress().await?;
             return Ok((watch, first));
         }
         Start::Exactly(from) => (from, true),
@@ -156,8 +279,8 @@ async fn begin(
     };
     let to = arguments.to.unwrap_or(u64::MAX);
     loop {
-        let mut watch = log.watch(from, !arguments.follow, arguments.stale);
-        match watch.next().await {
+        let mut watch = log.watch_selected(arguments.selection().from_index(from), !arguments.follow);
+        match watch.next_or_progress().await {
             Err(Error::NoLongerHeld { first_index, .. })
                 if !is_exact && first_index > from && first_index <= to =>
             {

@@ -1,0 +1,40 @@
+//! Waits until a demo offers all features.
+
+use std::time::Duration;
+
+use raftlog_client::Options;
+
+use super::{page, plan};
+use crate::{
+    cluster_status::{self, EVENT_STORE_LEVEL, View},
+    failure::Failure,
+};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+/// Time limit for the answer of each node.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Returns a line when all nodes are ready at feature level 3. The level is raised at once if the cluster did not start with it, as with
+/// the data of an earlier version.
+pub(super) async fn wait(options: &plan::Options<'_>) -> String {
+    let client = match page::cluster(options).and_then(|common| common.client(Options::default())) {
+        Ok(client) => client,
+        Err(Failure::Exit { message, .. }) => {
+            return format!("cannot tell when the cluster is up: {message}");
+        }
+        Err(Failure::OutputClosed) => return "cannot tell when the cluster is up".to_owned(),
+    };
+    loop {
+        tokio::time::sleep(CHECK_INTERVAL).await;
+        let nodes = cluster_status::fetch_given(&client, ANSWER_TIMEOUT).await;
+        let all = |holds: fn(&View) -> bool| nodes.iter().all(|node| node.status.as_ref().is_some_and(holds));
+        if !all(|view| view.ready) {
+            continue;
+        }
+        if all(|view| view.feature_level >= EVENT_STORE_LEVEL) {
+            return format!("ready at feature level {EVENT_STORE_LEVEL}");
+        }
+        // A refusal ends when all members answer, and the next round asks again.
+        let _ = client.raise_feature_level().await;
+    }
+}

@@ -1,0 +1,185 @@
+//! `feature-level`: shows the feature level and what holds it back, and raises it.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use clap::{Args, Subcommand};
+use raftlog_client::{Client, Options};
+use serde::Serialize;
+
+use crate::{
+    cluster_status::{self, EVENT_STORE_LEVEL},
+    common::Common,
+    diagnosis::{self, Situation},
+    failure::{Failure, REFUSED},
+    feature_status::LevelWait,
+    flags::duration,
+    output::{Output, table},
+    text,
+};
+
+/// Time limit for the status of each node.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct FeatureLevelArgs {
+    #[command(subcommand)]
+    command: Option<FeatureLevelCommand>,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum FeatureLevelCommand {
+    /// Raise the level now, without waiting for --feature-level-delay
+    ///
+    /// Afterwards the upgrade cannot be undone. Exits with 3 if a member or its replicator does not support the level.
+    Raise {
+        /// Time limit
+        #[arg(long, value_name = "DURATION", default_value = "15s", value_parser = duration)]
+        timeout: Duration,
+    },
+}
+
+#[derive(Serialize)]
+struct Levels {
+    feature_level: u32,
+    /// Why the level is below what a member supports, in one line.
+    held_back: Option<String>,
+    /// The same from the leader, for scripts.
+    feature_level_wait: Option<LevelWait>,
+    members: Vec<MemberLevels>,
+}
+
+#[derive(Serialize)]
+struct MemberLevels {
+    node: u32,
+    /// 0 if it is unknown.
+    feature_level_min: u32,
+    feature_level_max: u32,
+    replicator_feature_level: Option<u32>,
+}
+
+#[derive(Serialize)]
+struct Raised {
+    previous_level: u32,
+    feature_level: u32,
+}
+
+pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result<(), Failure> {
+    match arguments.command {
+        None => {
+            let levels = fetch(common, &common.client(Options::default())?)
+                .await
+                .ok_or_else(|| {
+                    Failure::failed(
+                        "no member of a cluster answered: check --endpoints, and see `raftctl status`",
+                    )
+                })?;
+            Output::stdout().result(
+                common.output,
+                &levels,
+                || render(&levels),
+                || levels.feature_level.to_string(),
+            )
+        }
+        Some(FeatureLevelCommand::Raise { timeout }) => raise(common, timeout).await,
+    }
+}
+
+async fn fetch(common: &Common, client: &Client) -> Option<Levels> {
+    let nodes = cluster_status::fetch_distinct(client, ANSWER_TIMEOUT, common.origin).await;
+    let situation = Situation::new(&nodes);
+    let leader = situation.leading().map(|leader| &leader.features);
+    // The later of these know better.
+    let silent = nodes
+        .iter()
+        .filter_map(|node| Some((node.unreachable_node?, (0, 0, None))));
+    let followers = leader.into_iter().flat_map(|leader| &leader.followers).map(|it| {
+        (
+            it.node,
+            (
+                it.feature_level_min,
+                it.feature_level_max,
+                it.replicator_feature_level,
+            ),
+        )
+    });
+    let answering = situation.members.iter().map(|it| {
+        (
+            it.node,
+            (
+                it.feature_level_min.max(1),
+                it.feature_level_max.max(1),
+                it.features.replicator_feature_level,
+            ),
+        )
+    });
+    let members: BTreeMap<_, _> = silent.chain(followers).chain(answering).collect();
+    let members = members
+        .into_iter()
+        .map(|(node, (min, max, replicator))| MemberLevels {
+            node,
+            feature_level_min: min,
+            feature_level_max: max,
+            replicator_feature_level: replicator,
+        });
+    Some(Levels {
+        feature_level: situation.feature_level()?,
+        held_back: diagnosis::holdback(&situation),
+        feature_level_wait: leader.and_then(|leader| leader.feature_level_wait.clone()),
+        members: members.collect(),
+    })
+}
+
+fn render(levels: &Levels) -> String {
+    let rows = levels.members.iter().map(|member| {
+        let replicator = member
+            .replicator_feature_level
+            .map_or_else(|| "-".to_owned(), |level| level.to_string());
+        vec![
+            member.node.to_string(),
+            text::levels(member.feature_level_min, member.feature_level_max),
+            replicator,
+        ]
+    });
+    let table = table(&["NODE", "SUPPORTS", "REPLICATOR"], rows.collect());
+    let level = levels.feature_level;
+    match &levels.held_back {
+        Some(reason) => format!("Feature level {level}, held back: {reason}\n{table}"),
+        None => format!("Feature level {level}\n{table}"),
+    }
+}
+
+async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
+    let client = common.client(Options {
+        timeout,
+        ..Options::default()
+    })?;
+    // Such a node does not know the call.
+    let members = fetch(common, &client)
+        .await
+        .map(|levels| levels.members)
+        .unwrap_or_default();
+    if let Some(old) = members
+        .iter()
+        .find(|member| (1..EVENT_STORE_LEVEL).contains(&member.feature_level_max))
+    {
+        return Err(Failure::Exit {
+            code: REFUSED,
+            message: format!(
+                "cannot raise the feature level: node {} supports only level {}; upgrade it and its replicator first",
+                old.node, old.feature_level_max
+            ),
+        });
+    }
+    let answer = client.raise_feature_level().await?;
+    let raised = Raised {
+        previous_level: answer.previous_level,
+        feature_level: answer.level,
+    };
+    let sentence = || match (raised.previous_level, raised.feature_level) {
+        (previous, level) if previous == level => format!("The feature level is already {level}"),
+        (previous, level) => format!("Raised the feature level from {previous} to {level}"),
+    };
+    Output::stdout().result(common.output, &raised, sentence, || {
+        raised.feature_level.to_string()
+    })
+}

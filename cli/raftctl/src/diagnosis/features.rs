@@ -1,0 +1,295 @@
+//! The feature level, the history that members keep, and their clocks.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    cluster_status::View,
+    diagnosis::{
+        finding::{Finding, Impact},
+        situation::Situation,
+        words,
+    },
+    feature_status::Follower,
+};
+
+/// Clocks that are further from the median are reported. The leader's measurement includes the delay of a message.
+const CLOCK_OFFSET_MAX_MICROS: u64 = 5_000_000;
+
+pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+    let findings = [
+        old_replicators(situation),
+        retention(situation),
+        clocks(situation),
+    ];
+    findings.into_iter().flatten().collect()
+}
+
+/// What is worth knowing although nothing is wrong. Each is a sentence without its period.
+pub(crate) fn notes(situation: &Situation<'_>) -> Vec<String> {
+    level_note(situation)
+        .into_iter()
+        .chain(history_note(situation))
+        .collect()
+}
+
+fn level_note(situation: &Situation<'_>) -> Option<String> {
+    let level = situation.feature_level()?;
+    Some(format!(
+        "The feature level stays at {level} for now: {}",
+        holdback(situation)?
+    ))
+}
+
+/// Why the feature level is below what a member supports; `None` if it is not.
+pub(crate) fn holdback(situation: &Situation<'_>) -> Option<String> {
+    let level = situation.feature_level()?;
+    if situation
+        .members
+        .iter()
+        .all(|view| view.feature_level_max <= level)
+    {
+        return None;
+    }
+    Some(match situation.leading() {
+        None => {
+            "only the leader raises it and knows what it waits for, and no leader answers here".to_owned()
+        }
+        Some(leader) => match &leader.features.feature_level_wait {
+            Some(wait) => wait.message.clone(),
+            None if leader.feature_level_max <= level => {
+                format!("node {}, the leader, supports no higher level", leader.node)
+            }
+            None => "the leader gives no reason".to_owned(),
+        },
+    })
+}
+
+/// Nothing is said about a cluster that has all operations only because it has not dropped any yet.
+fn history_note(situation: &Situation<'_>) -> Option<String> {
+    let mut starts: BTreeMap<u64, Vec<u32>> = BTreeMap::new();
+    for view in &situation.members {
+        if let Some(first) = view.features.history_from {
+            starts.entry(first).or_default().push(view.node);
+        }
+    }
+    let retains_all =
+        |view: &&View| view.features.retain_all && view.features.replicator_retain_all != Some(false);
+    let is_kept = situation.members.iter().all(retains_all);
+    if *starts.keys().next_back()? == 1 && !is_kept {
+        return None;
+    }
+    let starts = starts
+        .iter()
+        .map(|(first, nodes)| format!("from index {first} on {}", words::nodes(nodes)));
+    let future = if is_kept {
+        "--retain-all keeps it"
+    } else {
+        "old operations are dropped"
+    };
+    Some(format!(
+        "History is complete {}; {future}",
+        starts.collect::<Vec<_>>().join(", ")
+    ))
+}
+
+pub(super) fn has_old_replicator(view: &View) -> bool {
+    let level = view.features.replicator_feature_level;
+    level.is_some_and(|level| level < view.feature_level)
+}
+
+fn old_replicators(situation: &Situation<'_>) -> Option<Finding> {
+    let affected = || situation.members.iter().filter(|view| has_old_replicator(view));
+    let level = affected().next()?.feature_level;
+    let nodes: Vec<u32> = affected().map(|view| view.node).collect();
+    Some(Finding {
+        problem: "old-replicator",
+        impact: Impact::Degraded,
+        cause: format!(
+            "The {} of {} {} not support feature level {level}, which the cluster uses",
+            words::either(nodes.len(), "replicator", "replicators"),
+            words::nodes(&nodes),
+            words::either(nodes.len(), "does", "do"),
+        ),
+        nodes,
+        consequence: "It gets no operations, so it executes and serves nothing new; its node still votes and stores entries".to_owned(),
+        next: "upgrade `raft-replicator` to the version of its node".to_owned(),
+    })
+}
+
+fn followers<'a>(situation: &Situation<'a>) -> impl Iterator<Item = &'a Follower> {
+    situation
+        .leading()
+        .into_iter()
+        .flat_map(|leader| &leader.features.followers)
+}
+
+fn retention(situation: &Situation<'_>) -> Option<Finding> {
+    // The leader knows the setting of nodes that cannot be reached from here.
+    let mut nodes: BTreeMap<u32, bool> = followers(situation)
+        .map(|follower| (follower.node, follower.retain_all))
+        .collect();
+    nodes.extend(
+        situation
+            .members
+            .iter()
+            .map(|view| (view.node, view.features.retain_all)),
+    );
+    let replicators = situation
+        .members
+        .iter()
+        .filter_map(|view| Some((view.node, view.features.replicator_retain_all?)));
+    let replicators: BTreeMap<u32, bool> = replicators.collect();
+    let name = |setting: bool| {
+        let with = |all: &BTreeMap<u32, bool>| -> Vec<u32> {
+            all.iter()
+                .filter(|(_, has)| **has == setting)
+                .map(|(node, _)| *node)
+                .collect()
+        };
+        let (nodes, replicators) = (with(&nodes), with(&replicators));
+        let noun = words::either(replicators.len(), "replicator", "replicators");
+        let parts = [
+            (!nodes.is_empty()).then(|| words::nodes(&nodes)),
+            (!replicators.is_empty()).then(|| format!("the {noun} of {}", words::nodes(&replicators))),
+        ];
+        let parts: Vec<String> = parts.into_iter().flatten().collect();
+        (!parts.is_empty()).then(|| parts.join(" and on "))
+    };
+    let cause = format!(
+        "Members differ in --retain-all: it is set on {}, but not on {}",
+        name(true)?,
+        name(false)?
+    );
+    let lacks_it = |node: &u32| nodes.get(node) == Some(&false) || replicators.get(node) == Some(&false);
+    Some(Finding {
+        problem: "retention-differs",
+        impact: Impact::Notice,
+        nodes: nodes.keys().copied().filter(lacks_it).collect(),
+        cause,
+        consequence:
+            "Those without it drop old operations, so reads and new members may not get the whole history"
+                .to_owned(),
+        next: "give --retain-all to all nodes and replicators, or to none".to_owned(),
+    })
+}
+
+fn clocks(situation: &Situation<'_>) -> Option<Finding> {
+    let offsets =
+        followers(situation).filter_map(|follower| Some((follower.clock_offset_micros?, follower.node)));
+    let mut offsets: Vec<(i64, u32)> = offsets.chain([(0, situation.leading()?.node)]).collect();
+    offsets.sort_unstable();
+    let &(median, _) = offsets.get((offsets.len() - 1) / 2)?;
+    offsets.retain(|(offset, _)| offset.abs_diff(median) > CLOCK_OFFSET_MAX_MICROS);
+    let described = offsets.iter().map(|(offset, node)| {
+        let direction = if *offset > median { "ahead" } else { "behind" };
+        format!(
+            "that of node {node} is {} {direction}",
+            words::time(offset.abs_diff(median) / 1_000)
+        )
+    });
+    let described: Vec<String> = described.collect();
+    (!offsets.is_empty()).then(|| Finding {
+        problem: "clocks-differ",
+        impact: Impact::Notice,
+        nodes: offsets.iter().map(|(_, node)| *node).collect(),
+        cause: format!("The clocks of the members differ: {}", words::list(&described)),
+        consequence: "Operations get the median time of a majority, which is wrong if too many clocks are, and it never goes back".to_owned(),
+        next: "synchronize the clocks of the hosts; `timedatectl` shows whether NTP works".to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{cluster_status::NodeView, diagnosis::tests::changed};
+
+    /// Five members at feature level 3 that keep everything, of which node 1 leads.
+    fn cluster(change: impl Fn(&mut View)) -> Vec<NodeView> {
+        let member = |view: &mut View| {
+            (view.feature_level, view.feature_level_max) = (3, 3);
+            view.features.replicator_feature_level = Some(3);
+            view.features.history_from = Some(1);
+            (view.features.retain_all, view.features.replicator_retain_all) = (true, Some(true));
+            change(view);
+        };
+        (1..=5).map(|node| changed(node, member)).collect()
+    }
+
+    fn found(nodes: &[NodeView]) -> Vec<(&'static str, Vec<u32>)> {
+        let findings = crate::diagnosis::findings(&Situation::new(nodes));
+        findings
+            .into_iter()
+            .map(|finding| (finding.problem, finding.nodes))
+            .collect()
+    }
+
+    #[test]
+    fn members_that_differ_in_retention_are_named() {
+        assert_eq!(found(&cluster(|_| {})), []);
+        let nodes = cluster(|view| {
+            view.features.retain_all = view.node != 2;
+            view.features.replicator_retain_all = (view.node != 5).then_some(view.node != 4);
+        });
+        assert_eq!(found(&nodes), [("retention-differs", vec![2, 4])]);
+        let cause = retention(&Situation::new(&nodes)).unwrap().cause;
+        assert!(
+            cause.ends_with("but not on node 2 and on the replicator of node 4"),
+            "{cause}"
+        );
+    }
+
+    #[test]
+    fn old_replicator_is_not_reported_as_disconnected() {
+        let nodes = cluster(|view| {
+            if view.node == 3 {
+                (view.features.replicator_feature_level, view.executed_index) = (Some(1), None);
+            }
+        });
+        assert_eq!(found(&nodes), [("old-replicator", vec![3])]);
+    }
+
+    #[test]
+    fn clock_that_differs_from_most_is_named_even_on_the_leader() {
+        const HOUR: i64 = 3_600_000_000;
+        for (offsets, expected) in [
+            ([0, 9, -9, 900_000], None),
+            ([0, HOUR, 0, 0], Some(3)),
+            ([HOUR; 4], Some(1)),
+        ] {
+            let nodes = cluster(|view| {
+                let followers = (2..).zip(offsets).map(|(node, offset)| Follower {
+                    node,
+                    retain_all: true,
+                    clock_offset_micros: Some(offset),
+                    ..Follower::default()
+                });
+                view.features.followers = followers.collect();
+            });
+            let expected: Vec<_> = expected
+                .map(|node| ("clocks-differ", vec![node]))
+                .into_iter()
+                .collect();
+            assert_eq!(found(&nodes), expected);
+        }
+    }
+
+    #[test]
+    fn notes_say_where_history_begins_and_what_holds_the_level_back() {
+        let notes_of = |change: &dyn Fn(&mut View)| notes(&Situation::new(&cluster(change)));
+        assert_eq!(notes_of(&|view| view.features.retain_all = false), [""; 0]);
+        assert_eq!(
+            notes_of(&|view| view.features.history_from = Some(if view.node == 5 { 70 } else { 1 })),
+            [
+                "History is complete from index 1 on nodes 1, 2, 3 and 4, from index 70 on node 5; --retain-all keeps it"
+            ]
+        );
+        let with_old_leader = notes_of(&|view| {
+            (view.feature_level, view.features.history_from) = (1, None);
+            view.feature_level_max = if view.node == 1 { 1 } else { 3 };
+        });
+        assert_eq!(
+            with_old_leader,
+            ["The feature level stays at 1 for now: node 1, the leader, supports no higher level"]
+        );
+    }
+}
