@@ -30,6 +30,10 @@ spec:
       name: Disk
       priority: 1
       type: string
+    - jsonPath: .status.featureLevel
+      name: Level
+      priority: 1
+      type: integer
     - jsonPath: .metadata.creationTimestamp
       name: Age
       type: date
@@ -2458,7 +2462,7 @@ spec:
                   retention:
                     description: |-
                       How many executed operations replicators retain for clients that watch the log. The limit that is reached first applies.
-                      Without any, a replicator retains up to a quarter of its volume, at most 4 GiB.
+                      Without any, and without all, a replicator retains up to a quarter of its volume, at most 4 GiB.
                     properties:
                       age:
                         description: The age of operations, such as 24h.
@@ -2469,6 +2473,11 @@ spec:
                         x-kubernetes-validations:
                         - message: replicator.retention.age must be at least 1s
                           rule: duration(self) >= duration('1s')
+                      all:
+                        description: |-
+                          Whether nodes and replicators keep every operation, and give new members the whole history. Full volumes then refuse submissions.
+                          Operations that were dropped before do not come back.
+                        type: boolean
                       bytes:
                         description: The total size of operations, such as 256Mi.
                         maxLength: 20
@@ -2485,6 +2494,9 @@ spec:
                         nullable: true
                         type: integer
                     type: object
+                    x-kubernetes-validations:
+                    - message: "replicator.retention.all keeps every operation, and cannot be combined with a limit: remove operations, age and bytes"
+                      rule: "!has(self.all) || !self.all || !(has(self.operations) || has(self.age) || has(self.bytes))"
                 type: object
                 x-kubernetes-validations:
                 - message: "replicator.executeOn: leader cannot be combined with stateMachine, as every replica has a state of its own: write everyNode, or leave it out"
@@ -3602,7 +3614,8 @@ spec:
               conditions:
                 description: |-
                   Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, StateDiverged, StorageResizeUnsupported,
-                  `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, ReconciliationPaused.
+                  `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, `FeatureLevelPending`,
+                  `HistoryIncomplete`, ReconciliationPaused.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -3658,6 +3671,18 @@ spec:
                   seconds.
                 nullable: true
                 type: string
+              featureLevel:
+                description: The cluster's feature level. It never goes down, and images have to support it.
+                format: int64
+                nullable: true
+                type: integer
+              firstIndex:
+                description: >-
+                  The operation from which every voter has the history; 1 if none was dropped.
+                  Updated at most every ten seconds.
+                format: int64
+                nullable: true
+                type: integer
               images:
                 default:
                   node: ""
@@ -3750,6 +3775,13 @@ spec:
                             its replicator restarts.
                           type: boolean
                       type: object
+                    firstIndex:
+                      description: >-
+                        Index of the first operation that its replicator has, as last reported; updated
+                        at most every ten seconds.
+                      format: int64
+                      nullable: true
+                      type: integer
                     matchIndex:
                       description: Highest log index known to be on its disk; updated at most every ten seconds.
                       format: int64

@@ -802,6 +802,7 @@ fn the_reason_for_a_pending_feature_level_is_reported() {
     }
     assert_eq!(pending(&world).is, Some(false));
     world.status(3, |status| status.feature_level_max = 3);
+    world.observed.record = world.record();
     let state = pending(&world);
     assert!(
         state.message.contains("the node of demo-0"),
