@@ -13,6 +13,7 @@ use prometheus_client::registry::Registry;
 use prost::Message as _;
 use raftlog_proto::OPERATION_BYTES_MAX;
 use raftlog_proto::v1::ReadResponse;
+use raftlog_raft::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tonic::Status;
@@ -25,7 +26,7 @@ use crate::runtime::handle::{Handle, Stopping};
 /// Maximum size of the operations in a message, in bytes. A single larger operation is sent alone.
 const MESSAGE_BYTES: usize = 256 << 10;
 /// The room that is taken before operations are read, as their size is not known yet.
-const ENCODED_BYTES_MAX: usize = OPERATION_BYTES_MAX + 64;
+const ENCODED_BYTES_MAX: usize = OPERATION_BYTES_MAX + ENVELOPE_BYTES_MAX + SUBMITTER_BYTES_MAX + 256;
 /// The share of each lane.
 const LANE_BYTES: usize = 8 << 20;
 /// The part of the share of [`Lane::Live`] in which the latest messages stay for other watches.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use prost::Message as _;
-use raftlog_proto::v1::WatchResponse;
+use raftlog_proto::v1::{ReadResponse, WatchResponse};
 use raftlog_raft::ids::OperationIndex;
 use tokio::time::{Instant, sleep};
 use tonic::Status;
@@ -214,13 +214,22 @@ impl Sending {
         }
     }
 
-    /// The encoded fields that follow the operations. Without a token, they are also those of `ReadResponse`.
+    /// The encoded fields that follow the operations.
     fn fields(&self, commit: OperationIndex) -> Vec<u8> {
+        let searched_through = Some(self.next.saturating_sub(1).min(commit).0);
+        if self.watch.is_none() {
+            let fields = ReadResponse {
+                operations: Vec::new(),
+                commit_index: commit.0,
+                searched_through,
+            };
+            return fields.encode_to_vec();
+        }
         let fields = WatchResponse {
             operations: Vec::new(),
             commit_index: commit.0,
             resume_token: self.token.map_or_else(String::new, |token| token.to_string()),
-            searched_through: None,
+            searched_through,
         };
         fields.encode_to_vec()
     }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raftlog_proto::error::status;
 use raftlog_proto::{reason, v1};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::ClusterId;
 use replicate_log::Malformed;
 use tonic::Code;
@@ -12,13 +13,25 @@ use crate::core::{Operation, OperationPosition, Refusal, Status};
 
 /// An operation for clients.
 pub(in crate::runtime) fn logged(operation: Operation) -> v1::LoggedOperation {
-    v1::LoggedOperation {
+    let mut logged = v1::LoggedOperation {
         index: operation.index.0,
         term: operation.term.0,
         data: operation.data,
         running_hash: operation.running_hash,
         ..Default::default()
+    };
+    if let Some(attributes) = &operation.attributes {
+        if !attributes.envelope.is_empty() {
+            logged.subject = attributes.envelope.subject().into();
+            let headers = attributes.envelope.headers();
+            logged.headers = headers.map(|(name, value)| (name.into(), value.into())).collect();
+        }
+        logged.time_micros = attributes.time.0;
+        logged.submitter = attributes.submitter.as_str().into();
+        logged.submission_continues = attributes.continues;
+        logged.attributes_hash = attributes.hash;
     }
+    logged
 }
 
 /// The status for clients that compare replicas, of a replicator that lost its node this long ago, if it did.
@@ -33,7 +46,10 @@ pub(in crate::runtime) fn log_status(
         first_index: status.first_index.0,
         commit_index: status.commit.index.0,
         commit_hash: status.commit.running_hash,
+        commit_attributes_hash: status.commit.attributes_hash,
         disconnected_milliseconds: u64::try_from(disconnected.as_millis()).unwrap_or(u64::MAX),
+        feature_level_max: FeatureLevel::LATEST.get().into(),
+        dropped_attributes_hash: dropped.attributes_hash,
         dropped_index: dropped.index.0,
         dropped_hash: dropped.running_hash,
         attributes_from: status.attributes_from.0,
