@@ -171,6 +171,7 @@ fn raft_config(config: &NodeConfig, log_budget: LogBudget, id: MemberId) -> raft
         founding_wait: config.founding_wait,
         subjects_max,
         recent_bytes_max,
+        retain_all: config.retain_all,
         append_bytes_max,
         in_flight_bytes_max: log_budget.in_flight_bytes_max(in_flight_bytes_max),
         uncommitted_bytes_max: log_budget.in_flight_bytes_max(uncommitted_bytes_max),

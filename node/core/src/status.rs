@@ -62,7 +62,10 @@ impl Node {
                 full: wal.is_full_disk(),
                 ..Disks::default()
             },
-            kept: RetainedLog::default(),
+            kept: RetainedLog {
+                retain_all: self.config.retain_all,
+                ..RetainedLog::default()
+            },
             snapshot_failure: None,
             waiting_for: None,
             was_removed: false,

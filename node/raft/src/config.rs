@@ -56,6 +56,8 @@ pub struct Config {
     pub founding_wait: Duration,
     /// Approximate limit on the subjects whose last operation a leader keeps in memory. It asks its replicator for others.
     pub subjects_max: usize,
+    /// The log on disk keeps the entries that a snapshot covers, and no snapshot replaces it.
+    pub retain_all: bool,
     /// A planted bug, in tests of the simulator.
     pub planted: Planted,
 }
@@ -80,6 +82,7 @@ impl Config {
             feature_level_delay: Duration::from_mins(10),
             founding_wait: Duration::from_secs(3),
             subjects_max: 200_000,
+            retain_all: false,
             planted: Planted::default(),
         }
     }

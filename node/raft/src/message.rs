@@ -133,6 +133,8 @@ pub struct AppendEntriesResponse {
     /// Set if the follower's log is nearly full because its replicator does not execute: a snapshot of the leader that
     /// ends after this entry would let it compact.
     pub wants_snapshot: Option<LogIndex>,
+    /// Set if the follower keeps its whole log, which begins after this entry.
+    pub history_after: Option<LogIndex>,
     /// The follower's replicator cannot execute operations. Members of earlier versions never report this.
     pub execution_fails: bool,
     /// The highest feature level that the follower's replicator supports, while it is connected.

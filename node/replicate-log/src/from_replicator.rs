@@ -101,6 +101,8 @@ pub struct Progress {
     pub leading_term: Option<Term>,
     /// The first operation in the log, or the next if the log is empty; 0 from replicators of earlier versions.
     pub first_index: OperationIndex,
+    /// The disk is full. Replicators of earlier versions never report this.
+    pub disk_full: bool,
 }
 
 /// A chunk of an executor's state. Chunks arrive in order and without gaps.
@@ -161,6 +163,7 @@ impl FromReplicator {
                 durable_executed_index: progress.durable_executed_index.0,
                 leading_term: progress.leading_term.unwrap_or(Term(0)).0,
                 first_index: progress.first_index.0,
+                disk_full: progress.disk_full,
             }),
             Self::Executor(status) => Message::Executor(status),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
@@ -211,6 +214,7 @@ impl FromReplicator {
                     executed_index: OperationIndex(progress.executed_index),
                     durable_executed_index: OperationIndex(progress.durable_executed_index),
                     first_index: OperationIndex(progress.first_index),
+                    disk_full: progress.disk_full,
                     leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
                 Message::Executor(status) => Self::Executor(with_short_texts(status)),
@@ -408,6 +412,7 @@ mod tests {
             durable_executed_index: OperationIndex(6),
             leading_term: None,
             first_index: OperationIndex(0),
+            disk_full: true,
         };
         let mut messages = vec![
             FromReplicator::Position(Position::default()),

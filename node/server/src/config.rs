@@ -50,6 +50,7 @@ pub(crate) struct Config {
     pub(crate) election_timeout_max: Duration,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) snapshots: SnapshotPolicy,
+    pub(crate) retain_all: bool,
     pub(crate) lease_reads: bool,
     /// The feature levels that this binary supports. There is no flag for them.
     pub(crate) supports: Supports,
@@ -146,6 +147,7 @@ impl Config {
                 every_operations: flags.snapshot_every_operations,
                 every_bytes: flags.snapshot_every_bytes,
             },
+            retain_all: flags.retain_all,
             lease_reads: flags.lease_reads,
             supports: Supports::default(),
             feature_level_delay: flags.feature_level_delay,

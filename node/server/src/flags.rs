@@ -97,6 +97,10 @@ pub(crate) struct Flags {
     #[arg(long, env = "RAFT_SNAPSHOT_EVERY_BYTES", value_name = "BYTES", value_parser = bytes)]
     pub(crate) snapshot_every_bytes: Option<u64>,
 
+    /// Keep every entry on disk, and give new members the whole history instead of a snapshot. Set it on all nodes and replicators
+    #[arg(long, env = "RAFT_RETAIN_ALL", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(crate) retain_all: bool,
+
     /// As leader, answer reads by its lease while it holds a lease. Set this to false where the rates of clocks may differ by more
     /// than 10 %, or where clocks stop while a host is paused
     #[arg(long, env = "RAFT_LEASE_READS", value_name = "true|false", default_value_t = true,

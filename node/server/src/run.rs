@@ -157,7 +157,7 @@ async fn open(config: Arc<Config>) -> Result<(Node, FileDisk), String> {
             planted: Planted::default(),
             feature_level_delay: config.feature_level_delay,
             founding_wait: FOUNDING_WAIT,
-            retain_all: false,
+            retain_all: config.retain_all,
         };
         open_directory(&config.data_dir, &node_config)
     });

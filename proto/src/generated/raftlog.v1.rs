@@ -4363,6 +4363,9 @@ pub struct Progress {
     /// The first operation in the log, or the next if the log is empty. 0 from old versions.
     #[prost(uint64, tag = "6")]
     pub first_index: u64,
+    /// The replicator's disk is full. With retain_all, its node then counts as full.
+    #[prost(bool, tag = "7")]
+    pub disk_full: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {

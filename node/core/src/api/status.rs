@@ -171,6 +171,8 @@ pub struct ConditionUse {
 /// The part of the history that a node keeps.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct RetainedLog {
+    /// The node drops no entry.
+    pub retain_all: bool,
     /// The first operation in the log. Earlier operations are in a snapshot.
     pub first_index: OperationIndex,
     /// The last operation in the newest snapshot; 0 without a snapshot.
@@ -187,6 +189,7 @@ impl Default for RetainedLog {
     /// The whole history.
     fn default() -> Self {
         Self {
+            retain_all: false,
             first_index: OperationIndex(1),
             snapshot_index: OperationIndex(0),
             snapshot_bytes: 0,
@@ -241,6 +244,10 @@ pub struct MemberProgress {
     pub clock_offset_micros: Option<i64>,
     /// Number of entries that the leader would compact if the follower did not need them to catch up.
     pub log_kept_entries: u64,
+    /// The follower drops no entry.
+    pub retain_all: bool,
+    /// The follower needs older entries than this leader has, and waits for this node, which has them or may have them.
+    pub waits_for_history_of: Option<NodeNumber>,
 }
 
 /// A member that a node fails to reach.

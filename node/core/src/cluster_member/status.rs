@@ -90,6 +90,7 @@ impl ClusterMember {
     fn kept(&self, store: &Store) -> RetainedLog {
         let snapshots = store.snapshots.manifests();
         RetainedLog {
+            retain_all: self.raft.config().retain_all,
             first_index: self.raft.log().base().operation_index + 1,
             snapshot_index: newest_contents(store)
                 .map_or(OperationIndex(0), |(_, contents)| contents.place.index),
@@ -167,6 +168,8 @@ impl ClusterMember {
             replicator_level: progress.replicator_level,
             clock_offset_micros: self.raft.clock_offset(member_id),
             log_kept_entries: self.catching_up.held_back_for(member_id),
+            retain_all: progress.history_after.is_some(),
+            waits_for_history_of: None,
         };
         self.raft.progress().map(of).collect()
     }

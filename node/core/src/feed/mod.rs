@@ -146,6 +146,7 @@ impl Feed {
                 durable_executed_index: position.executed.index,
                 leading_term: None,
                 first_index: position.log_begins_after().saturating_add(1),
+                disk_full: false,
             };
             self.client_port = position.client_port;
             (self.level, self.retain_all) = (Some(position.feature_level), position.retain_all);

@@ -32,6 +32,8 @@ pub struct Progress {
     pub supports: Option<Supports>,
     /// The highest feature level that its replicator supports, while that is connected.
     pub replicator_level: Option<FeatureLevel>,
+    /// Set if it has reported that it keeps its whole log, which begins after this entry.
+    pub history_after: Option<LogIndex>,
     /// Whether it reported that its replicator cannot execute operations.
     pub execution_fails: bool,
     /// When it reported that last.
@@ -121,6 +123,7 @@ impl Progress {
             acknowledged_at: now,
             supports: None,
             replicator_level: None,
+            history_after: None,
             execution_fails: false,
             execution_failed_at: None,
             execution_failed_lately: false,

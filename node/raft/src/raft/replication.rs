@@ -196,6 +196,7 @@ impl Raft {
             full,
             supports,
             wants_snapshot,
+            history_after,
             execution_fails,
             replicator_level,
         } = response;
@@ -216,6 +217,7 @@ impl Raft {
         progress.acknowledge_round(acknowledged_round, now);
         progress.supports = Some(supports);
         progress.replicator_level = replicator_level;
+        progress.history_after = history_after;
         progress.report_execution(execution_fails, now);
         if full.refusal().is_some() {
             leader_state.full_members.insert(from, full);

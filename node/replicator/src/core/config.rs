@@ -47,6 +47,8 @@ pub struct Config {
     /// How much of the log is kept for clients that watch, after neither the node nor the replicator needs
     /// it. On a full disk, nothing is kept for them.
     pub retention: Retention,
+    /// No operation is dropped, whatever the limits say, and no snapshot replaces operations of the log.
+    pub retain_all: bool,
     /// How much is kept if `retention` has no limit, in bytes, rounded up to whole segments. `None`: a quarter
     /// of the volume, at most 4 GiB.
     pub trailing_bytes: Option<u64>,
@@ -75,6 +77,7 @@ impl Config {
             fetches_max: 192,
             read_indexes_max: 1024,
             retention: Retention::default(),
+            retain_all: false,
             trailing_bytes: None,
             segment_bytes: None,
             planted: Planted::default(),

@@ -194,7 +194,7 @@ impl Replicator {
             on_leader: self.execution.is_on_leader(),
             client_port: self.config.client_port,
             feature_level: FeatureLevel::LATEST,
-            retain_all: false,
+            retain_all: self.config.retain_all,
         }
     }
 
@@ -208,6 +208,7 @@ impl Replicator {
             durable_executed_index: self.execution.durable_executed(on_disk).index,
             leading_term: self.execution.leader_term(),
             first_index: self.log.first_index(),
+            disk_full: self.log.writing().is_disk_full(),
         }
     }
 
@@ -225,6 +226,7 @@ impl Replicator {
             before_first: writing.durable_base(),
             history_room_bytes: compaction.room_bytes(),
             history_cut_short: compaction.is_cut_short(),
+            retain_all: self.config.retain_all,
             first_index: position.first_index,
             last: position.last,
             commit: position.commit,

@@ -6,6 +6,7 @@ use replicate_log::OperationPosition;
 
 /// The status of a replicator. All indexes are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Status {
     /// The number of the replicator's node.
     pub node: NodeNumber,
@@ -26,6 +27,8 @@ pub struct Status {
     pub history_room_bytes: u64,
     /// The log is shorter than the retention limits allow, because the disk has no room for more.
     pub history_cut_short: bool,
+    /// No operation is dropped.
+    pub retain_all: bool,
     /// First index in the log; 0 if it is empty.
     pub first_index: OperationIndex,
     /// Last operation in the log.

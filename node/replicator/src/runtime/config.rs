@@ -28,6 +28,7 @@ pub(super) struct Config {
     pub(super) executor: ExecutorConfig,
     pub(super) execute_on: ExecuteOn,
     pub(super) retention: Retention,
+    pub(super) retain_all: bool,
     pub(super) watchers_max: u32,
     pub(super) http_listen: SocketAddr,
     pub(super) log_format: LogFormat,
@@ -52,6 +53,16 @@ impl Config {
                     .into(),
             );
         }
+        let limits = [
+            ("--retain-operations", flags.retain_operations.is_some()),
+            ("--retain-age", flags.retain_age.is_some()),
+            ("--retain-bytes", flags.retain_bytes.is_some()),
+        ];
+        if let Some((limit, _)) = limits.iter().find(|(_, is_given)| *is_given && flags.retain_all) {
+            return Err(format!(
+                "--retain-all cannot be combined with {limit}, which drops operations: omit one of them"
+            ));
+        }
         flags.security.files(flags.listen.ip()).check()?;
         Ok(Self {
             node,
@@ -71,6 +82,7 @@ impl Config {
                 age: flags.retain_age,
                 bytes: flags.retain_bytes,
             },
+            retain_all: flags.retain_all,
             watchers_max: flags.watchers_max,
             http_listen: flags.http_listen,
             log_format: flags.log_format,
@@ -114,6 +126,16 @@ mod tests {
             bytes: Some(3 << 20),
         };
         assert_eq!(config(&args).unwrap().retention, expected);
+    }
+
+    #[test]
+    fn retain_all_excludes_limits() {
+        assert!(config(&["--id", "1", "--retain-all"]).unwrap().retain_all);
+        for limit in ["--retain-operations=5", "--retain-age=36h", "--retain-bytes=3MiB"] {
+            let why = config(&["--id", "1", "--retain-all", limit]).unwrap_err();
+            let (flag, _) = limit.split_once('=').unwrap();
+            assert!(why.contains(&format!("cannot be combined with {flag},")), "{why}");
+        }
     }
 
     #[test]

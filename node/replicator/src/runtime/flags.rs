@@ -67,6 +67,10 @@ pub(super) struct Flags {
     )]
     pub(super) execute_on: ExecuteOn,
 
+    /// Drop no operation, and never skip to a snapshot. Set it on all nodes and replicators, and no other --retain flag
+    #[arg(long, env = "REPLICATOR_RETAIN_ALL", value_parser = clap::builder::BoolishValueParser::new())]
+    pub(super) retain_all: bool,
+
     /// Keep at most this many committed operations for clients that watch
     #[arg(
         long,

@@ -65,6 +65,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         executor: config.executor.kind(),
         execute_on: config.execute_on.rule(),
         retention: config.retention,
+        retain_all: config.retain_all,
         ..core::Config::new(config.node)
     };
     let runs_max = core_config.executing_operations_max;

@@ -143,6 +143,7 @@ fn responses(effects: Vec<Effect>) -> Responses {
                     full: Full::default(),
                     supports: Supports::default(),
                     wants_snapshot: None,
+                    history_after: None,
                     execution_fails: false,
                     replicator_level: None,
                 };

@@ -111,6 +111,8 @@ raftlog_metrics::declare! {
         log_full: Level = "raftlog_node_log_full",
         /// First operation index in the log; earlier operations are in a snapshot
         log_first_index: Level = "raftlog_node_log_first_index",
+        /// 1 with `--retain-all`
+        retain_all: Level = "raftlog_node_retain_all",
         /// Last operation index in the newest snapshot
         snapshot_index: Level = "raftlog_node_snapshot_index",
         /// Bytes of snapshots on disk
@@ -288,6 +290,7 @@ impl Metrics {
         self.log_bytes.set(now.kept.log_bytes);
         self.log_full.set(u64::from(now.kept.log_full));
         self.log_first_index.set(now.kept.first_index.0);
+        self.retain_all.set(u64::from(now.kept.retain_all));
         self.snapshot_index.set(now.kept.snapshot_index.0);
         self.snapshot_bytes.set(now.kept.snapshot_bytes);
         self.sessions.set(now.sessions.count);

@@ -267,6 +267,8 @@ pub(crate) mod tests {
             supports: None,
             execution_fails: true,
             log_kept_entries: 4_096,
+            retain_all: false,
+            waits_for_history_of: None,
             clock_offset_micros: None,
             replicator_level: None,
         }

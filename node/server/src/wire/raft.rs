@@ -345,9 +345,9 @@ pub(crate) fn append_response_to_wire(
         feature_level_max: response.supports.max().get().into(),
         wants_snapshot_behind: response.wants_snapshot.map(u64::from),
         execution_fails: response.execution_fails,
-        history_after_log_index: 0,
+        history_after_log_index: response.history_after.map_or(0, u64::from),
         replicator_feature_level: level_to_wire(response.replicator_level),
-        retain_all: false,
+        retain_all: response.history_after.is_some(),
     }
 }
 
@@ -382,6 +382,9 @@ pub(crate) fn append_response_from_wire(
         },
         supports: supports_from_wire(response.feature_level_min, response.feature_level_max)?,
         wants_snapshot: response.wants_snapshot_behind.map(LogIndex),
+        history_after: response
+            .retain_all
+            .then_some(LogIndex(response.history_after_log_index)),
         execution_fails: response.execution_fails,
         replicator_level: match response.replicator_feature_level {
             0 => None,
@@ -664,6 +667,7 @@ mod tests {
                 },
                 supports: Supports::REHEARSAL,
                 wants_snapshot: conflict.map(|conflict| conflict.previous),
+                history_after: conflict.map(|conflict| conflict.hint.index),
                 execution_fails: conflict.is_some(),
                 replicator_level: conflict.map(|_| FeatureLevel::LATEST),
             };

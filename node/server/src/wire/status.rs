@@ -37,7 +37,7 @@ pub(crate) fn status_to_wire(
         execution_fails: member.execution_fails,
         clock_offset_micros: member.clock_offset_micros,
         replicator_feature_level: level_to_wire(member.replicator_level),
-        retain_all: false,
+        retain_all: member.retain_all,
     });
     let unreachable = status.unreachable.iter().map(|member| v1::UnreachableMember {
         member_id: member.member_id.get(),
@@ -96,6 +96,7 @@ pub(crate) fn status_to_wire(
         committed_batches: commits.batches,
         commit_microseconds: commits.total.as_micros().try_into().unwrap_or(u64::MAX),
         first_index: status.kept.first_index.0,
+        retain_all: status.kept.retain_all,
         snapshot_index: status.kept.snapshot_index.0,
         snapshot_bytes: status.kept.snapshot_bytes,
         snapshot_failure,
@@ -120,7 +121,6 @@ pub(crate) fn status_to_wire(
         feature_level_wait: status.feature_level_holdback.map(holdback_to_wire),
         attributes_from: status.attributes_from.0,
         attributes_hash: status.attributes_hash,
-        retain_all: false,
     }
 }
 

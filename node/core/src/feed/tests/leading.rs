@@ -24,6 +24,7 @@ fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Progr
         durable_executed_index: executed_index,
         leading_term,
         first_index: OperationIndex(0),
+        disk_full: false,
     }
 }
 

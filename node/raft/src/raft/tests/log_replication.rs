@@ -355,6 +355,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
             full: Full::default(),
             supports: Supports::default(),
             wants_snapshot: None,
+            history_after: None,
             execution_fails: false,
             replicator_level: None,
         })

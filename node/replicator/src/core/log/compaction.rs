@@ -88,7 +88,7 @@ impl Compaction {
         commit: OperationIndex,
         disk_full: bool,
     ) -> Option<OperationIndex> {
-        if self.reading {
+        if self.reading || config.retain_all {
             return None;
         }
         let needless = self.kept.min(executed);

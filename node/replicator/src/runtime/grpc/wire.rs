@@ -44,6 +44,7 @@ pub(in crate::runtime) fn log_status(
         cluster_id: status.cluster.map_or(0, ClusterId::get),
         node: status.node,
         first_index: status.first_index.0,
+        retain_all: status.retain_all,
         commit_index: status.commit.index.0,
         commit_hash: status.commit.running_hash,
         commit_attributes_hash: status.commit.attributes_hash,

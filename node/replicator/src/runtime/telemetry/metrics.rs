@@ -60,6 +60,8 @@ raftlog_metrics::declare! {
         history_room_bytes: Gauge = "raft_replicator_history_room_bytes",
         /// 1 while the log is shorter than the limits allow, because the disk has no room for more
         history_cut_short: Gauge = "raft_replicator_history_cut_short",
+        /// 1 with `--retain-all`
+        retain_all: Gauge = "raftlog_replicator_retain_all",
         /// Size of the volume with the data directory
         disk_bytes: Gauge = "raft_replicator_disk_bytes",
         /// Bytes on the volume with the data directory that processes can still use
@@ -145,6 +147,7 @@ impl Metrics {
         self.disk_full.set(i64::from(status.disk_full));
         self.history_room_bytes.set(number(status.history_room_bytes));
         self.history_cut_short.set(i64::from(status.history_cut_short));
+        self.retain_all.set(i64::from(status.retain_all));
         self.node_connected.set(i64::from(status.connected.is_some()));
         self.node_disconnected.set(disconnected.as_secs_f64());
         self.disk_bytes.set(number(space.bytes));

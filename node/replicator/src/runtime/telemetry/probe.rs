@@ -87,6 +87,8 @@ struct HistoryBody {
     room_bytes: u64,
     /// The log is shorter than the retention limits allow, because the disk has no room for more.
     cut_short: bool,
+    /// `--retain-all`.
+    retain_all: bool,
 }
 
 /// See [`Probe`].
@@ -193,6 +195,7 @@ fn body(
         history: HistoryBody {
             room_bytes: status.history_room_bytes,
             cut_short: status.history_cut_short,
+            retain_all: status.retain_all,
         },
         watches,
         slowest_watches,
