@@ -12,8 +12,8 @@ use crate::{
     feature_status::Follower,
 };
 
-/// Clocks that are further from the median are reported. The leader's measurement includes the delay of a message.
-const CLOCK_OFFSET_MAX_MICROS: u64 = 5_000_000;
+/// Clocks that are further from the median are reported, as by the alert `RaftClocksDiffer`.
+const CLOCK_OFFSET_MAX_MICROS: u64 = 1_000_000;
 
 pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     let findings = [

@@ -1,4 +1,4 @@
-//! The commands of the README and the quickstart, run as they are pasted, in a separate network.
+//! The commands of the README, the quickstart and the guide to the event store, run as they are pasted, in a separate network.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
@@ -22,7 +22,7 @@ fn commands_of_the_readme_pass() {
         "this test runs by {}",
         blocks[2]
     );
-    let demo = Demo::start();
+    let demo = Demo::start(DEMO);
     run("README.md", &blocks[1]);
     demo.stop();
 }
@@ -32,11 +32,21 @@ fn commands_of_the_quickstart_pass() {
     let _network = network();
     let blocks = blocks("docs/start/quickstart.md");
     assert_eq!(blocks[0], DEMO);
-    let demo = Demo::start();
+    let demo = Demo::start(DEMO);
     run("docs/start/quickstart.md", &blocks[1]);
     demo.stop();
     // In one shell, as functions and variables are used again.
     run("docs/start/quickstart.md", &blocks[2..].concat());
+}
+
+#[test_support::test]
+fn commands_of_the_event_store_guide_pass() {
+    let _network = network();
+    let page = "docs/guides/event-store.md";
+    let blocks = blocks(page);
+    let demo = Demo::start(&blocks[0]);
+    run(page, &blocks[1..].concat());
+    demo.stop();
 }
 
 /// A network for this thread and its child processes, so that the default ports are free.
@@ -91,8 +101,8 @@ struct Demo {
 }
 
 impl Demo {
-    fn start() -> Self {
-        let child = shell(DEMO)
+    fn start(command: &str) -> Self {
+        let child = shell(command)
             .stdout(Stdio::null())
             .process_group(0)
             .spawn()

@@ -196,6 +196,27 @@ async fn expect_overview(browser: &mut Browser) {
     wait_until(browser, "the operations on the screen", OPERATIONS_FIT).await;
 }
 
+/// The filter finds operation 4, which is no longer among the latest and has this subject.
+async fn expect_filter(browser: &mut Browser, subject: &str) {
+    let subject = Value::from(subject);
+    let only_match = format!(
+        "operations.children.length === 1 && operations.querySelector('.subject').textContent === {subject} \
+         && Date.parse(operations.querySelector('time').dateTime) > 0"
+    );
+    for (prefix, expected) in [
+        (
+            "'none'".to_owned(),
+            "operations.children.length === 0 && !document.getElementById('no-matches').hidden",
+        ),
+        (subject.to_string(), &only_match),
+        ("''".to_owned(), OPERATIONS_FIT),
+    ] {
+        let typing = format!("filter.value = {prefix}; filter.dispatchEvent(new Event('input'))");
+        browser.evaluate(&typing).await.expect("a filter");
+        wait_until(browser, "the filtered operations", expected).await;
+    }
+}
+
 async fn expect_width_to_fit(browser: &mut Browser) {
     let width = "document.documentElement.scrollWidth <= document.documentElement.clientWidth";
     wait_until(browser, "the page to fit the screen", width).await;
@@ -235,11 +256,21 @@ async fn browser_shows_operations_and_the_death_of_a_leader() {
     .await;
     expect_width_to_fit(&mut browser).await;
 
-    let more: Vec<String> = (1..=8).map(|order| format!("order {order}: 2 apples")).collect();
-    let submit = ["submit"].into_iter().chain(more.iter().map(String::as_str));
-    cluster.raftctl(&submit.collect::<Vec<_>>()).await.expect(0, &[]);
+    let marked_up = "<img src=x onerror=failures.push('subject')>/?#%";
+    cluster
+        .raftctl(&["submit", "--subject", marked_up, "odd"])
+        .await
+        .expect(0, &[]);
+    for order in 41..=44 {
+        let subject = format!("orders/{order}");
+        cluster
+            .raftctl(&["submit", "--subject", &subject, "2 apples ordered", "paid"])
+            .await
+            .expect(0, &[]);
+    }
 
     expect_overview(&mut browser).await;
+    expect_filter(&mut browser, marked_up).await;
 
     // The first tab stop is the link to the logs, the second is slow motion.
     for (key, code) in [("Tab", 9), ("Tab", 9), ("Enter", 13)] {

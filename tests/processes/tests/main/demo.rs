@@ -118,11 +118,18 @@ async fn the_demo_executes_its_operations_on_every_replicator() {
 async fn the_demo_serves_a_page_that_shows_its_cluster() {
     let demo = Demo::prepare();
     let usual = demo.ports.at(1) + 2_999;
-    for (flags, is_busy) in [(&["--nodes", "3"][..], false), (&["--nodes", "3", "--tls"], true)] {
+    for (flags, is_busy) in [
+        (&["--nodes", "3", "--retain-all"][..], false),
+        (&["--nodes", "3", "--tls"], true),
+    ] {
         let _holder = is_busy.then(|| TcpListener::bind(("127.0.0.1", usual)).expect("the port is reserved"));
         let mut process = demo.start(flags);
         let address = console::address_of_page(&mut process).await;
         assert_eq!(address == format!("127.0.0.1:{usual}"), !is_busy, "{address}");
+        let is_ready = |line: &str| line.ends_with("| ready at feature level 3");
+        process
+            .wait_for_line_after(0, "the demo to be ready", is_ready)
+            .await;
         eventually(
             "three members and an executed operation on the page",
             async || {

@@ -42,6 +42,7 @@ mod outage;
 mod queries;
 mod quorum;
 mod raftctl;
+mod raftctl_subjects;
 mod real_input;
 mod recover;
 mod replicators;
