@@ -295,7 +295,7 @@ groups:
           summary: The upgrade of cluster {{ $labels.raftcluster }} is not complete
           description: >-
             A member has kept cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} from raising its
-            feature level for an hour, so new features are refused. Run raftctl status, which reports the member, and upgrade or start
+            feature level for an hour, so new features are refused. Run raftctl explain, which reports the member, and upgrade or start
             its node and its replicator.
           runbook_url: docs/runbooks.md#raftfeaturelevelheldback
 
