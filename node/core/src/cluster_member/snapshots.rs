@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raftlog_raft::Raft;
 use raftlog_raft::effect::RequestId;
+use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::snapshots::{SNAPSHOTS_MAX, SnapshotEvent};
 use raftlog_time::Time;
 
@@ -27,6 +28,7 @@ impl ClusterMember {
         if executed == feed.commit_sent() && self.replicator.pace.is_delaying() {
             executed = executed.map(|_| view(&self.raft).committed());
         }
+        let executed = executed.map(|executed| whole_submissions(&self.raft, executed));
         self.snapshot_builder.request(now, id, within, executed);
     }
 
@@ -129,12 +131,21 @@ impl ClusterMember {
     }
 }
 
+/// The last end of a submission at or before `executed`. An executor may stay inside a submission for any time, and no snapshot ends there.
+fn whole_submissions(raft: &Raft, executed: OperationIndex) -> OperationIndex {
+    let log = raft.log();
+    match log.log_index_of(executed) {
+        Some(at) if log.operation_index_at(at) != executed => log.operation_index_at(at - 1),
+        _ => executed,
+    }
+}
+
 pub(super) fn builder_progress<'a>(raft: &'a Raft, log_size: &'a LogSize, feed: &Feed) -> Progress<'a> {
     Progress {
         log: raft.log(),
         log_size,
         committed: raft.commit().min(raft.persisted_index()),
-        executed: feed.executed(),
+        executed: feed.executed().map(|executed| whole_submissions(raft, executed)),
         only_requested: false,
     }
 }

@@ -41,7 +41,7 @@ pub enum Effect {
     Reattach,
     /// Disconnect the executor, because its state does not fit. It may connect again.
     RefuseExecutor(String),
-    /// Let the executor copy its state before it gets more operations:
+    /// Let the executor copy its state after exactly the operations that it was given so far:
     /// [`Event::CopyBegun`](super::Event::CopyBegun) follows, and then
     /// [`Event::Copied`](super::Event::Copied).
     CopyState,

@@ -318,7 +318,8 @@ impl Replicator {
             self.log.compaction().kept(),
         );
         self.link.answer_snapshot_request(&mut self.effects, |effects| {
-            self.execution.snapshot(on_disk, kept, effects)
+            self.execution
+                .snapshot(on_disk, kept, &mut self.log.reader(), effects)
         });
         self.log.start_disk_operations(&mut self.effects);
         if is_stopping
@@ -649,6 +650,7 @@ impl Replicator {
                 self.adopt_when_known();
             }
             Purpose::Mark => self.execution.mark_read_back(&operations),
+            Purpose::SubmissionEnd => self.execution.submission_end_read_back(&operations),
             Purpose::Compaction => self.log.base_read_back(&operations, self.final_executed()),
             Purpose::Fetch(read) => {
                 self.fetches

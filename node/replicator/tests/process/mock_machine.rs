@@ -5,10 +5,11 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
+use prost::Message as _;
 use raftlog_proto::v1::state_machine_server::{StateMachine, StateMachineServer};
 use raftlog_proto::v1::{
-    ApplyFailed, ApplyPosition, ApplyRequest, ApplyResponse, ApplyResults, RestoreRequest, RestoreResponse,
-    StateMachineQueryRequest, StateMachineQueryResponse, StateMachineSnapshotRequest,
+    AppliedOperation, ApplyFailed, ApplyPosition, ApplyRequest, ApplyResponse, ApplyResults, RestoreRequest,
+    RestoreResponse, StateMachineQueryRequest, StateMachineQueryResponse, StateMachineSnapshotRequest,
     StateMachineSnapshotResponse, apply_request, apply_response, restore_request,
 };
 use tokio::net::UnixListener;
@@ -25,6 +26,10 @@ pub(crate) struct State {
     /// The applied indexes, without those of a restored state.
     pub(crate) applied: Vec<u64>,
     pub(crate) index: u64,
+    /// The applied operations that have a time.
+    pub(crate) timed: Vec<AppliedOperation>,
+    /// Size of the longest message with operations.
+    pub(crate) message_bytes_max: usize,
     /// The restored state, or the next snapshot.
     pub(crate) bytes: Vec<u8>,
     /// The index of an operation with a result that is longer than any message may be.
@@ -86,6 +91,7 @@ impl Machine {
             panic!("operations follow the hello: {request:?}")
         };
         let mut state = self.state();
+        state.message_bytes_max = state.message_bytes_max.max(operations.encoded_len());
         let mut results = Vec::new();
         for operation in operations.operations {
             assert_eq!(operation.index, state.index + 1, "operations come in order");
@@ -102,6 +108,9 @@ impl Machine {
                 format!("did {}{}", operation.index, state.version).into()
             });
             state.applied.push(operation.index);
+            state
+                .timed
+                .extend(Some(operation).filter(|operation| operation.time_micros > 0));
         }
         apply_response::Message::Results(ApplyResults {
             applied_index: state.index,

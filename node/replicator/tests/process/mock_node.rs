@@ -11,8 +11,10 @@ use raftlog_proto::v1::{
     ReadIndexAnswer, ReplicateLogRequest, ReplicateLogResponse, ReplicatedOperation, ResultsWanted, Snapshot,
     SnapshotChunk, Start, TakeSnapshot, start,
 };
+use raftlog_raft::attributes::{Envelope, Submitter, attributes_hash};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
+use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -45,6 +47,26 @@ impl Log {
             data,
             ..Default::default()
         });
+    }
+
+    /// Appends a submission of feature level 3, whose operations have these data.
+    pub(crate) fn submit(&mut self, envelope: &Envelope, data: &[Bytes]) {
+        for (left, data) in (0..data.len()).rev().zip(data) {
+            let previous = self.0.last().map_or(0, |last| last.attributes_hash);
+            let submitter = Submitter::new("cn:billing".into()).unwrap();
+            self.push(data.clone());
+            let operation = self.0.last_mut().unwrap();
+            (operation.time_micros, operation.submission_continues) = (77, left > 0);
+            operation.attributes_hash = attributes_hash(
+                previous,
+                UnixMicros(77),
+                left > 0,
+                &submitter,
+                envelope.as_bytes(),
+            );
+            (operation.submitter, operation.envelope) =
+                (submitter.into_bytes(), envelope.clone().into_bytes());
+        }
     }
 
     /// Returns the operations that a replicator at this position does not have.

@@ -3,11 +3,14 @@
 use bytes::Bytes;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicate_log_response::Message as Answer;
+use raftlog_proto::v1::replicator_client::ReplicatorClient;
 use raftlog_proto::v1::result_log_client::ResultLogClient;
 use raftlog_proto::v1::{
-    ExecutorStatus, GetResultHashesRequest, QueryRefusal, Snapshot, SnapshotChunk, SnapshotKept, Start,
-    TakeSnapshot, start,
+    AppliedOperation, ExecutorStatus, GetResultHashesRequest, HashOperationsRequest, QueryRefusal, Snapshot,
+    SnapshotChunk, SnapshotKept, Start, TakeSnapshot, start,
 };
+use raftlog_raft::attributes::Envelope;
+use raftlog_raft::entry::ContentHash;
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -283,6 +286,72 @@ async fn snapshot(node: &mut MockNode, id: u64) -> (Snapshot, Vec<u8>) {
             Some(Answer::Progress(_)) => {}
             other => panic!("{other:?}"),
         }
+    }
+}
+
+#[test_support::test]
+async fn operations_arrive_with_their_attributes_and_the_copy_waits_for_the_whole_submission() {
+    let value = "v".repeat(900);
+    let envelope = Envelope::new("orders/42", [("type", &*value)]).unwrap();
+    let data = vec![Bytes::from_static(b"paid"); 1_024];
+    let mut log = Log::numbered(1);
+    log.submit(&envelope, &data);
+    log.submit(&envelope, &data);
+    let mut pod = Pod::start();
+    let (mut node, _) = pod.node(0).await;
+    feed(&node, &log, 1, 10).await;
+    node.progress(|progress| progress.durable_executed_index == 10)
+        .await;
+
+    // After a restart, the replicator learns only the applied index, which is inside a submission.
+    pod.program.take().unwrap().kill();
+    pod.start_replicator();
+    let (mut node, _) = pod.node(10).await;
+    node.executor(|status| status.connected).await;
+    node.say(Message::TakeSnapshot(TakeSnapshot { id: 1 })).await;
+    // The answer shows that the replicator has taken the request.
+    assert_eq!(node.query(1, "count").await.result, "10");
+    feed(&node, &log, 11, 2_048).await;
+    let (of, _) = snapshot(&mut node, 1).await;
+    let place = of.place.unwrap();
+    assert_eq!(
+        (place.index, place.attributes_hash),
+        (1_025, log.0[1_024].attributes_hash)
+    );
+    if node.durable_executed_index < 2_048 {
+        node.progress(|progress| progress.durable_executed_index == 2_048)
+            .await;
+    }
+
+    let url = format!("http://{}", pod.program().clients);
+    let request = HashOperationsRequest {
+        cluster_id: NODE_1.cluster_id,
+        indexes: vec![2, 1_026],
+    };
+    let mut client = ReplicatorClient::connect(url).await.unwrap();
+    let hashes = client.hash_operations(request).await.unwrap().into_inner().hashes;
+    let whole: ContentHash = data.iter().map(|data| (envelope.as_bytes(), &data[..])).collect();
+    assert_eq!(
+        hashes,
+        [(2, whole.get())].into(),
+        "the second submission is incomplete"
+    );
+
+    let state = pod.machine.state();
+    assert!(state.message_bytes_max <= 1 << 20, "{}", state.message_bytes_max);
+    assert_eq!(state.timed.len(), 2_047);
+    for applied in &state.timed {
+        let expected = AppliedOperation {
+            index: applied.index,
+            term: 1,
+            data: "paid".into(),
+            subject: "orders/42".to_owned(),
+            headers: [("type".to_owned(), value.clone())].into(),
+            time_micros: 77,
+            submitter: "cn:billing".to_owned(),
+            submission_continues: applied.index != 1_025,
+        };
+        assert_eq!(*applied, expected);
     }
 }
 

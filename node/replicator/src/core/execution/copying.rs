@@ -11,6 +11,8 @@ use crate::core::effect::Effect;
 pub(super) enum Copying {
     #[default]
     Idle,
+    /// A copy is wanted. It is requested once the operations that the executor was given end with a whole submission.
+    Draining,
     Requested,
     /// A copy of the state at this place has begun.
     Begun(OperationPosition),
@@ -23,6 +25,14 @@ impl Copying {
     pub(super) fn executor_gone(&mut self) {
         if !matches!(self, Self::Copied(..)) {
             *self = Self::Idle;
+        }
+    }
+
+    /// The operations that the executor was given end with a whole submission.
+    pub(super) fn drained(&mut self, effects: &mut Vec<Effect>) {
+        if *self == Self::Draining {
+            *self = Self::Requested;
+            effects.push(Effect::CopyState);
         }
     }
 
@@ -43,14 +53,13 @@ impl Copying {
         };
     }
 
-    /// Returns the place and size of the finished copy, or requests a copy if the executor `can_copy`. A copy is
+    /// Returns the place and size of the finished copy, or begins to drain the executor if it `can_copy`. A copy is
     /// returned only once its place is `durable`, so that a crash cannot undo it.
-    pub(super) fn take_or_request(
+    pub(super) fn take_or_drain(
         &mut self,
         durable: OperationIndex,
         kept: OperationIndex,
         can_copy: bool,
-        effects: &mut Vec<Effect>,
     ) -> Option<(OperationPosition, u64)> {
         match *self {
             // The node already has a newer snapshot.
@@ -61,10 +70,7 @@ impl Copying {
                 *self = Self::Idle;
                 return Some((place, bytes));
             }
-            Self::Idle if can_copy => {
-                *self = Self::Requested;
-                effects.push(Effect::CopyState);
-            }
+            Self::Idle if can_copy => *self = Self::Draining,
             _ => {}
         }
         None

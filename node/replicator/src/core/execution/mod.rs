@@ -5,6 +5,7 @@ mod attachment;
 mod copying;
 pub(super) mod executor_state;
 pub(super) mod leadership;
+mod submission_end;
 mod window;
 
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
@@ -20,6 +21,7 @@ use attachment::Attachment;
 use copying::Copying;
 use executor_state::STATE_HEADER_BYTES;
 use leadership::{ExecuteOn, Leadership};
+use submission_end::SubmissionEnd;
 use window::Window;
 
 /// Operations for the executor, which executes them in order and one at a time.
@@ -40,6 +42,7 @@ pub(super) struct Execution {
     attachment: Attachment,
     leadership: Leadership,
     copying: Copying,
+    submission_end: SubmissionEnd,
     /// If every replicator executes: the last operation that was executed before the cluster was restored. It is
     /// above the commit index until the node has sent those operations.
     executed_by_parent: OperationIndex,
@@ -53,6 +56,7 @@ impl Execution {
             // Without a mark, every replicator has executed these operations.
             leadership: Leadership::new(mark.unwrap_or(executed)),
             copying: Copying::default(),
+            submission_end: SubmissionEnd::default(),
             executed_by_parent: OperationIndex(0),
             config,
         }
@@ -145,6 +149,11 @@ impl Execution {
         !self.window.is_reading() && self.attachment.is_agreed() && has_turn
     }
 
+    fn is_full(&self) -> bool {
+        self.window.bytes() > self.config.executing_bytes_max / 2
+            || self.window.operations() > self.config.executing_operations_max / 2
+    }
+
     /// Hands out committed operations while the executor has room.
     pub(super) fn execute_more(&mut self, log: &mut Reader<'_>, effects: &mut Vec<Effect>) {
         let last = if self.config.planted.has(Bug::ExecutedUncommitted) {
@@ -157,7 +166,10 @@ impl Execution {
         let count = self.config.executing_operations_max / 2;
         while self.may_execute(log.commit()) {
             let first = self.window.given().index + 1;
-            if first > last || self.window.bytes() > bytes || self.window.operations() > count {
+            // A state machine may acknowledge only whole submissions, so it always gets the rest of one.
+            let needs_rest =
+                self.config.executor.has_state() && self.window.given_ends_submission() == Some(false);
+            if first > last || self.is_full() && !needs_rest {
                 return;
             }
             let last = last.min(first.saturating_add(count as u64));
@@ -182,13 +194,22 @@ impl Execution {
         }
     }
 
-    fn hand_out(&mut self, operations: Vec<Operation>, effects: &mut Vec<Effect>) {
+    fn hand_out(&mut self, mut operations: Vec<Operation>, effects: &mut Vec<Effect>) {
+        let stops_at_end = self.copying == Copying::Draining || self.is_full();
+        let end = stops_at_end.then(|| operations.iter().position(Operation::ends_submission));
+        if let Some(end) = end.flatten() {
+            // The others follow the request for the copy, or wait for room.
+            operations.truncate(end + 1);
+        }
         self.window.hand_out(&operations);
         let leader_term = self.leader_term();
         effects.push(Effect::Execute(Run {
             operations,
             leader_term,
         }));
+        if end.flatten().is_some() {
+            self.copying.drained(effects);
+        }
     }
 
     pub(super) fn done(&mut self, through: OperationIndex) {
@@ -271,6 +292,7 @@ impl Execution {
     }
 
     pub(super) fn node_disconnected(&mut self, effects: &mut Vec<Effect>) {
+        self.submission_end.abandon();
         self.leadership.stop_leading(&mut self.window, effects);
     }
 
@@ -289,6 +311,10 @@ impl Execution {
 
     pub(super) fn mark_read_back(&mut self, operations: &[Operation]) {
         self.leadership.read_back(operations);
+    }
+
+    pub(super) fn submission_end_read_back(&mut self, operations: &[Operation]) {
+        self.submission_end.read_back(operations);
     }
 
     /// Operations in the node's snapshots are executed. If they are beyond the mark, they were executed
@@ -343,27 +369,55 @@ impl Execution {
     ///   them, however long the copy takes and however many operations are executed meanwhile.
     /// - If only the leader's replicator executes, the place is at or below the execution mark: the next
     ///   leader's replicator continues there and needs all later operations.
+    /// - The place is the end of a submission, since the node's log has one entry for all of it. Without a state, an
+    ///   earlier place is as good. An executor with its own state gets the rest of the submission before it copies.
     /// - The place includes the term and the running hash of its operation, and a node accepts the snapshot
     ///   only if its own log has the same there.
     pub(super) fn snapshot(
         &mut self,
         on_disk: OperationPosition,
         kept: OperationIndex,
+        log: &mut Reader<'_>,
         effects: &mut Vec<Effect>,
     ) -> Option<(OperationPosition, SnapshotState)> {
         let executor = self.config.executor;
         if !executor.has_state() {
-            let place = self.final_executed(on_disk);
+            let place = self.submission_end(self.final_executed(on_disk), log)?;
             return (place.index > OperationIndex(0))
                 .then(|| (place, SnapshotState::Whole(executor.empty_state())));
         }
         let durable = self.durable_executed(on_disk).index;
         let can_copy = self.attachment.is_agreed() && self.executed().index > OperationIndex(0);
-        let (place, bytes) = self.copying.take_or_request(durable, kept, can_copy, effects)?;
+        let copied = self.copying.take_or_drain(durable, kept, can_copy);
+        if self.copying == Copying::Draining && can_copy && self.is_drained(log) {
+            self.copying.drained(effects);
+        }
+        let (place, bytes) = copied?;
         let state = SnapshotState::Copied {
             header: executor.header(),
             bytes: bytes.saturating_add(STATE_HEADER_BYTES as u64),
         };
         Some((place, state))
+    }
+
+    /// Whether the operations that the executor was given are known to end with a whole submission.
+    fn is_drained(&mut self, log: &mut Reader<'_>) -> bool {
+        let given = self.window.given();
+        match self.window.given_ends_submission() {
+            Some(ends) => ends || self.config.planted.has(Bug::HalfSubmissionInSnapshot),
+            None => self.submission_end(given, log) == Some(given),
+        }
+    }
+
+    /// See [`SubmissionEnd::at_or_before`].
+    fn submission_end(
+        &mut self,
+        place: OperationPosition,
+        log: &mut Reader<'_>,
+    ) -> Option<OperationPosition> {
+        if self.config.planted.has(Bug::HalfSubmissionInSnapshot) {
+            return Some(place);
+        }
+        self.submission_end.at_or_before(place, log)
     }
 }

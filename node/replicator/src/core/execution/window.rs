@@ -16,6 +16,8 @@ pub(super) struct Window {
     /// The sum of those weights.
     bytes: usize,
     next_run: NextRun,
+    /// Whether the last given operation ends its submission; `None` if only its place is known.
+    given_ends_submission: Option<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,6 +36,7 @@ impl Window {
             handed_out: VecDeque::new(),
             bytes: 0,
             next_run: NextRun::NotRequested,
+            given_ends_submission: None,
         }
     }
 
@@ -58,6 +61,10 @@ impl Window {
     /// The last operation that the executor was given.
     pub(super) fn given(&self) -> OperationPosition {
         self.handed_out.back().map_or(self.executed, |(place, _)| *place)
+    }
+
+    pub(super) fn given_ends_submission(&self) -> Option<bool> {
+        self.given_ends_submission
     }
 
     pub(super) fn is_idle(&self) -> bool {
@@ -92,6 +99,7 @@ impl Window {
             Some(self.given().index + 1),
             "the log returns the requested operations"
         );
+        self.given_ends_submission = run.last().map(Operation::ends_submission);
         for operation in run {
             self.handed_out.push_back((operation.place(), operation.weight()));
             self.bytes += operation.weight();
@@ -109,6 +117,7 @@ impl Window {
     pub(super) fn revoke(&mut self) {
         self.handed_out.clear();
         self.bytes = 0;
+        self.given_ends_submission = None;
         if self.is_reading() {
             self.next_run = NextRun::Outdated;
         }

@@ -178,7 +178,12 @@ impl Log {
     }
 
     pub(super) fn reader(&mut self) -> Reader<'_> {
-        Reader::new(&mut self.wal, &self.tail, self.base, self.commit.index)
+        Reader::new(
+            &mut self.wal,
+            &self.tail,
+            (self.base, self.base_continues),
+            self.commit.index,
+        )
     }
 
     pub(super) fn is_installing(&self) -> bool {

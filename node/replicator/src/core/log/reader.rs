@@ -20,6 +20,8 @@ pub(in crate::core) enum Purpose {
     Adoption,
     /// The place that the log will begin after.
     Compaction,
+    /// The end of a submission, for a snapshot.
+    SubmissionEnd,
 }
 
 impl Purpose {
@@ -27,6 +29,7 @@ impl Purpose {
         match self {
             Self::Execution => 0,
             Self::Fetch(number) => number,
+            Self::SubmissionEnd => u64::MAX - 3,
             Self::Mark => u64::MAX - 2,
             Self::Adoption => u64::MAX - 1,
             Self::Compaction => u64::MAX,
@@ -34,10 +37,16 @@ impl Purpose {
     }
 
     pub(in crate::core) fn of(id: u64) -> Self {
-        [Self::Execution, Self::Mark, Self::Adoption, Self::Compaction]
-            .into_iter()
-            .find(|purpose| purpose.id() == id)
-            .unwrap_or(Self::Fetch(id))
+        [
+            Self::Execution,
+            Self::Mark,
+            Self::Adoption,
+            Self::Compaction,
+            Self::SubmissionEnd,
+        ]
+        .into_iter()
+        .find(|purpose| purpose.id() == id)
+        .unwrap_or(Self::Fetch(id))
     }
 }
 
@@ -47,6 +56,7 @@ pub(in crate::core) struct Reader<'a> {
     wal: &'a mut Wal<OperationRecord>,
     tail: &'a LogTail,
     base: OperationPosition,
+    base_continues: bool,
     commit: OperationIndex,
 }
 
@@ -54,19 +64,24 @@ impl<'a> Reader<'a> {
     pub(super) fn new(
         wal: &'a mut Wal<OperationRecord>,
         tail: &'a LogTail,
-        base: OperationPosition,
+        (base, base_continues): (OperationPosition, bool),
         commit: OperationIndex,
     ) -> Self {
         Self {
             wal,
             tail,
             base,
+            base_continues,
             commit,
         }
     }
 
     pub(in crate::core) fn base(&self) -> OperationIndex {
         self.base.index
+    }
+
+    pub(in crate::core) fn base_if_it_ends_submission(&self) -> Option<OperationPosition> {
+        (!self.base_continues).then_some(self.base)
     }
 
     pub(in crate::core) fn commit(&self) -> OperationIndex {

@@ -259,6 +259,7 @@ fn follows(operation: &Operation, timed: TimedPlace) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::tests::rig::follows_at;
     use raftlog_raft::ids::Term;
 
     /// Operations 1 to 9.
@@ -415,6 +416,22 @@ mod tests {
             ),
         ] {
             assert_eq!(recover(visits, through), Ok((place(commit), last)), "{name}");
+        }
+    }
+
+    #[test]
+    fn attributes_are_checked() {
+        let first = follows_at(OperationPosition::default(), 10, false, "op");
+        let mut altered = follows_at(first.place(), 10, false, "op");
+        altered.attributes.as_mut().unwrap().continues = true;
+        for (second, is_valid) in [
+            (follows_at(first.place(), 10, false, "op"), true),
+            (follows_at(first.place(), 9, false, "op"), false),
+            (log()[1].clone(), false),
+            (altered, false),
+        ] {
+            let visits = [first.clone(), second].map(|operation| Visit::Record(OperationRecord(operation)));
+            assert_eq!(recover(visits.into(), 0).is_ok(), is_valid);
         }
     }
 

@@ -1,5 +1,6 @@
 //! Tests of the whole core on a simulated disk.
 
+mod attributes;
 mod crashes;
 mod execution;
 mod executor;
@@ -8,6 +9,7 @@ mod leadership;
 mod node_stream;
 mod requests;
 mod retention;
-mod rig;
+pub(super) mod rig;
 mod snapshots;
+mod submissions;
 mod writing;

@@ -3,10 +3,12 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use raftlog_raft::attributes::{Attributes, Envelope, Submitter};
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk as _, Op, OpId};
+use raftlog_time::UnixMicros;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng as _;
 use replicate_log::PROTOCOL_VERSION;
@@ -55,6 +57,27 @@ pub(super) fn log(terms: &[u64]) -> Vec<Operation> {
     operations
 }
 
+/// The operation that follows `previous`, with attributes.
+pub(in crate::core) fn follows_at(
+    previous: OperationPosition,
+    time: u64,
+    continues: bool,
+    data: impl Into<Bytes>,
+) -> Operation {
+    let mut attributes = Attributes {
+        envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+        time: UnixMicros(time),
+        submitter: Submitter::new("cn:billing".into()).unwrap(),
+        continues,
+        hash: 0,
+    };
+    attributes.hash = attributes.expected_hash(previous.attributes_hash);
+    Operation {
+        attributes: Some(attributes),
+        ..follows(previous, 1, data)
+    }
+}
+
 /// The core, its disk, and the effects that it returned.
 pub(super) struct Rig {
     pub(super) core: Replicator,
@@ -65,6 +88,9 @@ pub(super) struct Rig {
     pub(super) disk_queue: VecDeque<(OpId, Op)>,
     /// Runs that the executor has not executed.
     pub(super) runs: VecDeque<Vec<Operation>>,
+    /// The last operation that was handed out, and what that was when a copy was last requested.
+    given: u64,
+    pub(super) given_at_copy: Option<u64>,
     /// The leader's term in the last run.
     pub(super) leader_term: Option<u64>,
     /// The executor has to release its operations.
@@ -102,6 +128,8 @@ impl Rig {
             random,
             disk_queue: VecDeque::new(),
             runs: VecDeque::new(),
+            given: 0,
+            given_at_copy: None,
             leader_term: None,
             revoked: false,
             printed: Vec::new(),
@@ -142,7 +170,12 @@ impl Rig {
                         "no run is handed out before revoked runs are released"
                     );
                     self.leader_term = run.leader_term.map(u64::from);
+                    self.given = run.operations.last().unwrap().index.0;
                     self.runs.push_back(run.operations);
+                }
+                Effect::CopyState => {
+                    self.given_at_copy = Some(self.given);
+                    self.others.push(effect);
                 }
                 Effect::Revoke => {
                     assert!(

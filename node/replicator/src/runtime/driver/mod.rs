@@ -23,7 +23,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval, sleep_
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::executor::{Executor, FromMachine, Machine, Restore, Spool, ToMachine};
+use super::executor::{Executor, FromMachine, Machine, Restore, Spool, ToMachine, Work};
 use super::grpc::wire;
 use super::handle::{Fetched, FromNode, Inbox, Request, ToNode};
 use super::query::{Answer, Asker, Query, Refused};
@@ -222,10 +222,12 @@ impl Driver {
             FromMachine::Attached {
                 applied,
                 cluster,
-                runs,
+                work,
                 ..
             } => {
-                self.executor.runs = runs;
+                if let Some(machine) = &mut self.executor.machine {
+                    machine.work = Some(work);
+                }
                 Event::ExecutorAttached { applied, cluster }
             }
             FromMachine::Detached => {
@@ -418,7 +420,7 @@ impl Driver {
             }
             Effect::Reattach => self.send_to_machine(ToMachine::Reattach),
             Effect::RefuseExecutor(why) => self.send_to_machine(ToMachine::Refuse(why)),
-            Effect::CopyState => self.send_to_machine(ToMachine::Copy),
+            Effect::CopyState => self.give_to_machine(Work::Copy),
             Effect::RestoreBegin {
                 restore,
                 place,
@@ -493,11 +495,22 @@ impl Driver {
             ));
             return;
         };
-        match self.executor.runs.try_send(run) {
-            Ok(()) => {}
-            // A state machine that has disconnected reports that next.
-            Err(TrySendError::Closed(_)) if self.executor.machine.is_some() => {}
-            Err(error) => self.end = Some(Err(format!("the executor takes no operations: {error}"))),
+        if self.executor.machine.is_some() {
+            self.give_to_machine(Work::Apply(run));
+        } else if let Err(error) = self.executor.runs.try_send(run) {
+            self.end = Some(Err(format!("the executor takes no operations: {error}")));
+        }
+    }
+
+    fn give_to_machine(&mut self, work: Work) {
+        let queue = self
+            .executor
+            .machine
+            .as_ref()
+            .and_then(|machine| machine.work.as_ref());
+        // A state machine that has disconnected reports that next.
+        if let Some(Err(error @ TrySendError::Full(_))) = queue.map(|queue| queue.try_send(work)) {
+            self.end = Some(Err(format!("the executor takes no operations: {error}")));
         }
     }
 

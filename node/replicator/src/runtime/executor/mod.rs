@@ -25,7 +25,7 @@ pub(super) use held_runs::{HeldRuns, Run};
 pub(super) use http::Http;
 pub(super) use outcomes::Outcomes;
 pub(super) use results::{Results, Wanted};
-pub(super) use state_machine::{FromMachine, Machine, Restore, Spool, StateMachine, ToMachine};
+pub(super) use state_machine::{FromMachine, Machine, Restore, Spool, StateMachine, ToMachine, Work};
 
 use super::handle::Handle;
 use super::query::Query;

@@ -4,13 +4,17 @@
 //! letter is on disk before its operation counts as executed, so after a crash in between the operation may
 //! be recorded twice.
 
+use std::collections::BTreeMap;
+use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _};
 use std::path::{Path, PathBuf};
+use std::time::{Duration, UNIX_EPOCH};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use raftlog_raft::attributes::Attributes;
 use serde::Serialize;
 
 use crate::core::Operation;
@@ -31,6 +35,33 @@ struct Letter<'a> {
     error: &'a str,
     /// In base64.
     operation: String,
+    /// Absent for an operation from before feature level 3.
+    #[serde(flatten)]
+    attributes: Option<LetterAttributes<'a>>,
+}
+
+#[derive(Debug, Serialize)]
+struct LetterAttributes<'a> {
+    subject: &'a str,
+    headers: BTreeMap<&'a str, &'a str>,
+    /// RFC 3339; `null` beyond the year 9999.
+    time: Option<String>,
+    submitter: &'a str,
+    submission_continues: bool,
+}
+
+impl<'a> LetterAttributes<'a> {
+    fn of(attributes: &'a Attributes) -> Self {
+        let time = humantime::format_rfc3339_micros(UNIX_EPOCH + Duration::from_micros(attributes.time.0));
+        let mut text = String::new();
+        Self {
+            subject: attributes.envelope.subject(),
+            headers: attributes.envelope.headers().collect(),
+            time: write!(text, "{time}").is_ok().then_some(text),
+            submitter: attributes.submitter.as_str(),
+            submission_continues: attributes.continues,
+        }
+    }
 }
 
 #[derive(Debug)]
@@ -82,6 +113,7 @@ impl DeadLetters {
             attempts,
             error,
             operation: STANDARD.encode(&operation.data),
+            attributes: operation.attributes.as_ref().map(LetterAttributes::of),
         };
         let mut line = serde_json::to_vec(&letter)?;
         line.push(b'\n');
@@ -148,7 +180,9 @@ fn whole_lines(file: &mut File, before: Option<u64>) -> io::Result<u64> {
 
 #[cfg(test)]
 mod tests {
+    use raftlog_raft::attributes::{Envelope, Submitter};
     use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_time::UnixMicros;
     use serde_json::Value;
     use tempfile::TempDir;
 
@@ -205,6 +239,27 @@ mod tests {
         let letter: Value = serde_json::from_str(&text).unwrap();
         let expected =
             serde_json::json!({"index": 4, "term": 7, "attempts": 2, "error": error, "operation": "eHh4"});
+        assert_eq!(letter, expected);
+
+        let attributes = Attributes {
+            envelope: Envelope::new("orders/42", [("type", "paid")]).unwrap(),
+            time: UnixMicros(1_000_002),
+            submitter: Submitter::new("cn:billing".into()).unwrap(),
+            continues: true,
+            hash: 1,
+        };
+        let operation = Operation {
+            attributes: Some(attributes),
+            ..operation(5, 3)
+        };
+        letters.record(&operation, 1, "no").unwrap();
+        let text = fs::read_to_string(directory.path().join(FILE)).unwrap();
+        let letter: Value = serde_json::from_str(text.lines().last().unwrap()).unwrap();
+        let expected = serde_json::json!({
+            "index": 5, "term": 7, "attempts": 1, "error": "no", "operation": "eHh4",
+            "subject": "orders/42", "headers": {"type": "paid"}, "time": "1970-01-01T00:00:01.000002Z",
+            "submitter": "cn:billing", "submission_continues": true,
+        });
         assert_eq!(letter, expected);
     }
 

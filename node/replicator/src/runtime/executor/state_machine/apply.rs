@@ -20,7 +20,7 @@ use tonic::{Code, Status, Streaming};
 use tracing::warn;
 
 use super::copy::{Copied, Copying};
-use super::{CONNECT_MAX, Failure, FromMachine, Next, StateMachine, ToMachine, connect, refuse_query};
+use super::{CONNECT_MAX, Failure, FromMachine, Next, StateMachine, ToMachine, Work, connect, refuse_query};
 use crate::core::Operation;
 use crate::runtime::executor::Run;
 use crate::runtime::query::{Answer, Query, Refused};
@@ -28,7 +28,7 @@ use crate::runtime::result_hashes::Attached;
 
 /// Version of the service `StateMachine`.
 const PROTOCOL_VERSION: u32 = 1;
-/// Bytes of operations in one message; a longer operation is sent alone.
+/// Weight of the operations in one message, which exceeds the size of their encoding; a longer operation is sent alone.
 const MESSAGE_BYTES: usize = 1 << 20;
 /// Messages that wait for flow control.
 const MESSAGES_MAX: usize = 2;
@@ -39,7 +39,7 @@ struct ApplyStream {
     client: StateMachineClient<Channel>,
     requests: mpsc::Sender<ApplyRequest>,
     responses: Streaming<ApplyResponse>,
-    runs: mpsc::Receiver<Run>,
+    work: mpsc::Receiver<Work>,
     /// Messages to be sent.
     queue: VecDeque<ApplyRequest>,
     /// The last operation that was sent or is in `queue`.
@@ -52,7 +52,7 @@ struct ApplyStream {
 
 enum StreamEvent {
     Response(Result<Option<ApplyResponse>, Status>),
-    Run(Run),
+    Work(Work),
     Copied(Copied),
     Request(Option<ToMachine>),
     Query(Query),
@@ -84,12 +84,12 @@ impl StateMachine {
             is_foreign: position.applied_index > self.last_sent.0,
             may_differ: position.results_may_differ,
         });
-        let (runs, queue) = mpsc::channel(self.runs_max.saturating_add(1));
+        let (work, queue) = mpsc::channel(self.runs_max.saturating_add(2));
         let attached = FromMachine::Attached {
             serves: cluster,
             applied: OperationIndex(position.applied_index),
             cluster: ClusterId::new(position.cluster_id),
-            runs,
+            work,
         };
         if let Err(stop) = self.report(attached).await {
             return stop;
@@ -102,7 +102,7 @@ impl StateMachine {
             client,
             requests,
             responses,
-            runs: queue,
+            work: queue,
             queue: VecDeque::new(),
             queued: OperationIndex(position.applied_index),
             applied: OperationIndex(position.applied_index),
@@ -132,7 +132,7 @@ impl StateMachine {
         let ApplyStream {
             requests,
             responses,
-            runs,
+            work,
             queue,
             copying,
             ..
@@ -146,7 +146,7 @@ impl StateMachine {
                 }
                 return Ok(());
             }
-            Some(run) = runs.recv(), if queue.is_empty() && may_send => StreamEvent::Run(run),
+            Some(work) = work.recv(), if queue.is_empty() && may_send => StreamEvent::Work(work),
             copied = copying.progress() => StreamEvent::Copied(copied),
             request = self.requests.recv() => StreamEvent::Request(request),
             Some(query) = self.queries.recv() => StreamEvent::Query(query),
@@ -157,7 +157,11 @@ impl StateMachine {
                 let response = response.ok_or_else(|| Next::Wait(Failure::new("it ended the stream")))?;
                 self.handle_response(stream, response).await
             }
-            StreamEvent::Run(run) => {
+            StreamEvent::Work(Work::Copy) => {
+                stream.copying = Copying::Requested;
+                Ok(())
+            }
+            StreamEvent::Work(Work::Apply(run)) => {
                 stream.enqueue(run);
                 self.last_sent = self.last_sent.max(stream.queued);
                 Ok(())
@@ -166,10 +170,6 @@ impl StateMachine {
             StreamEvent::Request(request) => match request.ok_or(Next::Stop)? {
                 ToMachine::Reattach => Err(Next::Apply),
                 ToMachine::Refuse(why) => Err(Next::Wait(Failure::new(why))),
-                ToMachine::Copy => {
-                    stream.copying = Copying::Requested;
-                    Ok(())
-                }
                 ToMachine::RestoreBegin(restore) => Err(Next::Restore(restore)),
                 // Belongs to a restore that has ended.
                 ToMachine::RestorePiece(_) | ToMachine::RestoreAbort(_) => Ok(()),
@@ -304,14 +304,25 @@ fn operations(operations: Vec<AppliedOperation>) -> ApplyRequest {
 }
 
 fn applied(operation: Operation) -> AppliedOperation {
-    let Operation {
-        index, term, data, ..
-    } = operation;
+    let plain = AppliedOperation {
+        index: operation.index.0,
+        term: operation.term.0,
+        data: operation.data,
+        ..AppliedOperation::default()
+    };
+    let Some(attributes) = operation.attributes else {
+        return plain;
+    };
+    let headers = attributes.envelope.headers();
     AppliedOperation {
-        index: index.0,
-        term: term.0,
-        data,
-        ..Default::default()
+        subject: attributes.envelope.subject().to_owned(),
+        headers: headers
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect(),
+        time_micros: attributes.time.0,
+        submitter: attributes.submitter.as_str().to_owned(),
+        submission_continues: attributes.continues,
+        ..plain
     }
 }
 
@@ -393,12 +404,7 @@ async fn next_mode(requests: &mut mpsc::Receiver<ToMachine>) -> Next {
             None => return Next::Stop,
             Some(ToMachine::RestoreBegin(restore)) => return Next::Restore(restore),
             Some(ToMachine::Reattach) => return Next::Apply,
-            Some(
-                ToMachine::Refuse(_)
-                | ToMachine::Copy
-                | ToMachine::RestorePiece(_)
-                | ToMachine::RestoreAbort(_),
-            ) => {}
+            Some(ToMachine::Refuse(_) | ToMachine::RestorePiece(_) | ToMachine::RestoreAbort(_)) => {}
         }
     }
 }

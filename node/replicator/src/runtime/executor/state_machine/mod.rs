@@ -48,10 +48,16 @@ pub(in crate::runtime) enum ToMachine {
     Reattach,
     /// Reject the state machine, whose state does not fit the log, for this reason.
     Refuse(String),
-    Copy,
     RestoreBegin(Restore),
     RestorePiece(Bytes),
     RestoreAbort(u64),
+}
+
+/// Work for a connected state machine. One queue keeps the order, so that a copy is made after the operation that the core has chosen.
+#[derive(Debug)]
+pub(in crate::runtime) enum Work {
+    Apply(Run),
+    Copy,
 }
 
 /// Reports to the driver.
@@ -63,8 +69,8 @@ pub(in crate::runtime) enum FromMachine {
         applied: OperationIndex,
         /// The cluster that the state belongs to.
         cluster: Option<ClusterId>,
-        /// Takes operations until the state machine is detached.
-        runs: mpsc::Sender<Run>,
+        /// Takes work until the state machine is detached.
+        work: mpsc::Sender<Work>,
     },
     Detached,
     Executed(OperationIndex),
@@ -85,6 +91,8 @@ pub(in crate::runtime) enum FromMachine {
 pub(in crate::runtime) struct Machine {
     pub(in crate::runtime) to: mpsc::Sender<ToMachine>,
     pub(in crate::runtime) from: mpsc::Receiver<FromMachine>,
+    /// The queue of the latest connection.
+    pub(in crate::runtime) work: Option<mpsc::Sender<Work>>,
 }
 
 pub(in crate::runtime) struct StateMachine {
@@ -175,7 +183,7 @@ impl StateMachine {
             failures: 0,
             last_sent: OperationIndex(0),
         };
-        (machine, Machine { to, from })
+        (machine, Machine { to, from, work: None })
     }
 
     /// Runs until the driver ends.

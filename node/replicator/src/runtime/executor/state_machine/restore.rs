@@ -111,8 +111,7 @@ impl StateMachine {
                 }
                 ToMachine::RestoreAbort(restore) if restore == snapshot.id => return Err(Next::Apply),
                 ToMachine::RestoreBegin(restore) => return Err(Next::Restore(restore)),
-                ToMachine::RestoreAbort(_) | ToMachine::Reattach | ToMachine::Refuse(_) | ToMachine::Copy => {
-                }
+                ToMachine::RestoreAbort(_) | ToMachine::Reattach | ToMachine::Refuse(_) => {}
             }
         }
     }

@@ -1,0 +1,101 @@
+//! Operations with the attributes of feature level 3.
+
+use bytes::Bytes;
+use raftlog_raft::ids::OperationIndex;
+
+use super::rig::{Rig, fatal, follows, follows_at, log};
+use super::snapshots::fetch;
+use crate::core::{Event, ExecutorKind, Operation, StartAction, StateSnapshot, ToReplicator};
+
+/// Two operations without attributes, and two with the times 10 and 20.
+fn raised() -> Vec<Operation> {
+    let mut ours = log(&[1, 1]);
+    for time in [10, 20] {
+        ours.push(follows_at(ours.last().unwrap().place(), time, false, "timed"));
+    }
+    ours
+}
+
+#[test]
+fn attributes_survive_a_restart_and_their_beginning_is_reported_once_committed() {
+    let ours = raised();
+    let (mut rig, _) = Rig::holding(&ours, 2);
+    assert_eq!(rig.core.status().attributes_from, OperationIndex(0));
+    rig.restart(true);
+    rig.started(StartAction::ResumeFrom(OperationIndex(5)), 4);
+    rig.settle();
+    rig.restart(true);
+    let status = rig.core.status();
+    assert_eq!(
+        (status.attributes_from, status.commit),
+        (OperationIndex(3), ours[3].place())
+    );
+    assert_eq!(fetch(&mut rig, 3).unwrap(), ours[2..3]);
+    assert_eq!(rig.core.progress().first_index, OperationIndex(1));
+}
+
+#[test]
+fn a_truncated_raise_is_forgotten() {
+    let ours = raised();
+    let (mut rig, stream) = Rig::holding(&ours, 2);
+    let plain = follows(ours[1].place(), 2, "plain");
+    let timed = follows_at(plain.place(), 5, false, "timed");
+    rig.feed(stream, &[plain, timed], 4);
+    rig.settle();
+    rig.restart(true);
+    assert_eq!(rig.core.status().attributes_from, OperationIndex(4));
+}
+
+#[test]
+fn a_replicator_that_starts_from_a_snapshot_learns_the_beginning_from_its_node() {
+    let place = raised()[3].place();
+    let mut rig = Rig::new();
+    let stream = rig.opened();
+    let start = ToReplicator::Start {
+        action: StartAction::Restore(StateSnapshot { place, size: 2 }),
+        commit: place.index,
+        attributes_from: OperationIndex(3),
+    };
+    let data = Bytes::copy_from_slice(&ExecutorKind::Log.header());
+    for message in [start, ToReplicator::Restore { offset: 0, data }] {
+        rig.handle(Event::Received { stream, message });
+    }
+    rig.settle();
+    rig.restart(true);
+    let status = rig.core.status();
+    assert_eq!(
+        (status.attributes_from, status.commit),
+        (OperationIndex(3), place)
+    );
+    assert_eq!(rig.core.progress().first_index, OperationIndex(5));
+}
+
+#[test]
+fn an_operation_that_breaks_the_chain_of_attributes_is_fatal_also_after_a_restart() {
+    let ours = raised();
+    let last = ours[3].place();
+    let mut altered = follows_at(last, 20, false, "next");
+    altered.attributes.as_mut().unwrap().continues = true;
+    for (next, problem) in [
+        (follows_at(last, 20, false, "next"), None),
+        (
+            follows_at(last, 19, false, "next"),
+            Some("the time of operation 5"),
+        ),
+        (follows(last, 1, "next"), Some("operation 5 has no time")),
+        (altered, Some("the attributes hash of operation 5")),
+    ] {
+        for (commit, restarts) in [(4, false), (4, true), (3, true)] {
+            let (mut rig, _) = Rig::holding(&ours, commit);
+            if restarts {
+                rig.restart(true);
+            }
+            let stream = rig.started(StartAction::ResumeFrom(OperationIndex(5)), commit);
+            rig.feed(stream, std::slice::from_ref(&next), 5);
+            match (fatal(&rig.others), problem) {
+                (Some(why), Some(problem)) => assert!(why.contains(problem), "{why}"),
+                (why, problem) => assert_eq!(why, problem),
+            }
+        }
+    }
+}
