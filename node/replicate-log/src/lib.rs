@@ -9,6 +9,7 @@
 mod from_replicator;
 mod hello;
 mod operation;
+pub mod relayed;
 mod to_replicator;
 
 pub use from_replicator::{

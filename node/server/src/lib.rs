@@ -22,6 +22,7 @@ mod handle;
 mod lifecycle;
 mod peers;
 mod recover;
+mod relay;
 mod replicator;
 mod run;
 mod telemetry;

@@ -46,6 +46,7 @@ use crate::peers::announce::Announcer;
 use crate::peers::connect::Dialer;
 use crate::peers::look_up;
 use crate::peers::outbox::Outbox;
+use crate::relay::{Relay, Upstream};
 use crate::replicator::history::{Connected, History};
 use crate::replicator::link::ReplicatorLink;
 use crate::replicator::results::Results;
@@ -230,6 +231,7 @@ struct Shared {
     lifecycle: Lifecycle,
     metrics: Metrics,
     stories: Stories,
+    upstream: Upstream,
 }
 
 /// The core task and the disk thread.
@@ -263,6 +265,7 @@ fn start(
         guard,
         config: Arc::clone(config),
         core,
+        upstream: Upstream::new(addresses.dialer.clone(), &config.replicator),
         addresses,
         lifecycle: Lifecycle::default(),
         metrics,
@@ -271,7 +274,14 @@ fn start(
     let (executed, executed_watch) = watch::channel(OperationIndex(0));
     let health = Health::new(config.peer_listen.is_some());
     let results = Results::new(shared.metrics.results_waiting.clone());
-    let services = services(&shared, executed_watch, results.clone(), health.clone());
+    let services = services(
+        &shared,
+        executed_watch,
+        results.clone(),
+        health.clone(),
+        listeners.connections.max(),
+    );
+    services.relay.register(&mut registry);
     let drain = shared.lifecycle.drain.clone();
     let serving = tokio::spawn(serve::serve(services, listeners.clients, listeners.peers, drain));
     let others = vec![
@@ -356,6 +366,7 @@ fn services(
     executed: watch::Receiver<OperationIndex>,
     results: Results,
     health: Health,
+    connections_max: usize,
 ) -> Services {
     let Shared {
         guard,
@@ -365,7 +376,15 @@ fn services(
         lifecycle,
         metrics,
         stories,
+        upstream,
     } = shared.clone();
+    let relay = Relay::new(
+        upstream,
+        core.clone(),
+        guard.clone(),
+        lifecycle.clone(),
+        connections_max,
+    );
     let timeout = config.election_timeout_min;
     let forwarder = Forwarder::new(core.clone(), Arc::clone(&addresses), guard.clone(), timeout);
     let forwarder = Arc::new(forwarder);
@@ -403,6 +422,7 @@ fn services(
         operations,
         cluster,
         raft,
+        relay,
         health,
         guard,
     }
@@ -431,6 +451,7 @@ fn replicator_link(
         executed,
         results,
         connected,
+        upstream: shared.upstream.clone(),
     }
 }
 

@@ -114,6 +114,11 @@ impl Connections {
         }
     }
 
+    /// The limit of each port.
+    pub fn max(&self) -> usize {
+        self.max
+    }
+
     /// Adds the numbers of connections by port, their limits, and `connections_refused_total` to the registry.
     pub fn register(&self, registry: &mut Registry) {
         self.metrics.register(registry);

@@ -19,6 +19,8 @@ use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
 use raftlog_tls::{Client, Connector};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::UnixStream;
 use tonic::transport::{Channel, Endpoint, Error};
 use tower::Service;
 
@@ -32,6 +34,11 @@ pub struct Connection {
     /// The name could not be resolved: this is its last address.
     pub is_remembered: bool,
 }
+
+/// A connection without a protocol.
+pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
 impl Names {
     /// Connects to `http://HOST:PORT` or `unix:///PATH`, and uses TLS if `tls` is given. `timeout` limits the time to resolve the name,
@@ -59,6 +66,21 @@ impl Names {
             channel,
             is_remembered: memory.was_used.load(Ordering::Relaxed),
         })
+    }
+
+    /// Like [`Names::connect`], for a caller that runs HTTP/2 itself. It may use a remembered address.
+    pub async fn connect_socket(
+        &self,
+        url: &str,
+        tls: Option<Client>,
+        timeout: Duration,
+    ) -> Result<Box<dyn Socket>, Box<dyn std::error::Error + Send + Sync>> {
+        if let Some(path) = url.strip_prefix("unix://").or_else(|| url.strip_prefix("unix:")) {
+            return Ok(Box::new(UnixStream::connect(path).await?));
+        }
+        let mut connector = Connector::new(self.connector(timeout, &Arc::default()), tls);
+        std::future::poll_fn(|context| connector.poll_ready(context)).await?;
+        Ok(Box::new(connector.call(url.parse()?).await?.into_inner()))
     }
 
     /// A connection to `http://HOST:PORT` that opens on first use, and again whenever it broke, if necessary to a remembered address.

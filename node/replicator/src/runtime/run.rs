@@ -118,7 +118,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     let mut servers = JoinSet::new();
     for (listener, services) in listeners.grpc {
         let health = HealthReporter::new();
-        let routes = serve::routes(services, &handle, (&watchers, &hashes), &health)
+        let routes = serve::routes(services, &handle, (&watchers, &hashes), &health, &guard)
             .map_err(|error| format!("cannot serve reflection: {error}"))?;
         tokio::spawn(serve::report_health(services, health, ready.clone()));
         let server = serve::serve(

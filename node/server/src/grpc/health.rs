@@ -1,6 +1,7 @@
 //! `grpc.health.v1`: the health of each port, as service "", and of each service, by its full name.
 
 use raftlog_proto::v1::cluster_server::SERVICE_NAME as CLUSTER;
+use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
 use raftlog_proto::v1::operations_server::SERVICE_NAME as OPERATIONS;
 use raftlog_proto::v1::raft_server::SERVICE_NAME as RAFT;
 use tonic_health::ServingStatus;
@@ -30,7 +31,7 @@ impl Health {
         Self { clients, peers }
     }
 
-    /// Reports the readiness of the node as the health of its ports and of Operations. Raft and Cluster always serve, because a node
+    /// Reports the readiness of the node as the health of its ports, `Operations` and `OperationLog`. Raft and Cluster always serve, because a node
     /// becomes ready by their calls.
     pub(crate) async fn report(self, core: Handle, lifecycle: Lifecycle, replicator_name: String) {
         for service in [RAFT, CLUSTER] {
@@ -62,6 +63,7 @@ impl Health {
         for (port, service) in [
             (&self.clients, ""),
             (&self.clients, OPERATIONS),
+            (&self.clients, OPERATION_LOG),
             (&self.peers, ""),
         ] {
             port.set_service_status(service, status).await;

@@ -8,7 +8,7 @@
 //!   the leader, and errors. `sessions` binds sessions to their clients.
 
 pub(crate) mod append;
-mod callers;
+pub(crate) mod callers;
 pub(crate) mod cluster;
 mod deadline;
 pub(crate) mod download;

@@ -7,6 +7,7 @@ use raftlog_access::{Guard, GuardLayer};
 use raftlog_net::listener::{self, BoundedListener};
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
 use raftlog_proto::v1::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER};
+use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
 use raftlog_proto::v1::operations_server::{OperationsServer, SERVICE_NAME as OPERATIONS};
 use raftlog_proto::v1::raft_server::{RaftServer, SERVICE_NAME as RAFT};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX};
@@ -27,9 +28,10 @@ use crate::grpc::raft::RaftService;
 use crate::grpc::shortcut::ShortcutLayer;
 use crate::grpc::traced::Traced;
 use crate::peers::connect::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use crate::relay::{self, Relay, RelayServer};
 
-/// Maximum number of concurrent calls on a connection.
-const STREAMS_PER_CONNECTION_MAX: u32 = 4_096;
+/// Maximum number of concurrent calls on a connection. Watches and reads leave room for others.
+const STREAMS_PER_CONNECTION_MAX: u32 = relay::CALLS_MAX + 128;
 /// Maximum number of calls on a connection that are cancelled before this node has seen them.
 const CANCELLED_CALLS_MAX: usize = 4_096;
 /// A connection is closed if a ping is not answered within this time.
@@ -40,6 +42,7 @@ pub(crate) struct Services {
     pub(crate) operations: OperationsService,
     pub(crate) cluster: ClusterService,
     pub(crate) raft: RaftService,
+    pub(crate) relay: Relay,
     pub(crate) health: Health,
     pub(crate) guard: Guard,
 }
@@ -49,7 +52,7 @@ type Router =
     tonic::transport::server::Router<Stack<ShortcutLayer, Stack<GuardLayer, Stack<OnlyGrpcLayer, Identity>>>>;
 
 /// Serves until `drain` is cancelled, and then until every call has ended. Without `peers`, the port for clients serves everything;
-/// with it, that port serves Operations, and the port for peers serves Raft, Cluster, and Operations that other nodes forward.
+/// with it, that port serves `Operations` and `OperationLog`, and the port for peers serves Raft, Cluster, and Operations that other nodes forward.
 pub(crate) async fn serve(
     services: Services,
     clients: BoundedListener,
@@ -57,15 +60,17 @@ pub(crate) async fn serve(
     drain: CancellationToken,
 ) -> Result<(), String> {
     let names: &[&str] = if peers.is_some() {
-        &[OPERATIONS]
+        &[OPERATIONS, OPERATION_LOG]
     } else {
-        &[OPERATIONS, RAFT, CLUSTER]
+        &[OPERATIONS, OPERATION_LOG, RAFT, CLUSTER]
     };
     let shared = Arc::new(services.operations);
     let layers = (&services.guard, &ShortcutLayer(Arc::clone(&shared)));
     // The shortcut passes by this interceptor, and repeats its check.
     let operations = InterceptedService::new(Traced(limited(shared)), callers::admit);
-    let router = base(layers, &services.health.clients, names)?.add_service(operations.clone());
+    let router = base(layers, &services.health.clients, names)?
+        .add_service(operations.clone())
+        .add_service(RelayServer::new(services.relay));
     let for_peers = |router: Router| {
         let raft = RaftServer::new(services.raft.clone())
             .accept_compressed(Gzip)

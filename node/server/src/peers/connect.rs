@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftlog_net::names::{Connection, Names};
+use raftlog_net::names::{Connection, Names, Socket};
 use raftlog_text::root_cause;
 use raftlog_time::Backoff;
 use raftlog_tls::{Client, Security, Settings};
@@ -79,12 +79,31 @@ impl Dialer {
         requires: bool,
         timeout: Duration,
     ) -> Result<Connection, String> {
+        let (address, tls) = self.to_replicator(url, requires)?;
+        open(address, tls, timeout).await
+    }
+
+    /// Like [`Dialer::open_replicator`], without HTTP/2.
+    pub(crate) async fn replicator_socket(
+        &self,
+        replicator: &str,
+        requires: bool,
+        timeout: Duration,
+    ) -> Result<Box<dyn Socket>, String> {
+        let (address, tls) = self.to_replicator(replicator, requires)?;
+        let socket = Names::of_process()
+            .connect_socket(&url(address), tls, timeout)
+            .await;
+        socket.map_err(|error| root_cause(&*error))
+    }
+
+    fn to_replicator<'a>(&self, url: &'a str, requires: bool) -> Result<(&'a str, Option<Client>), String> {
         let Some(address) = self.secured(url, requires) else {
-            return open(url, None, timeout).await;
+            return Ok((url, None));
         };
         let settings = self.security.current();
         let client = settings.client().ok_or("the replicator requires TLS, which needs a certificate and the peer CA: give --tls-cert, --tls-key and --tls-ca")?;
-        open(address, Some(client.clone()), timeout).await
+        Ok((address, Some(client.clone())))
     }
 }
 

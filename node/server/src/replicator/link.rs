@@ -21,6 +21,7 @@ use crate::config::Config;
 use crate::handle::{Command, Handle};
 use crate::peers::connect::Dialer;
 use crate::peers::connect::RECONNECTS;
+use crate::relay::Upstream;
 use crate::replicator::history::Connected;
 use crate::replicator::results::{Outcome, Results};
 use crate::telemetry::lines::{Replicate, Stories};
@@ -47,6 +48,8 @@ pub(crate) struct ReplicatorLink {
     pub(crate) results: Results,
     /// The connection, for other calls than the stream.
     pub(crate) connected: watch::Sender<Connected>,
+    /// For the watches and reads of clients.
+    pub(crate) upstream: Upstream,
 }
 
 /// How a stream ended.
@@ -78,6 +81,7 @@ impl ReplicatorLink {
                 () = self.dialer.distrusts(settings), if uses_tls => End::Broken("its authority may not be trusted any more".to_owned()),
             };
             self.connected.send_replace(None);
+            self.upstream.close();
             self.core.input(Input::Replicator(ReplicatorEvent::Closed)).await;
             let was_connected = backoff.failures() == 0;
             let (why, wait) = match end {
@@ -150,6 +154,7 @@ impl ReplicatorLink {
         };
         self.metrics.replicator_connects.inc();
         self.connected.send_replace(Some(client));
+        self.upstream.open(requires_tls);
         self.results.begin();
         let (sender, messages) = mpsc::channel(QUEUED_MESSAGES_MAX);
         self.core.command(Command::ReplicatorOpened(sender)).await;

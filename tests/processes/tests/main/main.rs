@@ -38,6 +38,7 @@ mod ledger;
 mod log_lines;
 mod members;
 mod minority;
+mod one_address;
 mod outage;
 mod queries;
 mod quorum;

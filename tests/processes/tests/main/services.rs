@@ -29,7 +29,12 @@ async fn every_grpc_port_serves_health_and_reflection() {
     let table: [(u16, &[&str]); 2] = [
         (
             cluster.port(1),
-            &["raftlog.v1.Operations", "raftlog.v1.Cluster", "raftlog.v1.Raft"],
+            &[
+                "raftlog.v1.Operations",
+                "raftlog.v1.OperationLog",
+                "raftlog.v1.Cluster",
+                "raftlog.v1.Raft",
+            ],
         ),
         (
             cluster.replicator_port(1),
@@ -270,6 +275,8 @@ async fn a_unix_socket_connects_node_and_replicator() {
     let url = format!("unix://{}", directory.path().join("replicate.sock").display());
     let mut pod = Pod::start(&[("RAFT_REPLICATOR", &url)], &[("REPLICATE_LISTEN", &url)]).await;
     pod.executes_an_operation().await;
+    let through_node = api::read_log(pod.ports.at(4)).await;
+    assert_eq!(through_node.expect("the node reads on the socket").len(), 1);
     let mut client = ReplicatorClient::new(api::channel(pod.ports.at(2)));
     let requests = tokio_stream::once(ReplicateLogRequest::default());
     let refused = api::call(client.replicate_log(requests))

@@ -4,6 +4,7 @@ mod contact;
 mod encoded;
 pub(super) mod operation_log;
 mod outlet;
+mod relayed;
 pub(super) mod replicate_log;
 mod reports;
 mod result_log;

@@ -26,6 +26,7 @@ use tower::util::MapResponseLayer;
 
 use crate::runtime::grpc::operation_log::OperationLogService;
 use crate::runtime::grpc::outlet;
+use crate::runtime::grpc::relayed::WithRelayed;
 use crate::runtime::grpc::replicate_log::ReplicatorService;
 use crate::runtime::grpc::result_log::ResultLogService;
 use crate::runtime::grpc::unread::LargeResponses;
@@ -91,6 +92,8 @@ pub(in crate::runtime) async fn serve(
         .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
         .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
         .max_concurrent_streams(readers_max + OTHER_STREAMS_MAX)
+        // The node relays the calls of many clients, and their cancellations must not close its connection.
+        .http2_max_pending_accept_reset_streams(Some((readers_max + OTHER_STREAMS_MAX) as usize))
         .layer(OnlyGrpcLayer)
         .layer(GuardLayer(guard.clone()))
         .layer(MapResponseLayer::new(outlet::connect))
@@ -123,6 +126,7 @@ pub(in crate::runtime) fn routes(
     handle: &Handle,
     (watchers, hashes): (&Watchers, &ResultHashes),
     health: &HealthReporter,
+    guard: &Guard,
 ) -> Result<Routes, tonic_reflection::server::Error> {
     let reflection = || {
         let mut reflection = Reflection::configure()
@@ -151,10 +155,10 @@ pub(in crate::runtime) fn routes(
             .accept_compressed(Gzip)
             .max_decoding_message_size(raftlog_proto::PUBLIC_REQUEST_BYTES_MAX),
     );
+    let operation_log = OperationLogServer::new(OperationLogService::new(handle.clone(), watchers.clone()))
+        .accept_compressed(Gzip);
     if services.operation_log {
-        let service = OperationLogServer::new(OperationLogService::new(handle.clone(), watchers.clone()))
-            .accept_compressed(Gzip);
-        routes = routes.add_service(InterceptedService::new(service, of_client));
+        routes = routes.add_service(InterceptedService::new(operation_log.clone(), of_client));
         let service = ResultLogServer::new(ResultLogService::new(handle.clone(), hashes.clone()))
             .accept_compressed(Gzip);
         let service = LargeResponses::new(service, watchers.clone());
@@ -164,6 +168,12 @@ pub(in crate::runtime) fn routes(
         let service = ReplicatorServer::new(ReplicatorService::new(handle.clone()))
             .accept_compressed(Gzip)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let service = WithRelayed {
+            replicator: service,
+            operation_log,
+            handle: handle.clone(),
+            guard: guard.clone(),
+        };
         routes = routes.add_service(InterceptedService::new(service, identify));
     }
     Ok(routes)

@@ -2,6 +2,7 @@
 
 mod connections;
 mod files;
+mod one_address;
 mod tokens;
 mod tools;
 

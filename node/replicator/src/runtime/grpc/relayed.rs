@@ -1,0 +1,81 @@
+//! Serves the calls of `OperationLog` that the node [relays](replicate_log::relayed) for its clients. They share all places and budgets
+//! with the calls of the replicator's own clients.
+
+use std::convert::Infallible;
+use std::task::{Context, Poll};
+
+use raftlog_access::{Guard, Permission};
+use raftlog_proto::error::status;
+use raftlog_proto::reason;
+use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
+use raftlog_raft::ids::MemberId;
+use replicate_log::relayed::{MEMBER, METHODS, UNCHECKED};
+use tonic::body::Body;
+use tonic::codegen::{BoxFuture, Service, http};
+use tonic::server::NamedService;
+use tonic::{Code, Status};
+
+use crate::runtime::handle::Handle;
+
+/// The service `Replicator`, with the methods of `OperationLog` added.
+#[derive(Clone)]
+pub(super) struct WithRelayed<R, L> {
+    pub(super) replicator: R,
+    pub(super) operation_log: L,
+    pub(super) handle: Handle,
+    pub(super) guard: Guard,
+}
+
+impl<R, L> WithRelayed<R, L> {
+    fn check(&self, headers: &http::HeaderMap) -> Result<(), Status> {
+        let member = headers
+            .get(MEMBER)
+            .and_then(|value| value.to_str().ok()?.parse().ok());
+        let core = self.handle.status();
+        let paired = core.connected.and(core.member);
+        if paired.is_none() || paired != member.and_then(MemberId::new) {
+            let message = "the replicator is not paired with this node: read at another node";
+            return Err(status(Code::Unavailable, reason::NO_REPLICATOR, message));
+        }
+        if headers.contains_key(UNCHECKED) && !self.guard.allows_anonymous(Permission::Read) {
+            let message = "the replicator restricts reading, and its node has no access rules: read at the replicator, or give both the \
+                           same --access";
+            return Err(status(Code::PermissionDenied, reason::FORBIDDEN, message));
+        }
+        Ok(())
+    }
+}
+
+impl<R: NamedService, L> NamedService for WithRelayed<R, L> {
+    const NAME: &'static str = R::NAME;
+}
+
+type Answer = BoxFuture<http::Response<Body>, Infallible>;
+
+impl<R, L> Service<http::Request<Body>> for WithRelayed<R, L>
+where
+    R: Service<http::Request<Body>, Future = Answer>,
+    L: Service<http::Request<Body>, Future = Answer>,
+{
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Answer;
+
+    /// Generated servers are always ready.
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, mut request: http::Request<Body>) -> Answer {
+        let method = request.uri().path().splitn(3, '/').nth(2);
+        let Some(method) = METHODS.into_iter().find(|known| Some(*known) == method) else {
+            return self.replicator.call(request);
+        };
+        if let Err(refused) = self.check(request.headers()) {
+            return Box::pin(async move { Ok(refused.into_http()) });
+        }
+        let path = format!("/{OPERATION_LOG}/{method}");
+        *request.uri_mut() = path.parse().expect("the names are valid in a path");
+        self.operation_log.call(request)
+    }
+}

@@ -1,0 +1,126 @@
+//! The gRPC service `OperationLog` of a node.
+
+use std::convert::Infallible;
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Poll};
+
+use raftlog_net::listener::Caller;
+use raftlog_proto::v1::operation_log_server::{OperationLog, OperationLogServer, SERVICE_NAME};
+use raftlog_proto::v1::{
+    GetLogStatusRequest, GetLogStatusResponse, ReadRequest, ReadResponse, WatchRequest, WatchResponse,
+};
+use raftlog_proto::{error, reason};
+use tonic::body::Body;
+use tonic::codec::CompressionEncoding::Gzip;
+use tonic::codegen::{BoxFuture, Service, http};
+use tonic::server::NamedService;
+use tonic::{Code, Request, Response, Status};
+
+use super::{Client, Relay};
+use crate::grpc::{callers, forward};
+
+/// Maximum size of a request. The longest valid request has about 17 KiB.
+const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+/// The generated server decodes requests. It would also encode each message of a response, so its streams are empty, and this replaces
+/// their bodies.
+#[derive(Clone)]
+pub(crate) struct RelayServer(OperationLogServer<Relay>);
+
+type Placeholder<M> = tokio_stream::Empty<Result<M, Status>>;
+
+/// The real body, in the extensions of a response.
+#[derive(Clone)]
+struct Replacement(Arc<Mutex<Body>>);
+
+impl RelayServer {
+    pub(crate) fn new(relay: Relay) -> Self {
+        let server = OperationLogServer::new(relay).accept_compressed(Gzip);
+        Self(server.max_decoding_message_size(REQUEST_BYTES_MAX))
+    }
+}
+
+impl NamedService for RelayServer {
+    const NAME: &'static str = SERVICE_NAME;
+}
+
+impl Service<http::Request<Body>> for RelayServer {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<Self::Response, Infallible>;
+
+    /// The generated server is always ready.
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        if let Err(refused) = admit(&request) {
+            return Box::pin(async move { Ok(refused.into_http()) });
+        }
+        let answering = self.0.call(request);
+        Box::pin(async move {
+            let mut response = answering.await?;
+            if let Some(Replacement(body)) = response.extensions_mut().remove()
+                && let Ok(mut body) = body.lock()
+            {
+                std::mem::swap(response.body_mut(), &mut body);
+            }
+            Ok(response)
+        })
+    }
+}
+
+fn admit(request: &http::Request<Body>) -> Result<(), Status> {
+    // A forwarded request may use the connections that are reserved for members, and their TLS mode.
+    if forward::is_from_node(request.headers()) {
+        let message = "nodes do not forward reads: remove the metadata raftlog-forwarded-by";
+        return Err(error::status(
+            Code::InvalidArgument,
+            reason::INVALID_REQUEST,
+            message,
+        ));
+    }
+    callers::check(request.extensions(), request.headers())
+}
+
+fn client<M>(request: &Request<M>) -> Client {
+    let headers: &http::HeaderMap = request.metadata().as_ref();
+    Client {
+        address: Caller::of(request.extensions()).and_then(Caller::address),
+        timeout: headers.get("grpc-timeout").cloned(),
+    }
+}
+
+fn respond<M>(body: Body) -> Response<Placeholder<M>> {
+    let mut response = Response::new(tokio_stream::empty());
+    response
+        .extensions_mut()
+        .insert(Replacement(Arc::new(Mutex::new(body))));
+    response
+}
+
+#[tonic::async_trait]
+impl OperationLog for Relay {
+    type WatchStream = Placeholder<WatchResponse>;
+    type ReadStream = Placeholder<ReadResponse>;
+
+    async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        Relay::watch(self, client(&request), request.get_ref())
+            .await
+            .map(respond)
+    }
+
+    async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        Relay::read(self, client(&request), request.get_ref())
+            .await
+            .map(respond)
+    }
+
+    async fn get_log_status(
+        &self,
+        request: Request<GetLogStatusRequest>,
+    ) -> Result<Response<GetLogStatusResponse>, Status> {
+        self.log_status(client(&request)).await.map(Response::new)
+    }
+}
