@@ -3,12 +3,15 @@
 //! The archive of a cluster is a list. The object after operation `n` has the name `n + 1`, whether it is a segment or a gap, and names are
 //! created only once. So two archivers never write different successors: the slower of them finds the object of the other, and continues
 //! after it. A write whose response was lost looks the same, and is handled in the same way.
+//!
+//! The list changes its format, and with it the prefix of its names, at the first operation with attributes.
 
 use std::time::Duration;
 
 use crate::{
     error::Error,
-    object::{ArchivePosition, Head, Kind, Times},
+    names::LogName,
+    object::{ArchivePosition, Format, Head, Kind, Times},
     segment::{self, Operation},
 };
 
@@ -34,8 +37,8 @@ pub struct Chain {
 /// An object to create.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Object {
-    /// Its first operation, which is its name.
-    pub first: u64,
+    /// Its name.
+    pub name: LogName,
     /// Its content.
     pub bytes: Vec<u8>,
 }
@@ -62,6 +65,15 @@ pub enum Mismatch {
         /// An operation with different running hashes.
         index: u64,
     },
+    /// The data are the same, and the attributes are not.
+    #[error(
+        "the attributes of the operations up to {index} do not match their hash, or the archive has others: stop archivers of earlier \
+         versions, and if this lasts, run 'raftctl verify'"
+    )]
+    Attributes {
+        /// An operation with different attributes hashes.
+        index: u64,
+    },
     /// The object belongs under another name.
     #[error("its content does not match its name")]
     Misplaced,
@@ -69,7 +81,11 @@ pub enum Mismatch {
 
 impl From<Mismatch> for Error {
     fn from(mismatch: Mismatch) -> Self {
-        Self::lasting(mismatch.to_string())
+        match mismatch {
+            // The next session goes back to the first operation that the archive has without its attributes.
+            Mismatch::Attributes { .. } => Self::temporary(mismatch.to_string()),
+            _ => Self::lasting(mismatch.to_string()),
+        }
     }
 }
 
@@ -128,18 +144,41 @@ impl Chain {
                 found: place.index,
             });
         }
-        self.compare(place, segment::next(last, operation.term, &operation.data))?;
+        self.compare(place, operation.place_after(last))?;
+        // No submission is as long as a segment.
+        if self.is_full() && self.writable().is_empty() {
+            return Err(Mismatch::Attributes { index: place.index });
+        }
         if self.waiting.is_empty() {
             self.waiting_since = now;
         }
-        self.waiting_bytes += operation.data.len() + OPERATION_OVERHEAD;
+        self.waiting_bytes += operation.weight() + OPERATION_OVERHEAD;
         self.waiting.push(operation);
         Ok(())
     }
 
-    /// When the next segment is due; `None` while no operation waits.
+    /// The operations of the next segment: whole submissions of one format.
+    fn writable(&self) -> &[Operation] {
+        let end = match self.plain() {
+            0 => self
+                .waiting
+                .iter()
+                .rposition(Operation::ends_submission)
+                .map_or(0, |last| last + 1),
+            plain => plain,
+        };
+        self.waiting.split_at(end).0
+    }
+
+    /// Number of the waiting operations without attributes. They precede all others.
+    fn plain(&self) -> usize {
+        self.waiting
+            .partition_point(|operation| operation.attributes.is_none())
+    }
+
+    /// When the next segment is due; `None` while no whole submission waits.
     pub fn due(&self) -> Option<Duration> {
-        if self.waiting.is_empty() {
+        if self.writable().is_empty() {
             None
         } else if self.is_full() {
             Some(Duration::ZERO)
@@ -153,10 +192,11 @@ impl Chain {
         self.waiting_bytes >= SEGMENT_BYTES
     }
 
-    /// The segment of the operations that wait, if any.
+    /// The next segment of the operations that wait, if any.
     pub fn segment(&self) -> Option<Object> {
-        let bytes = segment::encode(self.cluster, self.end, &self.waiting)?;
-        Some(self.object(bytes))
+        let operations = self.writable();
+        let bytes = segment::encode(self.cluster, self.end, operations)?;
+        Some(self.object(operations.last()?.place, bytes))
     }
 
     /// The gap up to the operation `last`, after the log has lost operations that are not in the archive. `None` if that is not after the
@@ -164,41 +204,60 @@ impl Chain {
     pub fn gap(&self, last: ArchivePosition, wall: i64) -> Option<Object> {
         let places = (self.end, last);
         let head = Head::new(Kind::Gap, self.cluster, places, Times::at(wall), &[]);
-        (last.index > self.end.index).then(|| self.object(head.encode(&[])))
+        (last.index > self.end.index).then(|| self.object(last, head.encode(&[])))
     }
 
-    fn object(&self, bytes: Vec<u8>) -> Object {
+    fn object(&self, last: ArchivePosition, bytes: Vec<u8>) -> Object {
         Object {
-            first: self.end.index + 1,
+            name: LogName {
+                format: Format::of(last),
+                first: self.end.index + 1,
+            },
             bytes,
         }
     }
 
-    /// Continues after the object that follows the end of the archive at the time `wall`, whichever archiver wrote it.
+    /// Continues after the object that follows the end of the archive at the time `wall`, whichever archiver wrote it. If that has
+    /// left out the attributes of operations, these keep waiting.
     pub fn advance(&mut self, head: &Head, wall: i64) -> Result<(), Mismatch> {
         if head.cluster != self.cluster || head.kind == Kind::Snapshot || head.before.index != self.end.index
         {
             return Err(Mismatch::Misplaced);
         }
         self.compare(head.before, self.end)?;
-        let archived = self
+        let mut archived = self
             .waiting
             .partition_point(|operation| operation.place.index <= head.after.index);
         if let Some(operation) = self.waiting.get(archived.wrapping_sub(1))
             && operation.place.index == head.after.index
         {
-            self.compare(operation.place, head.after)?;
+            let mut place = operation.place;
+            if head.format == Format::Plain {
+                place.attributes_hash = 0;
+            }
+            self.compare(place, head.after)?;
+        }
+        let mut end = head.after;
+        if head.format == Format::Plain && self.plain() < archived {
+            archived = self.plain();
+            end = self
+                .waiting
+                .get(archived.wrapping_sub(1))
+                .map_or(self.end, |last| last.place);
         }
         for operation in self.waiting.drain(..archived) {
-            self.waiting_bytes -= operation.data.len() + OPERATION_OVERHEAD;
+            self.waiting_bytes -= operation.weight() + OPERATION_OVERHEAD;
         }
-        (self.end, self.end_seen) = (head.after, wall);
+        (self.end, self.end_seen) = (end, wall);
         Ok(())
     }
 
     fn compare(&self, found: ArchivePosition, expected: ArchivePosition) -> Result<(), Mismatch> {
         if found == expected {
             return Ok(());
+        }
+        if (found.index, found.running_hash) == (expected.index, expected.running_hash) {
+            return Err(Mismatch::Attributes { index: found.index });
         }
         Err(Mismatch::OtherHistory {
             cluster: self.cluster,
@@ -212,7 +271,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::segment::tests::operations;
+    use crate::segment::tests::{add_attributes, operations};
 
     const CLUSTER: u64 = 5;
     const INTERVAL: Duration = Duration::from_mins(1);
@@ -250,8 +309,44 @@ mod tests {
                 chain.take(operation.clone(), Duration::ZERO).unwrap();
             }
             let next = chain.segment().unwrap();
-            assert_eq!(next.first, end as u64 + 1, "{name}");
+            assert_eq!(next.name.first, end as u64 + 1, "{name}");
             assert_eq!(head(&next).after, log[9].place, "{name}");
+        }
+    }
+
+    #[test]
+    fn segments_have_one_format_and_whole_submissions() {
+        let start = ArchivePosition::default();
+        let plain = operations(start, 20, 0);
+        let mut log = plain.clone();
+        add_attributes(&mut log, 8);
+        let own = head(&chain(start, &log[..14]).segment().unwrap());
+        assert_eq!((own.format, own.after), (Format::Plain, log[6].place));
+        // An archiver of an earlier version may be faster, and write past the first operation with attributes.
+        let released = |count: usize| head(&chain(start, &plain[..count]).segment().unwrap());
+        for found in [own, released(10), released(20)] {
+            let mut chain = chain(start, &log[..14]);
+            chain.advance(&found, 0).unwrap();
+            let next = chain.segment().unwrap();
+            assert_eq!((next.name.format, next.name.first), (Format::Attributes, 8));
+            assert_eq!(head(&next).after, log[11].place);
+            chain.advance(&head(&next), 0).unwrap();
+            assert_eq!((chain.due(), chain.segment()), (None, None));
+            chain.take(log[14].clone(), Duration::ZERO).unwrap();
+            assert_eq!(head(&chain.segment().unwrap()).after, log[14].place);
+        }
+    }
+
+    #[test]
+    fn attributes_that_do_not_match_their_hash_are_refused() {
+        let plain = operations(ArchivePosition::default(), 2, 0);
+        let mut log = plain.clone();
+        add_attributes(&mut log, 1);
+        let mut changed = log[1].clone();
+        changed.attributes.as_mut().unwrap().time.0 += 1;
+        for (end, next) in [(&log[0], &changed), (&log[0], &plain[1]), (&plain[0], &log[1])] {
+            let taken = chain(end.place, &[]).take(next.clone(), Duration::ZERO);
+            assert_eq!(taken, Err(Mismatch::Attributes { index: 2 }));
         }
     }
 
@@ -301,6 +396,7 @@ mod tests {
                 term: 1,
                 received: 0,
                 data,
+                attributes: None,
             };
             chain
                 .take(operation, Duration::from_secs(10 * last.index))

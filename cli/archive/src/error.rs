@@ -14,6 +14,7 @@ enum Kind {
     Lasting,
     Temporary,
     Unavailable,
+    Newer,
 }
 
 impl Error {
@@ -31,6 +32,11 @@ impl Error {
     /// encryption key is disabled.
     pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(Kind::Unavailable, message)
+    }
+
+    /// The object has a format that only a newer binary reads. It is not corrupt.
+    pub fn newer(message: impl Into<String>) -> Self {
+        Self::new(Kind::Newer, message)
     }
 
     fn new(kind: Kind, message: impl Into<String>) -> Self {
@@ -57,6 +63,19 @@ impl Error {
     /// See [`Error::unavailable`].
     pub fn is_unavailable(&self) -> bool {
         self.kind == Kind::Unavailable
+    }
+
+    /// See [`Error::newer`].
+    pub fn is_newer(&self) -> bool {
+        self.kind == Kind::Newer
+    }
+}
+
+/// Separates a failure of the store from the error of an object that cannot be read.
+pub(crate) fn unless_temporary<T>(read: Result<T, Error>) -> Result<Result<T, Error>, Error> {
+    match read {
+        Err(error) if error.is_temporary() => Err(error),
+        read => Ok(read),
     }
 }
 

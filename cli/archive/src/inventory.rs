@@ -160,10 +160,7 @@ mod tests {
     #[test]
     fn gaps_and_missing_objects_separate_chains() {
         let head = |kind, first: u64, last| {
-            let place = |index| ArchivePosition {
-                index,
-                running_hash: 0,
-            };
+            let place = ArchivePosition::at;
             Head::new(kind, 1, (place(first - 1), place(last)), Times::default(), &[])
         };
         let segment = |first, last| head(Kind::Segment, first, last);

@@ -6,6 +6,8 @@
 //! | --- | --- |
 //! | `create-only` | shows that the store does not overwrite objects |
 //! | `CLUSTER/log/FIRST` | a segment: consecutive operations from `FIRST` on; or a gap |
+//! | `CLUSTER/level3/log/FIRST` | the same, from the first operation of feature level 3 on, with the attributes of operations |
+//! | `CLUSTER/retain-all` | shows that the cluster has run with `--retain-all` |
 //! | `CLUSTER/snapshots/LAST-CRC/OFFSET` | data of a snapshot after operation `LAST`, in parts of 8 MiB |
 //! | `CLUSTER/snapshots/LAST-CRC/manifest` | describes the snapshot; written last |
 //!
@@ -14,7 +16,7 @@
 //! common operation.
 //!
 //! All objects but the data of snapshots have the same head ([`object`]): a version, the cluster, the first and the last operation, the
-//! running hash before and after them, lengths and checksums. So an object that is corrupt, truncated or exchanged is noticed, and an object
+//! hashes before and after them, lengths and checksums. So an object that is corrupt, truncated or exchanged is noticed, and an object
 //! that is missing, because its neighbours do not match. [`segment`] describes the encoding of operations, [`snapshot`] that of manifests.
 //!
 //! # The log is a list
@@ -38,6 +40,7 @@
 //! | the cluster has lost archived operations and kept its ID | its log is shorter or the running hashes differ, and the archiver ends with an error |
 //! | a replicator that may hold the next operation does not answer | the gap waits for it, for five minutes at most |
 //! | the archive is emptied | the archiver notices it within a minute, and begins again |
+//! | an archiver of an earlier version ran at feature level 3 | its operations lack their attributes, and are archived again as far as the cluster has them. Readers prefer those with attributes ([`store::Contents`]) |
 //! | objects are lost | the archiver notices it within a minute. It writes their operations again, or else a snapshot after them |
 //!
 //! [`retention`] deletes the oldest objects of the log, and the snapshots that end before the rest. An archiver that has not seen the end of
@@ -47,13 +50,15 @@
 //!
 //! # Times
 //!
-//! Operations have no time of their own. A segment records when the archiver received each operation, by the archiver's clock.
+//! A segment records when the archiver received each operation, by the archiver's clock. Retention uses these times, and restores use them
+//! for operations without a time of their own.
 
 mod ahead;
 pub mod archiver;
 pub mod chain;
 mod client_source;
 mod cloud;
+mod contents;
 mod directory;
 mod error;
 pub mod inventory;

@@ -1,20 +1,46 @@
 //! The names of objects, below the URL of the archive.
 
+use crate::object::Format;
+
 /// The object that shows whether the store refuses to overwrite.
 pub const CHECK: &str = "create-only";
 const LOG: &str = "log";
+/// The prefix of the log in the format with attributes. Earlier binaries ignore it. It sorts before all other names of a cluster.
+const LEVEL_3: &str = "level3";
+const RETAIN_ALL: &str = "retain-all";
 const SNAPSHOTS: &str = "snapshots";
 const MANIFEST: &str = "manifest";
 
 /// The object that a name belongs to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Named {
-    /// The segment or gap that begins with this operation.
-    Log(u64),
+    /// A segment or a gap.
+    Log(LogName),
     /// The manifest of a snapshot.
     Manifest(SnapshotName),
     /// The data of a snapshot.
     Data(SnapshotName),
+    /// See [`retain_all`].
+    RetainAll,
+}
+
+/// The name of a segment or gap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogName {
+    /// Each format has a prefix of its own.
+    pub format: Format,
+    /// Its first operation.
+    pub first: u64,
+}
+
+impl LogName {
+    /// The whole name.
+    pub fn path(self, cluster: u64) -> String {
+        match self.format {
+            Format::Plain => log(cluster, self.first),
+            Format::Attributes => format!("{}/{LOG}/{:020}", level_3(cluster), self.first),
+        }
+    }
 }
 
 /// The name of a snapshot. Snapshots of different members at the same operation may have different data.
@@ -31,7 +57,17 @@ pub fn cluster(cluster: u64) -> String {
     format!("{cluster:016x}")
 }
 
-/// The segment, or the gap, that begins with this operation.
+/// The prefix of a cluster's log in the format with attributes.
+pub fn level_3(cluster: u64) -> String {
+    format!("{cluster:016x}/{LEVEL_3}")
+}
+
+/// The object that records that the cluster has run with `--retain-all`.
+pub fn retain_all(cluster: u64) -> String {
+    format!("{cluster:016x}/{RETAIN_ALL}")
+}
+
+/// The plain segment, or gap, that begins with this operation.
 pub fn log(cluster: u64, first: u64) -> String {
     format!("{cluster:016x}/{LOG}/{first:020}")
 }
@@ -49,9 +85,17 @@ pub fn data(cluster: u64, SnapshotName { index, crc }: SnapshotName, offset: u64
 /// Reads the name of an object. `None` if no object of this cluster's archive has such a name.
 pub fn parse(cluster: u64, name: &str) -> Option<Named> {
     let mut parts = name.split('/').skip(1);
-    let named = match (parts.next()?, parts.next()?, parts.next()) {
-        (LOG, first, None) => Named::Log(first.parse().ok()?),
-        (SNAPSHOTS, snapshot, Some(part)) => {
+    let log = |format, first: &str| {
+        Some(Named::Log(LogName {
+            format,
+            first: first.parse().ok()?,
+        }))
+    };
+    let named = match (parts.next()?, parts.next(), parts.next()) {
+        (LOG, Some(first), None) => log(Format::Plain, first)?,
+        (LEVEL_3, Some(LOG), Some(first)) => log(Format::Attributes, first)?,
+        (RETAIN_ALL, None, None) => Named::RetainAll,
+        (SNAPSHOTS, Some(snapshot), Some(part)) => {
             let (index, crc) = snapshot.split_once('-')?;
             let name = SnapshotName {
                 index: index.parse().ok()?,
@@ -67,7 +111,8 @@ pub fn parse(cluster: u64, name: &str) -> Option<Named> {
         _ => return None,
     };
     let is_canonical = match named {
-        Named::Log(first) => name == log(cluster, first),
+        Named::Log(log) => name == log.path(cluster),
+        Named::RetainAll => name == retain_all(cluster),
         Named::Manifest(snapshot) => name == manifest(cluster, snapshot),
         Named::Data(_) => parts.next().is_none(),
     };
@@ -87,8 +132,12 @@ mod tests {
     #[test]
     fn names_are_read_as_they_were_written() {
         let snapshot = SnapshotName { index: 7, crc: 0xab };
+        let [plain, other] = [Format::Plain, Format::Attributes].map(|format| LogName { format, first: 12 });
         for (name, named) in [
-            (log(5, 12), Some(Named::Log(12))),
+            (log(5, 12), Some(Named::Log(plain))),
+            (other.path(5), Some(Named::Log(other))),
+            (other.path(5) + "/x", None),
+            (retain_all(5), Some(Named::RetainAll)),
             (manifest(5, snapshot), Some(Named::Manifest(snapshot))),
             (data(5, snapshot, 9), Some(Named::Data(snapshot))),
             (log(5, 12) + "/x", None),

@@ -5,7 +5,7 @@
 //! | bytes | |
 //! | --- | --- |
 //! | 8 | `raftarch` |
-//! | 1 | format version |
+//! | 1 | format version: see [`Format`] |
 //! | 1 | kind: 1 segment, 2 gap, 3 snapshot |
 //! | 6 | zeros |
 //! | 8 | cluster ID |
@@ -14,16 +14,56 @@
 //! | 8 + 8 | earliest and latest time at which an operation was received, in milliseconds since 1970; for gaps and snapshots, their own time |
 //! | 8 + 4 | length and CRC-32 of the body |
 //! | 4 | CRC-32 of all fields above |
+//!
+//! Every version begins like this, so that each binary can tell a newer object from a corrupt object. Version 2 continues:
+//!
+//! | bytes | |
+//! | --- | --- |
+//! | 8 + 8 | attributes hash before the first and after the last operation |
+//! | 8 + 8 | own time of the first and of the last operation, in microseconds since 1970; 0 for gaps, and twice that of the last for snapshots |
+//! | 4 | CRC-32 of all fields above, without the first CRC-32 of the head |
 
 use bytes::{Buf, BufMut, Bytes};
+use raftlog_time::UnixMicros;
 
-/// The body of an object begins at this offset.
+/// Length of the part of a head that all versions have.
 pub const HEAD_BYTES: usize = 88;
+/// Length of the longest head.
+pub const HEAD_BYTES_MAX: usize = HEAD_BYTES + 36;
 /// No object with a head is longer: a segment is written once it has [`crate::chain::SEGMENT_BYTES`], and an operation has at most 1 MiB.
 pub const OBJECT_BYTES_MAX: u64 = 16 << 20;
 
 const MAGIC: &[u8; 8] = b"raftarch";
-const VERSION: u8 = 1;
+
+/// The format of an object. Its number is the version in the head.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Format {
+    /// Operations have only data. Binaries without feature level 3 know no other format.
+    Plain = 1,
+    /// Operations have the attributes of feature level 3.
+    Attributes = 2,
+}
+
+impl Format {
+    const LATEST: Self = Self::Attributes;
+
+    /// The format of an object of the log that ends there.
+    pub fn of(last: ArchivePosition) -> Self {
+        if last.attributes_hash == 0 {
+            Self::Plain
+        } else {
+            Self::Attributes
+        }
+    }
+
+    /// The body of an object begins at this offset.
+    pub fn head_bytes(self) -> usize {
+        match self {
+            Self::Plain => HEAD_BYTES,
+            Self::Attributes => HEAD_BYTES_MAX,
+        }
+    }
+}
 
 /// The kind of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,6 +99,35 @@ pub struct ArchivePosition {
     pub index: u64,
     /// Running hash over all operations up to it.
     pub running_hash: u64,
+    /// Hash over their attributes; 0 if they have none, and in plain objects.
+    pub attributes_hash: u64,
+}
+
+impl ArchivePosition {
+    /// The position of an operation whose hashes are not known.
+    pub fn at(index: u64) -> Self {
+        Self {
+            index,
+            ..Self::default()
+        }
+    }
+
+    /// Whether both are the same position, as far as both know its hashes.
+    pub fn agrees_with(self, other: Self) -> bool {
+        let agree = |own: u64, other: u64| own == other || own == 0 || other == 0;
+        self.index == other.index
+            && agree(self.running_hash, other.running_hash)
+            && agree(self.attributes_hash, other.attributes_hash)
+    }
+
+    /// Its hashes, for messages.
+    pub(crate) fn hashes(self) -> String {
+        let running = format!("running hash {:016x}", self.running_hash);
+        match self.attributes_hash {
+            0 => running,
+            hash => format!("{running}, attributes hash {hash:016x}"),
+        }
+    }
 }
 
 /// The times at which operations were received, in milliseconds since 1970. Clocks jump: later operations may have earlier times.
@@ -83,6 +152,8 @@ impl Times {
 /// The head of an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Head {
+    /// The format of the object.
+    pub format: Format,
     /// The kind of the object.
     pub kind: Kind,
     /// The cluster that the operations belong to.
@@ -93,6 +164,8 @@ pub struct Head {
     pub after: ArchivePosition,
     /// When its operations were received.
     pub times: Times,
+    /// The own times of its first and last operation; 0 if they have none, or are not known.
+    pub own_times: (UnixMicros, UnixMicros),
     pub(crate) body_bytes: u64,
     pub(crate) body_crc: u32,
 }
@@ -107,11 +180,13 @@ impl Head {
         body: &[u8],
     ) -> Self {
         Self {
+            format: Format::of(after),
             kind,
             cluster,
             before,
             after,
             times,
+            own_times: Default::default(),
             body_bytes: body.len() as u64,
             body_crc: crc32fast::hash(body),
         }
@@ -124,14 +199,14 @@ impl Head {
 
     /// Length of the whole object.
     pub fn object_bytes(&self) -> u64 {
-        self.body_bytes.saturating_add(HEAD_BYTES as u64)
+        self.body_bytes.saturating_add(self.format.head_bytes() as u64)
     }
 
     /// The head, followed by `body`: with that of [`Head::new`], the whole object.
     pub fn encode(&self, body: &[u8]) -> Vec<u8> {
-        let mut out = Vec::with_capacity(HEAD_BYTES + body.len());
+        let mut out = Vec::with_capacity(HEAD_BYTES_MAX + body.len());
         out.put_slice(MAGIC);
-        out.put_u8(VERSION);
+        out.put_u8(self.format as u8);
         out.put_u8(self.kind.number());
         out.put_bytes(0, 6);
         out.put_u64_le(self.cluster);
@@ -144,21 +219,20 @@ impl Head {
         out.put_u64_le(self.body_bytes);
         out.put_u32_le(self.body_crc);
         out.put_u32_le(crc32fast::hash(&out));
+        if self.format == Format::Attributes {
+            out.put_u64_le(self.before.attributes_hash);
+            out.put_u64_le(self.after.attributes_hash);
+            out.put_u64_le(self.own_times.0.0);
+            out.put_u64_le(self.own_times.1.0);
+            out.put_u32_le(second_crc(&out));
+        }
         out.put_slice(body);
         out
     }
 
     /// Reads the head of an object, whose other bytes may be missing.
     pub fn decode(object: &[u8]) -> Result<Self, DecodeError> {
-        let Some((fields, mut crc)) = object
-            .get(..HEAD_BYTES)
-            .and_then(|head| head.split_at_checked(HEAD_BYTES - 4))
-        else {
-            return Err(DecodeError::Corrupt(format!(
-                "it is cut short: it has {} bytes",
-                object.len()
-            )));
-        };
+        let (fields, crc) = fields_and_crc(object, HEAD_BYTES)?;
         let mut from = fields;
         let mut magic = [0; 8];
         from.copy_to_slice(&mut magic);
@@ -167,15 +241,19 @@ impl Head {
                 "it does not belong to an archive".to_owned(),
             ));
         }
-        if crc32fast::hash(fields) != crc.get_u32_le() {
-            return Err(DecodeError::Corrupt(
-                "the checksum of its head does not match".to_owned(),
-            ));
-        }
+        check_crc(crc32fast::hash(fields), crc)?;
         let (version, kind) = (from.get_u8(), from.get_u8());
-        if version != VERSION {
-            return Err(DecodeError::Version(version));
+        let mut formats = [Format::Plain, Format::Attributes].into_iter();
+        let format = formats.find(|format| *format as u8 == version);
+        let format = format.ok_or(DecodeError::Version(version))?;
+        let mut more = [0; 4];
+        if format == Format::Attributes {
+            let (fields, crc) = fields_and_crc(object, HEAD_BYTES_MAX)?;
+            check_crc(second_crc(fields), crc)?;
+            let mut from = fields.split_at(HEAD_BYTES).1;
+            more = more.map(|_| from.get_u64_le());
         }
+        let [attributes_before, attributes_after, first_time, last_time] = more;
         from.advance(6);
         let kind =
             Kind::of(kind).ok_or_else(|| DecodeError::Corrupt(format!("it has the unknown kind {kind}")))?;
@@ -191,6 +269,7 @@ impl Head {
                 .checked_sub(1)
                 .ok_or_else(|| DecodeError::Corrupt("it begins with operation 0".to_owned()))?,
             running_hash: before,
+            attributes_hash: attributes_before,
         };
         if last < first || last == u64::MAX {
             return Err(DecodeError::Corrupt(format!(
@@ -198,14 +277,17 @@ impl Head {
             )));
         }
         Ok(Self {
+            format,
             kind,
             cluster,
             before,
             after: ArchivePosition {
                 index: last,
                 running_hash: after,
+                attributes_hash: attributes_after,
             },
             times,
+            own_times: (UnixMicros(first_time), UnixMicros(last_time)),
             body_bytes,
             body_crc,
         })
@@ -214,7 +296,7 @@ impl Head {
     /// Reads a whole object, and checks its body.
     pub fn split(object: &Bytes) -> Result<(Self, Bytes), DecodeError> {
         let head = Self::decode(object)?;
-        let body = object.slice(HEAD_BYTES..);
+        let body = object.slice(head.format.head_bytes()..);
         if body.len() as u64 != head.body_bytes {
             return Err(DecodeError::Corrupt(format!(
                 "its body has {} bytes instead of {}",
@@ -231,11 +313,34 @@ impl Head {
     }
 }
 
+/// Splits the first `bytes` of an object, which end with a CRC-32.
+fn fields_and_crc(object: &[u8], bytes: usize) -> Result<(&[u8], u32), DecodeError> {
+    let split = object.get(..bytes).and_then(<[u8]>::split_last_chunk);
+    split
+        .map(|(fields, crc)| (fields, u32::from_le_bytes(*crc)))
+        .ok_or_else(|| DecodeError::Corrupt(format!("it is cut short: it has {} bytes", object.len())))
+}
+
+/// Leaves out the first CRC-32: bytes that are followed by their own CRC all have the same CRC.
+fn second_crc(fields: &[u8]) -> u32 {
+    let (first, second) = (fields.split_at(HEAD_BYTES - 4).0, fields.split_at(HEAD_BYTES).1);
+    crc32fast::hash(&[first, second].concat())
+}
+
+fn check_crc(computed: u32, found: u32) -> Result<(), DecodeError> {
+    if computed == found {
+        return Ok(());
+    }
+    Err(DecodeError::Corrupt(
+        "the checksum of its head does not match".to_owned(),
+    ))
+}
+
 /// The reason why an object cannot be read.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// Its head is intact, and another binary may be able to read it.
-    #[error("it has format version {0}, and this binary reads version {VERSION}: use a newer binary")]
+    #[error("it has format version {0}, and this binary reads up to version {latest}: use a newer binary", latest = Format::LATEST as u8)]
     Version(u8),
     /// No binary can read it.
     #[error("{0}")]
@@ -246,46 +351,57 @@ pub enum DecodeError {
 mod tests {
     use super::*;
 
-    fn head(body: &[u8]) -> Head {
-        let place = |index, running_hash| ArchivePosition { index, running_hash };
+    /// In both formats.
+    fn heads(body: &[u8]) -> [Head; 2] {
         let times = Times {
             earliest: -5,
             latest: 7,
         };
-        Head::new(Kind::Segment, 9, (place(3, 11), place(8, 12)), times, body)
+        [0, 1].map(|factor| {
+            let place = |index, running_hash| ArchivePosition {
+                index,
+                running_hash,
+                attributes_hash: factor * (running_hash + 20),
+            };
+            Head {
+                own_times: (UnixMicros(factor * 40), UnixMicros(factor * 41)),
+                ..Head::new(Kind::Segment, 9, (place(3, 11), place(8, 12)), times, body)
+            }
+        })
     }
 
     #[test]
     fn object_is_read_as_it_was_written() {
-        let object = Bytes::from(head(b"body").encode(b"body"));
-        assert_eq!(object.len(), HEAD_BYTES + 4);
-        assert_eq!(
-            Head::split(&object),
-            Ok((head(b"body"), Bytes::from_static(b"body")))
-        );
-        assert_eq!(Head::decode(&object[..HEAD_BYTES]), Ok(head(b"body")));
+        for (head, head_bytes) in heads(b"body").into_iter().zip([88, 124]) {
+            let object = Bytes::from(head.encode(b"body"));
+            assert_eq!(object.len(), head_bytes + 4);
+            assert_eq!(Head::split(&object), Ok((head, Bytes::from_static(b"body"))));
+            assert_eq!(Head::decode(&object[..head_bytes]), Ok(head));
+        }
     }
 
     #[test]
     fn any_changed_or_missing_byte_is_noticed() {
-        let object = head(b"body").encode(b"body");
-        for at in 0..object.len() {
-            let mut corrupt = object.clone();
-            corrupt[at] ^= 1;
-            assert!(Head::split(&corrupt.into()).is_err(), "byte {at}");
-            assert!(Head::split(&object[..at].to_vec().into()).is_err(), "cut at {at}");
+        for head in heads(b"body") {
+            let object = head.encode(b"body");
+            for at in 0..object.len() {
+                let mut corrupt = object.clone();
+                corrupt[at] ^= 1;
+                assert!(Head::split(&corrupt.into()).is_err(), "byte {at}");
+                assert!(Head::split(&object[..at].to_vec().into()).is_err(), "cut at {at}");
+            }
+            let longer = [&object[..], b"x"].concat();
+            assert!(Head::split(&longer.into()).is_err());
         }
-        let longer = [&object[..], b"x"].concat();
-        assert!(Head::split(&longer.into()).is_err());
     }
 
     #[test]
     fn newer_version_is_not_corruption() {
-        let mut object = head(b"").encode(b"");
-        object[MAGIC.len()] = VERSION + 1;
+        let mut object = heads(b"")[0].encode(b"");
+        object[MAGIC.len()] = 3;
         assert!(matches!(Head::decode(&object), Err(DecodeError::Corrupt(_))));
         let (fields, crc) = object.split_at_mut(HEAD_BYTES - 4);
         crc.copy_from_slice(&crc32fast::hash(fields).to_le_bytes());
-        assert_eq!(Head::decode(&object), Err(DecodeError::Version(VERSION + 1)));
+        assert_eq!(Head::decode(&object), Err(DecodeError::Version(3)));
     }
 }

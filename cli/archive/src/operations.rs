@@ -2,12 +2,11 @@
 
 use std::ops::RangeInclusive;
 
-use futures::{Stream, StreamExt as _};
+use futures::{Stream, StreamExt as _, stream};
 
 use crate::{
     ahead,
     error::Error,
-    names,
     object::{ArchivePosition, Head, Kind},
     segment::Operation,
     store::{Contents, Listed, Store},
@@ -23,11 +22,24 @@ pub(crate) fn segments(
     cluster: u64,
     log: &[Listed],
 ) -> impl Stream<Item = Result<(Head, Vec<Operation>), Error>> + Unpin {
-    let reads = log.iter().map(move |&Listed { first, .. }| {
+    let reads = log.iter().map(move |&listed| {
         let store = store.clone();
-        async move { store.read_segment(cluster, first).await }
+        async move { store.read_segment(cluster, listed).await }
     });
     ahead::read(ahead::OBJECTS, reads)
+}
+
+/// Reads the operations of the object that has this operation. There are none in a gap, and before all objects.
+pub(crate) async fn of_object(
+    store: &Store,
+    (cluster, contents): (u64, &Contents),
+    index: u64,
+) -> Result<Vec<Operation>, Error> {
+    let Some(listed) = contents.containing(index) else {
+        return Ok(Vec::new());
+    };
+    let read = store.read_segment(cluster, listed).await;
+    Ok(read.map_err(|error| error.advising(REMEDY))?.1)
 }
 
 /// Passes the `wanted` operations to `take`, a segment at a time, with its head. They must continue `last`, if that is known.
@@ -39,26 +51,23 @@ pub async fn read<E: From<Error>>(
     take: &mut impl FnMut(&Head, Vec<Operation>) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut next = *wanted.start();
-    let mut segments = segments(store, cluster, contents.covering(&wanted));
+    let log = contents.covering(&wanted);
+    let mut segments = segments(store, cluster, log).zip(stream::iter(log));
     while next <= *wanted.end() {
-        let read = segments
-            .next()
-            .await
-            .transpose()
-            .map_err(|error| error.advising(REMEDY))?;
+        let read = segments.next().await;
+        let read = read.map(|(read, listed)| read.map(|(head, operations)| (head, operations, listed.name)));
+        let read = read.transpose().map_err(|error| error.advising(REMEDY))?;
         let has_next = |head: &Head| (head.first()..=head.after.index).contains(&next);
-        let Some((head, mut operations)) = read.filter(|(head, _)| has_next(head)) else {
-            return Err(store.missing(cluster, next).advising(REMEDY).into());
+        let Some((head, mut operations, name)) = read.filter(|(head, ..)| has_next(head)) else {
+            let name = contents.name_of_missing(next);
+            return Err(store.missing(cluster, name).advising(REMEDY).into());
         };
         if head.kind == Kind::Gap {
             return Err(in_gap(store, &head).into());
         }
-        if last.is_some_and(|last| place_at(&head, &operations, last.index) != Some(last)) {
+        if last.is_some_and(|last| !has_place(&head, &operations, last)) {
             let why = "it does not continue the operations before it: an object was exchanged";
-            return Err(store
-                .corrupt(&names::log(cluster, head.first()), why)
-                .advising(REMEDY)
-                .into());
+            return Err(store.corrupt(&name.path(cluster), why).advising(REMEDY).into());
         }
         operations.retain(|operation| (next..=*wanted.end()).contains(&operation.place.index));
         take(&head, operations)?;
@@ -75,6 +84,11 @@ fn in_gap(store: &Store, gap: &Head) -> Error {
         gap.after.index,
         gap.after.index + 1
     ))
+}
+
+/// Whether this object of the log has that position.
+pub(crate) fn has_place(head: &Head, operations: &[Operation], place: ArchivePosition) -> bool {
+    place_at(head, operations, place.index).is_some_and(|known| known.agrees_with(place))
 }
 
 /// The position after an operation, if this object of the log knows it.

@@ -3,13 +3,16 @@
 //! The newest snapshot that is older than the period is its **base**: any later operation can be restored from it and the objects after it.
 //! The object with the last operation of the base stays too, because it has the time at which that operation was received. Everything before
 //! is deleted, the oldest first: so at any moment, the rest can be restored from its first snapshot on.
+//!
+//! Of a cluster that retains all operations, only snapshots are deleted. The first after each gap stays, as the history begins again there.
 
 use std::collections::BTreeSet;
 
 use crate::{
     error::Error,
-    names::{self, Named, SnapshotName},
-    operations::place_at,
+    names::{self, LogName, Named, SnapshotName},
+    object::Format,
+    operations::has_place,
     snapshot::{self, Manifest},
     store::{Contents, Store},
 };
@@ -17,7 +20,7 @@ use crate::{
 /// Deletes everything before the newest snapshot that was complete at `time`, in milliseconds since 1970. Returns the number of objects.
 pub async fn apply(store: &Store, cluster: u64, time: i64) -> Result<u64, Error> {
     let names = store.names(cluster).await?;
-    let contents = Contents::of(cluster, &names);
+    let contents = Contents::of(store, cluster, &names).await?;
     let Some((base, manifest)) = base(store, cluster, &contents, time).await? else {
         return Ok(0);
     };
@@ -57,9 +60,9 @@ async fn base(
     for (name, place, manifest) in old.into_iter().rev() {
         if let Some(listed) = contents.containing(name.index)
             && let Some((head, operations)) =
-                intact(store.read_segment(cluster, listed.first).await, &mut unavailable)?
+                intact(store.read_segment(cluster, listed).await, &mut unavailable)?
             && head.times.latest <= time
-            && place_at(&head, &operations, name.index) == Some(place)
+            && has_place(&head, &operations, place)
         {
             return Ok(Some((name, manifest)));
         }
@@ -68,9 +71,10 @@ async fn base(
 }
 
 /// `None` for a corrupt or unavailable object, which must not stop retention for ever. The latter is noted, in case there is no other base.
+/// An object of a newer format does stop it, since only a newer binary knows what that needs.
 fn intact<T>(read: Result<T, Error>, unavailable: &mut Option<Error>) -> Result<Option<T>, Error> {
     match read {
-        Err(error) if error.is_temporary() => Err(error),
+        Err(error) if error.is_temporary() || error.is_newer() => Err(error),
         Err(error) if error.is_unavailable() => {
             *unavailable = Some(error);
             Ok(None)
@@ -79,23 +83,38 @@ fn intact<T>(read: Result<T, Error>, unavailable: &mut Option<Error>) -> Result<
     }
 }
 
-/// The names before `base`, in the order in which they are deleted: the log, then manifests, then the data of snapshots.
+/// The names before `base`, in the order in which they are deleted: the plain log, so that it never takes the place of operations with
+/// attributes, then the rest of the log, manifests, and the data of snapshots.
 fn deletable(cluster: u64, names: &[(String, u64)], contents: &Contents, base: SnapshotName) -> Vec<String> {
     let first = contents.containing(base.index).map_or(0, |listed| listed.first);
     let complete: BTreeSet<_> = contents.snapshots.iter().copied().collect();
+    let later = contents.covering(&(first..=u64::MAX));
+    let needed: BTreeSet<_> = later.iter().map(|listed| listed.name).collect();
+    // A gap stays with the plain objects that take its place: the archiver may have to continue after it.
+    let mut others = contents.with_attributes.iter();
+    let first_other = others
+        .rfind(|listed| listed.first <= first)
+        .map_or(0, |listed| listed.first);
+    let is_unneeded = |name: LogName| match name.format {
+        _ if contents.retains_all => false,
+        Format::Plain => name.first < first && !needed.contains(&name),
+        Format::Attributes => name.first < first_other,
+    };
+    let kept = beginnings(contents);
     let mut deletable: Vec<_> = names
         .iter()
         .filter_map(|(name, _)| {
             let named = names::parse(cluster, name)?;
             let (order, index) = match named {
-                Named::Log(index) if index < first => (0, index),
-                Named::Manifest(snapshot) if snapshot.index < base.index => (1, snapshot.index),
+                Named::Log(name) if is_unneeded(name) => (name.format as u8, name.first),
+                Named::Manifest(snapshot) | Named::Data(snapshot) if kept.contains(&snapshot) => return None,
+                Named::Manifest(snapshot) if snapshot.index < base.index => (u8::MAX - 1, snapshot.index),
                 // Data without a manifest may belong to a snapshot that is being written.
                 Named::Data(snapshot)
                     if snapshot.index < base.index
                         && (complete.contains(&snapshot) || snapshot.index + 1 < first) =>
                 {
-                    (2, snapshot.index)
+                    (u8::MAX, snapshot.index)
                 }
                 _ => return None,
             };
@@ -104,6 +123,26 @@ fn deletable(cluster: u64, names: &[(String, u64)], contents: &Contents, base: S
         .collect();
     deletable.sort_unstable();
     deletable.into_iter().map(|(_, _, name)| name).collect()
+}
+
+/// For a cluster that retains all operations, the first snapshot after each place where operations are missing.
+fn beginnings(contents: &Contents) -> BTreeSet<SnapshotName> {
+    if !contents.retains_all {
+        return BTreeSet::new();
+    }
+    let mut is_after_gap = true;
+    let starts = contents
+        .log
+        .iter()
+        .filter(|listed| std::mem::replace(&mut is_after_gap, listed.is_gap()) && listed.first > 1);
+    let first_from = |first: u64| {
+        contents
+            .snapshots
+            .iter()
+            .find(|name| name.index >= first - 1)
+            .copied()
+    };
+    starts.filter_map(|listed| first_from(listed.first)).collect()
 }
 
 #[cfg(test)]
@@ -115,13 +154,13 @@ mod tests {
     #[test]
     fn only_objects_before_the_base_are_deleted_and_the_oldest_first() {
         let snapshot = |index| SnapshotName { index, crc: 1 };
-        let named = |name| (name, 100);
+        let named = |name| (name, 500);
         let log = [21, 1, 11, 31].map(|first| named(names::log(CLUSTER, first)));
         let manifests = [5, 25, 28, 35].map(|index| named(names::manifest(CLUSTER, snapshot(index))));
         // Those at 8 and 26 have no manifest.
         let data = [5, 8, 25, 26, 28, 35].map(|index| named(names::data(CLUSTER, snapshot(index), 0)));
         let all = [&log[..], &manifests, &data].concat();
-        let contents = Contents::of(CLUSTER, &all);
+        let contents = Contents::unmerged(CLUSTER, &all);
         let found = deletable(CLUSTER, &all, &contents, snapshot(28));
         let expected = [
             names::log(CLUSTER, 1),

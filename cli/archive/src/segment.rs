@@ -3,22 +3,38 @@
 //! Its body contains, for each operation: the difference of its term to that of the previous operation (for the first, its term), the
 //! difference of the times at which the two were received (for the first, its time), the length of its data, and the data. The numbers are
 //! varints of Protocol Buffers, those of times signed in `ZigZag` encoding.
+//!
+//! In the format with attributes, these precede the length of the data: the difference of the operations' own times (unsigned; for the
+//! first, its time), flags, and then by flag: (2) the submitter, which is otherwise that of the previous operation, or anonymous for the
+//! first; (4) the [`Envelope`] with subject and headers. Each of the two follows its length. Flag 1 says that the submission continues.
+//! Such a segment ends at the end of a submission.
+
+use std::collections::BTreeMap;
 
 use bytes::{Buf as _, Bytes};
 use prost::encoding::{decode_varint, encode_varint};
-use raftlog_proto::OPERATION_BYTES_MAX;
+use raftlog_proto::{OPERATION_BYTES_MAX, v1::LoggedOperation};
+use raftlog_raft::attributes::{Attributes, Envelope, Submitter};
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
+use raftlog_time::UnixMicros;
 
-use crate::object::{ArchivePosition, DecodeError, HEAD_BYTES, Head, Kind, Times};
+use crate::{
+    error::Error,
+    object::{ArchivePosition, DecodeError, Format, Head, Kind, Times},
+};
 
-/// Room for the three numbers of a usual operation.
-const NUMBERS_BYTES: usize = 8;
+const CONTINUES: u64 = 1;
+const HAS_SUBMITTER: u64 = 2;
+const HAS_ENVELOPE: u64 = 4;
+
+/// Room for the numbers of a usual operation.
+const NUMBERS_BYTES: usize = 12;
 
 /// A committed operation, and when the archiver received it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Operation {
-    /// Its index, and the running hash up to it.
+    /// Its index, and the hashes up to it.
     pub place: ArchivePosition,
     /// The term in which it was appended.
     pub term: u64,
@@ -26,73 +42,269 @@ pub struct Operation {
     pub received: i64,
     /// Its data.
     pub data: Bytes,
+    /// `None` before feature level 3, and in plain segments. Their hash is that in `place`.
+    pub attributes: Option<Attributes>,
+}
+
+impl Operation {
+    /// An operation that a replicator has sent at the time `received`. Its hashes are not checked yet.
+    pub fn from_logged(logged: LoggedOperation, received: i64) -> Result<Self, Error> {
+        let index = logged.index;
+        let invalid = |why: &dyn std::fmt::Display| {
+            Error::lasting(format!(
+                "a replicator has sent operation {index} with invalid attributes ({why}): use the raftctl of its version"
+            ))
+        };
+        let mut attributes = None;
+        if logged.attributes_hash != 0 {
+            let headers = logged.headers.iter();
+            let headers: BTreeMap<_, _> = headers
+                .map(|(name, value)| (name.as_str(), value.as_str()))
+                .collect();
+            let headers = headers.iter().map(|(name, value)| (*name, *value));
+            attributes = Some(Attributes {
+                envelope: Envelope::new(&logged.subject, headers).map_err(|why| invalid(&why))?,
+                time: UnixMicros(logged.time_micros),
+                submitter: Submitter::new(logged.submitter.into()).map_err(|why| invalid(&why))?,
+                continues: logged.submission_continues,
+                hash: logged.attributes_hash,
+            });
+        }
+        Ok(Self {
+            place: ArchivePosition {
+                index,
+                running_hash: logged.running_hash,
+                attributes_hash: logged.attributes_hash,
+            },
+            term: logged.term,
+            received,
+            data: logged.data,
+            attributes,
+        })
+    }
+
+    /// Whether it is the last operation of its submission.
+    pub fn ends_submission(&self) -> bool {
+        self.attributes.as_ref().is_none_or(|own| !own.continues)
+    }
+
+    /// The time that the leader gave it.
+    pub fn own_time(&self) -> Option<UnixMicros> {
+        let time = self.attributes.as_ref().map(|own| own.time);
+        time.filter(|time| time.0 > 0)
+    }
+
+    /// Bytes of its data and attributes.
+    pub fn weight(&self) -> usize {
+        self.data.len() + self.attributes.as_ref().map_or(0, Attributes::weight)
+    }
+
+    /// The position that it must have if it follows `before`.
+    pub fn place_after(&self, before: ArchivePosition) -> ArchivePosition {
+        let mut place = next(before, self.term, &self.data);
+        if let Some(attributes) = &self.attributes {
+            place.attributes_hash = attributes.expected_hash(before.attributes_hash);
+        }
+        place
+    }
+}
+
+impl From<Operation> for LoggedOperation {
+    fn from(operation: Operation) -> Self {
+        let attributes = operation.attributes.unwrap_or_default();
+        let headers = attributes.envelope.headers();
+        Self {
+            index: operation.place.index,
+            term: operation.term,
+            running_hash: operation.place.running_hash,
+            data: operation.data,
+            subject: attributes.envelope.subject().to_owned(),
+            headers: headers
+                .map(|(name, value)| (name.to_owned(), value.to_owned()))
+                .collect(),
+            time_micros: attributes.time.0,
+            submitter: attributes.submitter.as_str().to_owned(),
+            submission_continues: attributes.continues,
+            attributes_hash: attributes.hash,
+        }
+    }
 }
 
 /// Writes the segment of consecutive operations that follow `before`. `None` if there are none.
+///
+/// # Panics
+/// If only some of them have attributes, or the last does not end its submission.
 pub fn encode(cluster: u64, before: ArchivePosition, operations: &[Operation]) -> Option<Vec<u8>> {
-    let (first, last) = (operations.first()?, operations.last()?);
-    let mut times = Times {
-        earliest: first.received,
-        latest: first.received,
-    };
+    let last = operations.last()?;
+    assert!(last.ends_submission(), "a segment ends with a submission");
+    let head_bytes = Format::of(last.place).head_bytes();
     let bytes: usize = operations
         .iter()
-        .map(|operation| operation.data.len() + NUMBERS_BYTES)
+        .map(|operation| operation.weight() + NUMBERS_BYTES)
         .sum();
-    let (mut object, mut term, mut received) = (Vec::with_capacity(HEAD_BYTES + bytes), 0, 0);
-    object.resize(HEAD_BYTES, 0);
+    let (mut object, mut term, mut received) = (Vec::with_capacity(head_bytes + bytes), 0, 0);
+    object.resize(head_bytes, 0);
+    let mut previous = &Attributes::default();
     for operation in operations {
+        assert_eq!(
+            operation.attributes.is_some(),
+            last.attributes.is_some(),
+            "a segment has one format"
+        );
         encode_varint(operation.term.wrapping_sub(term), &mut object);
         encode_varint(zigzag(operation.received.wrapping_sub(received)), &mut object);
-        encode_varint(operation.data.len() as u64, &mut object);
-        object.extend_from_slice(&operation.data);
+        if let Some(attributes) = &operation.attributes {
+            put_attributes(attributes, previous, &mut object);
+            previous = attributes;
+        }
+        put_bytes(&operation.data, &mut object);
         (term, received) = (operation.term, operation.received);
-        times.earliest = times.earliest.min(received);
-        times.latest = times.latest.max(received);
     }
-    let (start, body) = object.split_at_mut(HEAD_BYTES);
-    let head = Head::new(Kind::Segment, cluster, (before, last.place), times, body);
+    let (start, body) = object.split_at_mut(head_bytes);
+    let head = Head {
+        own_times: own_times(operations),
+        ..Head::new(
+            Kind::Segment,
+            cluster,
+            (before, last.place),
+            times(operations)?,
+            body,
+        )
+    };
     start.copy_from_slice(&head.encode(&[]));
     Some(object)
 }
 
-/// Reads a segment whose head was checked with its body, and checks that its operations lead from one running hash to the other.
+/// When these operations were received.
+pub(crate) fn times(operations: &[Operation]) -> Option<Times> {
+    let received = || operations.iter().map(|operation| operation.received);
+    Some(Times {
+        earliest: received().min()?,
+        latest: received().max()?,
+    })
+}
+
+fn own_times(operations: &[Operation]) -> (UnixMicros, UnixMicros) {
+    let time = |operation: Option<&Operation>| operation.and_then(Operation::own_time).unwrap_or_default();
+    (time(operations.first()), time(operations.last()))
+}
+
+fn put_attributes(attributes: &Attributes, previous: &Attributes, out: &mut Vec<u8>) {
+    let (has_submitter, has_envelope) = (
+        attributes.submitter != previous.submitter,
+        !attributes.envelope.is_empty(),
+    );
+    let flag = |flag: u64, is_set: bool| if is_set { flag } else { 0 };
+    encode_varint(attributes.time.0.wrapping_sub(previous.time.0), out);
+    encode_varint(
+        flag(CONTINUES, attributes.continues)
+            | flag(HAS_SUBMITTER, has_submitter)
+            | flag(HAS_ENVELOPE, has_envelope),
+        out,
+    );
+    if has_submitter {
+        put_bytes(attributes.submitter.as_bytes(), out);
+    }
+    if has_envelope {
+        put_bytes(attributes.envelope.as_bytes(), out);
+    }
+}
+
+fn put_bytes(bytes: &[u8], out: &mut Vec<u8>) {
+    encode_varint(bytes.len() as u64, out);
+    out.extend_from_slice(bytes);
+}
+
+/// Reads a segment whose head was checked with its body, and checks that its operations lead from the hashes before it to those after it.
 pub fn decode(head: &Head, mut body: Bytes) -> Result<Vec<Operation>, DecodeError> {
-    let (mut place, mut term, mut received) = (head.before, 0_u64, 0_i64);
-    let mut operations = Vec::new();
-    while !body.is_empty() {
-        let mut number = || {
-            decode_varint(&mut body)
-                .map_err(|_| DecodeError::Corrupt("its last operation is cut short".to_owned()))
-        };
-        term = term.wrapping_add(number()?);
-        received = received.wrapping_add(unzigzag(number()?));
-        let length = usize::try_from(number()?).unwrap_or(usize::MAX);
-        if length > OPERATION_BYTES_MAX || length > body.remaining() {
-            return Err(DecodeError::Corrupt(format!(
-                "operation {} is cut short",
-                place.index + 1
-            )));
+    let mut place = head.before;
+    let mut operations: Vec<Operation> = Vec::new();
+    while !body.is_empty() && place.index <= head.after.index {
+        let mut operation = get_operation(&mut body, head.format, operations.last())
+            .map_err(|why| DecodeError::Corrupt(format!("operation {} {why}", place.index + 1)))?;
+        place = operation.place_after(place);
+        operation.place = place;
+        if let Some(attributes) = &mut operation.attributes {
+            attributes.hash = place.attributes_hash;
         }
-        let data = body.split_to(length);
-        place = next(place, term, &data);
-        if place.index > head.after.index {
-            break;
-        }
-        operations.push(Operation {
-            place,
-            term,
-            received,
-            data,
-        });
+        operations.push(operation);
     }
     if place != head.after {
         return Err(DecodeError::Corrupt(format!(
-            "its operations end with {} and running hash {:016x}, and its head has {} and {:016x}",
-            place.index, place.running_hash, head.after.index, head.after.running_hash
+            "its operations end with {} and {}, and its head has {} and {}",
+            place.index,
+            place.hashes(),
+            head.after.index,
+            head.after.hashes()
         )));
     }
+    if !operations.last().is_some_and(Operation::ends_submission) {
+        return Err(DecodeError::Corrupt("it ends inside a submission".to_owned()));
+    }
+    if own_times(&operations) != head.own_times {
+        return Err(DecodeError::Corrupt(
+            "its head has other times than its operations".to_owned(),
+        ));
+    }
     Ok(operations)
+}
+
+/// What is wrong with an operation.
+type Flaw = &'static str;
+const CUT_SHORT: Flaw = "is cut short";
+
+/// Leaves its position and hashes at 0.
+fn get_operation(from: &mut Bytes, format: Format, previous: Option<&Operation>) -> Result<Operation, Flaw> {
+    let (term, received) = previous.map_or((0, 0), |previous| (previous.term, previous.received));
+    let term = term.wrapping_add(get_number(from)?);
+    let received = received.wrapping_add(unzigzag(get_number(from)?));
+    let previous = previous.and_then(|previous| previous.attributes.as_ref());
+    let attributes = match format {
+        Format::Plain => None,
+        Format::Attributes => Some(get_attributes(from, previous.unwrap_or(&Attributes::default()))?),
+    };
+    Ok(Operation {
+        place: ArchivePosition::default(),
+        term,
+        received,
+        data: get_bytes(from)?,
+        attributes,
+    })
+}
+
+fn get_attributes(from: &mut Bytes, previous: &Attributes) -> Result<Attributes, Flaw> {
+    let time = UnixMicros(previous.time.0.wrapping_add(get_number(from)?));
+    let flags = get_number(from)?;
+    if flags & !(CONTINUES | HAS_SUBMITTER | HAS_ENVELOPE) != 0 {
+        return Err("has unknown flags");
+    }
+    let submitter = match flags & HAS_SUBMITTER {
+        0 => previous.submitter.clone(),
+        _ => Submitter::new(get_bytes(from)?).map_err(|_| "has an invalid submitter")?,
+    };
+    let envelope = match flags & HAS_ENVELOPE {
+        0 => Envelope::default(),
+        _ => Envelope::decode(get_bytes(from)?).map_err(|_| "has an invalid subject or header")?,
+    };
+    Ok(Attributes {
+        envelope,
+        time,
+        submitter,
+        continues: flags & CONTINUES != 0,
+        hash: 0,
+    })
+}
+
+fn get_number(from: &mut Bytes) -> Result<u64, Flaw> {
+    decode_varint(from).map_err(|_| CUT_SHORT)
+}
+
+fn get_bytes(from: &mut Bytes) -> Result<Bytes, Flaw> {
+    let length = usize::try_from(get_number(from)?).unwrap_or(usize::MAX);
+    if length > OPERATION_BYTES_MAX || length > from.remaining() {
+        return Err(CUT_SHORT);
+    }
+    Ok(from.split_to(length))
 }
 
 /// Reads the operations of any object of the log. A gap has none.
@@ -104,12 +316,13 @@ pub fn decode_any(head: &Head, body: Bytes) -> Result<Vec<Operation>, DecodeErro
     }
 }
 
-/// The position after the next operation.
+/// The position after the next operation, if that has no attributes.
 pub fn next(before: ArchivePosition, term: u64, data: &[u8]) -> ArchivePosition {
     let index = OperationIndex(before.index.saturating_add(1));
     ArchivePosition {
         index: index.0,
         running_hash: running_hash(before.running_hash, index, Term(term), data),
+        attributes_hash: before.attributes_hash,
     }
 }
 
@@ -138,9 +351,68 @@ pub(crate) mod tests {
                     term,
                     received: received + place.index.cast_signed(),
                     data,
+                    attributes: None,
                 }
             })
             .collect()
+    }
+
+    /// Gives attributes to the operations from the index `from` on, in a log that begins with operation 1. Of each ten operations, the
+    /// third to the fifth are one submission. Its time in microseconds is a second more than its first index.
+    pub(crate) fn add_attributes(log: &mut [Operation], from: u64) {
+        let mut hash = 0;
+        for operation in log.iter_mut().filter(|operation| operation.place.index >= from) {
+            let index = operation.place.index;
+            let first = if (3..=5).contains(&(index % 10)) {
+                index / 10 * 10 + 3
+            } else {
+                index
+            };
+            let subject = format!("orders/{index}");
+            let mut attributes = Attributes {
+                envelope: match index % 3 {
+                    0 => Envelope::default(),
+                    _ => Envelope::new(&subject, [("a", "ä"), ("b", "")]).unwrap(),
+                },
+                time: UnixMicros(1_000_000 + first),
+                submitter: Submitter::new(if first % 4 < 2 { "" } else { "cn:shop" }.into()).unwrap(),
+                continues: (3..5).contains(&(index % 10)),
+                hash: 0,
+            };
+            hash = attributes.expected_hash(hash);
+            (attributes.hash, operation.place.attributes_hash) = (hash, hash);
+            operation.attributes = Some(attributes);
+        }
+    }
+
+    #[test]
+    fn attributes_are_read_as_they_were_written_and_each_change_is_noticed() {
+        let mut log = operations(ArchivePosition::default(), 12, 0);
+        add_attributes(&mut log, 1);
+        let written = &log[1..];
+        for operation in written {
+            let again = Operation::from_logged(operation.clone().into(), operation.received);
+            assert_eq!(again.as_ref(), Ok(operation));
+        }
+        let segment = Bytes::from(encode(4, log[0].place, written).unwrap());
+        let (head, body) = Head::split(&segment).unwrap();
+        assert_eq!(head.own_times, (UnixMicros(1_000_002), UnixMicros(1_000_012)));
+        assert_eq!(decode(&head, body.clone()).as_deref(), Ok(written));
+        // Without the checksum of the body, only the times of receipt can change unnoticed.
+        let logged = |operations: &[Operation]| {
+            operations
+                .iter()
+                .cloned()
+                .map(LoggedOperation::from)
+                .collect::<Vec<_>>()
+        };
+        for (at, bit) in (0..body.len()).flat_map(|at| (0..8).map(move |bit| (at, bit))) {
+            let mut changed = body.to_vec();
+            changed[at] ^= 1 << bit;
+            if let Ok(read) = decode(&head, changed.into()) {
+                assert_eq!(logged(&read), logged(written), "bit {bit} of byte {at}");
+            }
+        }
     }
 
     #[test]
@@ -148,6 +420,7 @@ pub(crate) mod tests {
         let before = ArchivePosition {
             index: 7,
             running_hash: 5,
+            attributes_hash: 0,
         };
         let mut written = operations(before, 30, 1_700_000_000_000);
         for (operation, time) in written.iter_mut().zip([i64::MIN, i64::MAX, 0, -1]) {

@@ -14,8 +14,11 @@ pub trait Source: Sync {
     /// See [`Data`].
     type Data: Data;
 
-    /// Begins a session: finds the cluster. Returns its ID, and the last operation that a replicator knows to be committed, which may lag.
-    fn cluster(&self) -> impl Future<Output = Result<(u64, ArchivePosition), Error>> + Send;
+    /// Begins a session: finds the cluster.
+    fn cluster(&self) -> impl Future<Output = Result<Found, Error>> + Send;
+
+    /// Whether a replicator of this cluster says that it runs with `--retain-all`.
+    fn retains_all(&self, cluster: u64) -> impl Future<Output = bool> + Send;
 
     /// Asks each replicator which operations it has dropped, after [`Next::NoLongerHeld`] instead of the operation `next`.
     fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = Dropped> + Send;
@@ -25,6 +28,17 @@ pub trait Source: Sync {
 
     /// Has a node take a snapshot.
     fn snapshot(&self) -> impl Future<Output = Result<(Taken, Self::Data), Error>> + Send;
+}
+
+/// A cluster as one of its replicators knows it, which may lag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Found {
+    /// Its ID.
+    pub cluster: u64,
+    /// The last committed operation.
+    pub committed: ArchivePosition,
+    /// The first operation with attributes; 0 until that is committed.
+    pub attributes_from: u64,
 }
 
 /// Committed operations in order.

@@ -1,83 +1,27 @@
 //! An archive in an object store. It creates and deletes objects, and never changes them.
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+pub use crate::contents::{Contents, Listed};
 use crate::{
     error::Error,
-    names::{self, Named, SnapshotName},
-    object::{ArchivePosition, DecodeError, HEAD_BYTES, Head, Kind, OBJECT_BYTES_MAX},
+    names::{self, LogName, Named},
+    object::{ArchivePosition, DecodeError, Format, HEAD_BYTES_MAX, Head, Kind, OBJECT_BYTES_MAX},
     objects::{Created, Objects},
+    operations::place_at,
     segment::{self, Operation},
 };
+
+/// The remedy for a corrupt object that the archiver has to continue.
+pub(crate) const REWRITE: &str =
+    "put back a copy of it, or move it out of the archive, so that its operations are archived again";
 
 /// An archive: the objects of any number of clusters under one URL.
 #[derive(Debug, Clone)]
 pub struct Store {
     objects: Arc<dyn Objects>,
-}
-
-/// An object of the log: a segment or a gap.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Listed {
-    /// Its first operation.
-    pub first: u64,
-    /// Its length.
-    pub bytes: u64,
-}
-
-impl Listed {
-    /// Only a gap has no body.
-    pub fn is_gap(&self) -> bool {
-        self.bytes == HEAD_BYTES as u64
-    }
-}
-
-/// The names under the prefix of a cluster.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Contents {
-    /// Segments and gaps, in the order of their operations.
-    pub log: Vec<Listed>,
-    /// The complete snapshots, in the order of their operations.
-    pub snapshots: Vec<SnapshotName>,
-    /// Length of all objects.
-    pub bytes: u64,
-}
-
-impl Contents {
-    /// Sorts the names under the prefix of a cluster.
-    pub fn of(cluster: u64, names: &[(String, u64)]) -> Self {
-        let mut contents = Self::default();
-        for (name, bytes) in names {
-            contents.bytes += bytes;
-            match names::parse(cluster, name) {
-                Some(Named::Log(first)) => contents.log.push(Listed { first, bytes: *bytes }),
-                // Earlier archivers saved snapshots of empty clusters, which cannot be read.
-                Some(Named::Manifest(name)) if name.index > 0 => contents.snapshots.push(name),
-                _ => {}
-            }
-        }
-        contents.log.sort_unstable_by_key(|listed| listed.first);
-        contents.snapshots.sort_unstable();
-        contents
-    }
-
-    /// The objects that have any of these operations.
-    pub fn covering(&self, indexes: &RangeInclusive<u64>) -> &[Listed] {
-        if indexes.is_empty() {
-            return &[];
-        }
-        let after = |index: u64| self.log.partition_point(|listed| listed.first <= index);
-        let places = after(*indexes.start()).saturating_sub(1)..after(*indexes.end());
-        self.log.get(places).unwrap_or_default()
-    }
-
-    /// The object that has this operation, unless the operation is after the end of the archive.
-    pub fn containing(&self, index: u64) -> Option<Listed> {
-        let after = self.log.partition_point(|listed| listed.first <= index);
-        after.checked_sub(1).and_then(|at| self.log.get(at)).copied()
-    }
 }
 
 impl Store {
@@ -129,41 +73,65 @@ impl Store {
     }
 
     /// Reads an object of the log, and checks that it is what its name says.
-    pub async fn read_log(&self, cluster: u64, first: u64) -> Result<(Head, Bytes), Error> {
-        let name = names::log(cluster, first);
-        let object = self.read(&name).await?;
-        let object = object.ok_or_else(|| self.corrupt(&name, "it is missing"))?;
-        let (head, body) = Head::split(&object).map_err(|error| self.undecodable(&name, &error))?;
-        self.check_head(&name, &head, cluster, first)?;
+    pub async fn read_log(&self, cluster: u64, name: LogName) -> Result<(Head, Bytes), Error> {
+        let path = name.path(cluster);
+        let object = self.read(&path).await?;
+        let object = object.ok_or_else(|| self.corrupt(&path, "it is missing"))?;
+        let (head, body) = Head::split(&object).map_err(|error| self.undecodable(&path, &error))?;
+        self.check_head(&head, cluster, name)?;
         Ok((head, body))
     }
 
-    /// Reads the operations in an object of the log, and checks them. A gap has none.
-    pub async fn read_segment(&self, cluster: u64, first: u64) -> Result<(Head, Vec<Operation>), Error> {
-        let (head, body) = self.read_log(cluster, first).await?;
-        let operations = segment::decode_any(&head, body)
-            .map_err(|error| self.undecodable(&names::log(cluster, first), &error))?;
-        Ok((head, operations))
+    /// Reads the operations in an object of the log, and checks them. A gap has none. Head and operations are those of the part that counts.
+    pub async fn read_segment(&self, cluster: u64, listed: Listed) -> Result<(Head, Vec<Operation>), Error> {
+        let (whole, body) = self.read_log(cluster, listed.name).await?;
+        let mut operations = segment::decode_any(&whole, body)
+            .map_err(|error| self.undecodable(&listed.name.path(cluster), &error))?;
+        let (first, last) = (listed.first, listed.through.min(whole.after.index));
+        if (first, last) == (whole.first(), whole.after.index) {
+            return Ok((whole, operations));
+        }
+        if first > last {
+            return Err(self.missing(cluster, LogName { first, ..listed.name }));
+        }
+        let place = |index| place_at(&whole, &operations, index).unwrap_or(ArchivePosition::at(index));
+        let (before, after) = (place(first - 1), place(last));
+        operations.retain(|operation| (first..=last).contains(&operation.place.index));
+        let times = segment::times(&operations).unwrap_or(whole.times);
+        Ok((
+            Head {
+                before,
+                after,
+                times,
+                ..whole
+            },
+            operations,
+        ))
     }
 
-    /// Reads only the head of an object of the log.
-    pub async fn read_head(&self, cluster: u64, first: u64) -> Result<Head, Error> {
-        let name = names::log(cluster, first);
-        let head = self.objects.read(&name, HEAD_BYTES as u64).await?;
-        let head = head.ok_or_else(|| self.corrupt(&name, "it is missing"))?;
-        let head = Head::decode(&head).map_err(|error| self.undecodable(&name, &error))?;
-        self.check_head(&name, &head, cluster, first)?;
-        Ok(head)
+    /// Reads the head of an object of the log. The rest is read only if a part of the object does not count.
+    pub async fn read_head(&self, cluster: u64, listed: Listed) -> Result<Head, Error> {
+        let path = listed.name.path(cluster);
+        let head = self.objects.read(&path, HEAD_BYTES_MAX as u64).await?;
+        let head = head.ok_or_else(|| self.corrupt(&path, "it is missing"))?;
+        let head = Head::decode(&head).map_err(|error| self.undecodable(&path, &error))?;
+        self.check_head(&head, cluster, listed.name)?;
+        if head.first() == listed.first && head.after.index <= listed.through {
+            return Ok(head);
+        }
+        Ok(self.read_segment(cluster, listed).await?.0)
     }
 
-    fn check_head(&self, name: &str, head: &Head, cluster: u64, first: u64) -> Result<(), Error> {
-        if head.kind == Kind::Snapshot || (head.cluster, head.first()) != (cluster, first) {
+    fn check_head(&self, head: &Head, cluster: u64, name: LogName) -> Result<(), Error> {
+        let found = (head.cluster, head.first(), head.format);
+        if head.kind == Kind::Snapshot || found != (cluster, name.first, name.format) {
             let why = format!(
-                "it contains operations from {} of cluster {:016x}: it was exchanged",
+                "it contains operations from {} of cluster {:016x} in format version {}: it was exchanged",
                 head.first(),
-                head.cluster
+                head.cluster,
+                head.format as u8
             );
-            return Err(self.corrupt(name, &why));
+            return Err(self.corrupt(&name.path(cluster), &why));
         }
         Ok(())
     }
@@ -194,11 +162,24 @@ impl Store {
         let Some(before) = first.checked_sub(1) else {
             return self.names(cluster).await;
         };
-        // The names of snapshots come after those of the log.
-        let after = names::log(cluster, before);
-        let mut found = self.objects.list(&names::cluster(cluster), Some(&after)).await?;
+        let after = |format| {
+            LogName {
+                format,
+                first: before,
+            }
+            .path(cluster)
+        };
+        let (level_3, all) = (names::level_3(cluster), names::cluster(cluster));
+        let mut found = self
+            .objects
+            .list(&level_3, Some(&after(Format::Attributes)))
+            .await?;
+        // All other names come after those of the plain log.
+        let others = self.objects.list(&all, Some(&after(Format::Plain))).await?;
+        found.extend(others.into_iter().filter(|(name, _)| !name.starts_with(&level_3)));
         found.retain(|(name, _)| match names::parse(cluster, name) {
-            Some(Named::Log(index)) => index > before,
+            Some(Named::Log(name)) => name.first > before,
+            Some(Named::RetainAll) => true,
             Some(Named::Manifest(snapshot) | Named::Data(snapshot)) => snapshot.index >= before,
             None => false,
         });
@@ -207,7 +188,7 @@ impl Store {
 
     /// Lists the objects of a cluster.
     pub async fn contents(&self, cluster: u64) -> Result<Contents, Error> {
-        Ok(Contents::of(cluster, &self.names(cluster).await?))
+        Contents::of(self, cluster, &self.names(cluster).await?).await
     }
 
     /// Whether retention has deleted objects since `contents` was listed.
@@ -222,39 +203,48 @@ impl Store {
     /// The end of a cluster's archive.
     pub async fn end(&self, cluster: u64, contents: &Contents) -> Result<ArchivePosition, Error> {
         match contents.log.last() {
-            Some(last) => {
-                let head = self.read_head(cluster, last.first).await;
-                head.map(|head| head.after).map_err(|error| {
-                    error.advising(
-                        "put back a copy of it, or move it out of the archive, so that its operations are archived again",
-                    )
-                })
-            }
+            Some(last) => self.end_of(cluster, *last).await,
             None => Ok(ArchivePosition::default()),
         }
     }
 
-    /// The error of an operation that no object has.
-    pub(crate) fn missing(&self, cluster: u64, index: u64) -> Error {
+    /// The end of the last object of a log.
+    pub(crate) async fn end_of(&self, cluster: u64, last: Listed) -> Result<ArchivePosition, Error> {
+        let head = self.read_head(cluster, last).await;
+        head.map(|head| head.after)
+            .map_err(|error| error.advising(REWRITE))
+    }
+
+    /// The error of an operation that no object has, and that would be the first of this object.
+    pub(crate) fn missing(&self, cluster: u64, name: LogName) -> Error {
         Error::lasting(format!(
-            "{} is missing in {}, and no other object has operation {index}",
-            names::log(cluster, index),
-            self.url()
+            "{} is missing in {}, and no other object has operation {}",
+            name.path(cluster),
+            self.url(),
+            name.first
         ))
     }
 
     /// The error of an object of the log that does not begin at the end of its predecessor.
-    pub(crate) fn discontinuous(&self, last: ArchivePosition, head: &Head) -> Error {
+    pub(crate) fn discontinuous(&self, last: ArchivePosition, head: &Head, name: LogName) -> Error {
         let before = head.before;
         if before.index > last.index {
-            return self.missing(head.cluster, last.index + 1);
+            return self.missing(
+                head.cluster,
+                LogName {
+                    first: last.index + 1,
+                    ..name
+                },
+            );
         }
         let why = format!(
-            "it begins after operation {} and running hash {:016x}, and the object before it ends with {} and {:016x}: either of them \
-             was exchanged",
-            before.index, before.running_hash, last.index, last.running_hash
+            "it begins after operation {} and {}, and the object before it ends with {} and {}: either of them was exchanged",
+            before.index,
+            before.hashes(),
+            last.index,
+            last.hashes()
         );
-        self.corrupt(&names::log(head.cluster, head.first()), &why)
+        self.corrupt(&name.path(head.cluster), &why)
     }
 
     /// The error of an object that is not what it should be.
@@ -264,9 +254,7 @@ impl Store {
 
     pub(crate) fn undecodable(&self, name: &str, error: &DecodeError) -> Error {
         match error {
-            DecodeError::Version(_) => {
-                Error::lasting(format!("cannot read {name} in {}: {error}", self.url()))
-            }
+            DecodeError::Version(_) => Error::newer(format!("cannot read {name} in {}: {error}", self.url())),
             DecodeError::Corrupt(why) => self.corrupt(name, why),
         }
     }

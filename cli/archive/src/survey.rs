@@ -8,10 +8,10 @@ use futures::TryStreamExt as _;
 
 use crate::{
     ahead,
-    error::Error,
+    error::{Error, unless_temporary},
     inventory::chains_of,
-    names::{self, SnapshotName},
-    object::{ArchivePosition, Head},
+    names::{self, LogName, SnapshotName},
+    object::{ArchivePosition, Format, Head, Kind},
     snapshot::{self, Manifest, PART_BYTES},
     store::{Contents, Listed, Store},
 };
@@ -32,7 +32,7 @@ pub(crate) struct Survey {
     pub(crate) flaws: Vec<Flaw>,
 }
 
-/// An object that is missing, corrupt or unavailable.
+/// An object that is missing, corrupt, unavailable, or of a newer format.
 #[derive(Debug)]
 pub(crate) struct Flaw {
     /// The operations that it may have had, or the last operation of a snapshot. They have no end if the log ends with the flaw.
@@ -93,7 +93,7 @@ impl Survey {
     /// Surveys these objects, without reading known heads again.
     async fn again(&self, store: &Store, cluster: u64, names: &[(String, u64)]) -> Result<Self, Error> {
         let mut survey = Self {
-            contents: Contents::of(cluster, names),
+            contents: Contents::of(store, cluster, names).await?,
             ..Self::default()
         };
         survey.read_log(store, cluster, &self.heads).await?;
@@ -109,14 +109,17 @@ impl Survey {
             let known = at.ok().and_then(|at| known.get(at)).copied();
             let (store, known) = (
                 store.clone(),
-                known.filter(|head| head.object_bytes() == listed.bytes),
+                known.filter(|head| {
+                    (head.format, head.object_bytes()) == (listed.name.format, listed.bytes)
+                        && head.after.index <= listed.through
+                }),
             );
             async move {
                 let head = match known {
                     Some(head) => Ok(head),
                     None => read_head(&store, cluster, listed).await,
                 };
-                Ok((listed.first, unless_temporary(head)?))
+                Ok((listed, unless_temporary(head)?))
             }
         });
         let mut heads = ahead::read(ahead::HEADS, reads);
@@ -129,15 +132,19 @@ impl Survey {
                 error,
             });
         };
-        while let Some((first, mut read)) = heads.try_next().await? {
+        while let Some((Listed { name, first, .. }, mut read)) = heads.try_next().await? {
             let end = ends.next().unwrap_or(u64::MAX);
             if let Some(last) = last.take() {
                 if last.index + 1 < first {
-                    flaw(last.index + 1..=first - 1, store.missing(cluster, last.index + 1));
+                    let missing = LogName {
+                        first: last.index + 1,
+                        ..name
+                    };
+                    flaw(last.index + 1..=first - 1, store.missing(cluster, missing));
                 } else if let Ok(head) = read
-                    && head.before != last
+                    && !head.before.agrees_with(last)
                 {
-                    read = Err(store.discontinuous(last, &head));
+                    read = Err(store.discontinuous(last, &head, name));
                 }
             }
             match read {
@@ -201,10 +208,20 @@ impl Survey {
         let mut snapshots = self.snapshots.iter();
         let was_longer = snapshots.any(|(name, (_, manifest))| manifest.is_in_log && name.index > end);
         if was_longer && self.flaw_of(u64::MAX).is_none() {
+            let format = match self.attributes_from() {
+                Some(from) if from <= end + 1 => Format::Attributes,
+                _ => Format::Plain,
+            };
             let flaw = Flaw {
                 operations: end + 1..=u64::MAX,
                 is_in_log: true,
-                error: store.missing(cluster, end + 1),
+                error: store.missing(
+                    cluster,
+                    LogName {
+                        format,
+                        first: end + 1,
+                    },
+                ),
             };
             let at = self.flaws.partition_point(|flaw| flaw.is_in_log);
             self.flaws.insert(at, flaw);
@@ -214,6 +231,30 @@ impl Survey {
     /// The last operation of the last intact head.
     pub(crate) fn end(&self) -> u64 {
         self.heads.last().map_or(0, |head| head.after.index)
+    }
+
+    /// The first operation of the cluster with attributes, if a snapshot or the segment of that operation shows it.
+    pub(crate) fn attributes_from(&self) -> Option<u64> {
+        let mut stated = self
+            .snapshots
+            .values()
+            .map(|(_, manifest)| manifest.attributes_from);
+        let is_first = |head: &&Head| {
+            (head.format, head.kind, head.before.attributes_hash) == (Format::Attributes, Kind::Segment, 0)
+        };
+        stated
+            .find(|from| *from > 0)
+            .or_else(|| self.heads.iter().find(is_first).map(Head::first))
+    }
+
+    /// The operations from this index on that are in plain segments, in order.
+    pub(crate) fn plain_from(&self, first: u64) -> impl Iterator<Item = RangeInclusive<u64>> {
+        let heads = self.heads.iter();
+        heads
+            .filter(move |head| {
+                (head.format, head.kind) == (Format::Plain, Kind::Segment) && head.after.index >= first
+            })
+            .map(move |head| head.first().max(first)..=head.after.index)
     }
 
     /// Whether a restore without a target finds all that it needs.
@@ -265,19 +306,11 @@ impl Survey {
     }
 }
 
-/// Separates a failure of the store from the error of a corrupt object.
-fn unless_temporary<T>(read: Result<T, Error>) -> Result<Result<T, Error>, Error> {
-    match read {
-        Err(error) if error.is_temporary() => Err(error),
-        read => Ok(read),
-    }
-}
-
 async fn read_head(store: &Store, cluster: u64, listed: Listed) -> Result<Head, Error> {
-    let head = store.read_head(cluster, listed.first).await?;
+    let head = store.read_head(cluster, listed).await?;
     if head.object_bytes() != listed.bytes {
         let why = format!("it has {} bytes instead of {}", listed.bytes, head.object_bytes());
-        return Err(store.corrupt(&names::log(cluster, listed.first), &why));
+        return Err(store.corrupt(&listed.name.path(cluster), &why));
     }
     Ok(head)
 }

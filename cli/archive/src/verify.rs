@@ -6,7 +6,7 @@ use serde::Serialize;
 use crate::{
     error::Error,
     inventory::chains_of,
-    names::{self, SnapshotName},
+    names::{self, LogName, SnapshotName},
     object::{ArchivePosition, Head},
     operations::{place_at, segments},
     segment::Operation,
@@ -31,8 +31,11 @@ pub struct Verified {
     pub restorable: bool,
     /// One line for each problem.
     pub problems: Vec<String>,
-    /// Number of the problems that are objects which the store does not hand out, as in cold storage. They may be intact.
+    /// Number of the problems that are objects which the store does not hand out, as in cold storage, or which have a newer format.
+    /// They may be intact.
     pub unavailable: u64,
+    /// Number of the operations that are known to have had attributes, and that an archiver of an earlier version has written without them.
+    pub without_attributes: u64,
 }
 
 /// Checks the archive of a cluster. `seen` is called with the number of bytes of each object. Fails only if the store does.
@@ -68,7 +71,7 @@ async fn verify_contents(
     let mut reads = segments(store, cluster, &contents.log).zip(stream::iter(&contents.log));
     while let Some((read, listed)) = reads.next().await {
         match read {
-            Ok((head, operations)) => walk.object(&head, &operations),
+            Ok((head, operations)) => walk.object(listed.name, &head, &operations),
             Err(error) if error.is_temporary() => return Err(error),
             Err(error) => walk.unread(&error),
         }
@@ -114,12 +117,13 @@ impl<'a> Walk<'a> {
                 restorable: false,
                 problems: Vec::new(),
                 unavailable: 0,
+                without_attributes: 0,
             },
         }
     }
 
     fn unread(&mut self, error: &Error) {
-        self.verified.unavailable += u64::from(error.is_unavailable());
+        self.verified.unavailable += u64::from(error.is_unavailable() || error.is_newer());
         self.problem(error.to_string());
     }
 
@@ -132,6 +136,8 @@ impl<'a> Walk<'a> {
     fn finish(&mut self, survey: &Survey) {
         let (chains, snapshots) = (chains_of(survey), &survey.contents.snapshots);
         self.verified.snapshots += self.snapshots.len() as u64;
+        let plain = survey.plain_from(survey.attributes_from().unwrap_or(u64::MAX));
+        self.verified.without_attributes = plain.map(|range| range.end() - range.start() + 1).sum();
         self.verified.restorable = chains.iter().any(|chain| chain.restorable(snapshots).is_some());
         if self.verified.problems.is_empty() {
             self.verified
@@ -155,12 +161,12 @@ impl<'a> Walk<'a> {
         }
     }
 
-    fn object(&mut self, head: &Head, operations: &[Operation]) {
+    fn object(&mut self, name: LogName, head: &Head, operations: &[Operation]) {
         let Head { before, after, .. } = *head;
         if let Some(last) = self.last
-            && last != before
+            && !last.agrees_with(before)
         {
-            self.problem(self.store.discontinuous(last, head).to_string());
+            self.problem(self.store.discontinuous(last, head, name).to_string());
         }
         self.last = Some(after);
         self.verified.operations += operations.len() as u64;
@@ -175,12 +181,14 @@ impl<'a> Walk<'a> {
             .partition_point(|(name, _)| name.index <= head.after.index);
         for (name, place) in self.snapshots.drain(..count) {
             match place_at(head, operations, place.index) {
-                Some(known) if known == place => self.verified.snapshots += 1,
+                Some(known) if known.agrees_with(place) => self.verified.snapshots += 1,
                 Some(known) => {
                     let manifest = names::manifest(self.cluster, name);
                     let why = format!(
-                        "its running hash is {:016x}, and that of operation {} is {:016x}",
-                        place.running_hash, place.index, known.running_hash
+                        "it has {}, and operation {} has {}",
+                        place.hashes(),
+                        place.index,
+                        known.hashes()
                     );
                     let problem = self.store.corrupt(&manifest, &why).to_string();
                     self.verified.problems.push(problem);

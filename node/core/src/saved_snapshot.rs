@@ -8,7 +8,7 @@
 use std::path::Path;
 
 use raftlog_raft::entry::{Entry, HardState};
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, MemberId};
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
@@ -16,6 +16,7 @@ use raftlog_raft::replicated_state::{Decoder, Parent, ReplicatedState};
 use raftlog_storage::identity::{Identity, Program, RecoveredFrom};
 use raftlog_storage::snapshots::{FileError, Refused, SnapshotFile, Snapshots};
 use raftlog_storage::{Append, Disk, OpenError, Wal, WalOptions};
+use raftlog_time::UnixMicros;
 
 use super::api::OperationPosition;
 use super::force_new_cluster::{self, MemberIdentity};
@@ -58,6 +59,12 @@ pub struct SavedSnapshot {
     pub configuration: Configuration,
     /// Number of client sessions.
     pub sessions: usize,
+    /// Number of idempotency keys.
+    pub keys: usize,
+    /// The time of the last operation; 0 if it has none.
+    pub time: UnixMicros,
+    /// The feature level at the last entry.
+    pub feature_level: FeatureLevel,
     /// The cluster that its cluster was recovered from, if any.
     pub parent: Option<Parent>,
     /// Length of the replicator's state.
@@ -90,6 +97,9 @@ impl SavedSnapshot {
         let ReplicatedState {
             configuration,
             sessions,
+            keys,
+            time,
+            feature_level,
             parent,
             ..
         } = replicated_state;
@@ -101,6 +111,9 @@ impl SavedSnapshot {
             last: contents::position(&manifest),
             configuration,
             sessions: sessions.len(),
+            keys: keys.len(),
+            time,
+            feature_level,
             parent,
             state_bytes,
             bytes: manifest.whole.bytes,

@@ -5,13 +5,18 @@ use std::time::Duration;
 use raftlog_proto::v1::LoggedOperation;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::{Backoff, Ended, Event, RETRIES, Session};
+use super::{
+    Backoff, Ended, Event, RETRIES, Session,
+    resume::{self, Resume},
+};
 use crate::{
     chain::{Chain, Object},
-    error::Error,
-    object::{ArchivePosition, Kind},
+    error::{Error, unless_temporary},
+    names::LogName,
+    object::{ArchivePosition, Format, Head, Kind},
     segment::Operation,
     source::{Next, Operations as _, Source},
+    store::Listed,
 };
 
 /// The end of the archive counts as known for this time, or for half of the retention period if that is shorter. Later, retention of another
@@ -33,23 +38,26 @@ pub(super) struct Copying<'a, S> {
     /// The last operation in the snapshot of the latest gap.
     gap_snapshot: u64,
     /// The name of the last object of the log.
-    last_object: Option<u64>,
+    last_object: Option<LogName>,
+    /// The last operation in the archive before the latest gap, with or without its attributes.
+    covered: u64,
 }
 
 impl<'a, S: Source> Copying<'a, S> {
-    pub(super) fn new(session: &'a Session<'a, S>, end: ArchivePosition, last_object: Option<u64>) -> Self {
+    pub(super) fn new(session: &'a Session<'a, S>, resume: Resume) -> Self {
         Self {
             session,
             chain: Chain::new(
                 session.cluster,
-                end,
+                resume.after,
                 session.settings.flush_interval,
                 (session.wall)(),
             ),
             backoff: RETRIES,
             retry_at: Instant::now(),
             gap_snapshot: 0,
-            last_object,
+            last_object: resume.object,
+            covered: 0,
         }
     }
 
@@ -116,12 +124,12 @@ impl<'a, S: Source> Copying<'a, S> {
             {
                 return Ok(Some(ended));
             }
-            self.chain.take(received(operation, time), now)?;
+            self.chain.take(Operation::from_logged(operation, time)?, now)?;
         }
         Ok(None)
     }
 
-    /// Tries to write until no operation waits.
+    /// Tries to write until no whole submission waits.
     async fn flush(&mut self) -> Step {
         while self.chain.due().is_some() {
             sleep_until(self.retry_at).await;
@@ -167,6 +175,9 @@ impl<'a, S: Source> Copying<'a, S> {
             return Ok(Some(Ended::Outdated));
         }
         let next = self.end().index + 1;
+        let Session { store, cluster, .. } = *self.session;
+        let contents = store.contents(cluster).await?;
+        self.covered = unless_temporary(store.end(cluster, &contents).await)?.map_or(0, |end| end.index);
         let gap = self.session.prepare_gap(next).await?;
         // If the replicators drop operations faster than they are read, only a snapshot makes the cluster restorable again.
         let is_overtaken = next <= self.gap_snapshot;
@@ -199,7 +210,11 @@ impl<'a, S: Source> Copying<'a, S> {
         } = *self.session;
         let now = wall();
         let contents = store.contents(cluster).await?;
-        let still = store.end(cluster, &contents).await? == self.end();
+        let attributes_from = self.session.attributes_from.get();
+        let still = resume::find(store, (cluster, &contents), attributes_from)
+            .await?
+            .after
+            == self.end();
         if still {
             self.chain.saw_end(now);
         }
@@ -211,13 +226,14 @@ impl<'a, S: Source> Copying<'a, S> {
         if !self.may_continue().await? {
             return Ok(Some(Ended::Outdated));
         }
+        let name = object.name;
         let head = self.session.append(&mut self.chain, object).await?;
-        let previous = self.last_object.replace(head.first());
-        self.session.archived.send_replace(head.after.index);
-        (self.session.report)(match head.kind {
-            Kind::Gap => Event::Missed(head.first(), head.after.index),
-            _ => Event::Archived(head.after),
-        });
+        let previous = self.last_object.replace(name);
+        self.session.archived.send_replace(self.end().index);
+        self.report(&head);
+        if (head.format, head.kind, head.before.attributes_hash) == (Format::Attributes, Kind::Segment, 0) {
+            self.session.note_level_3(head.first());
+        }
         // A write also succeeds in a directory whose mount has gone or come back. The next session finds out what is missing.
         let is_detached = match previous {
             Some(previous) => !self.ends_at(previous, head.before).await,
@@ -226,26 +242,27 @@ impl<'a, S: Source> Copying<'a, S> {
         Ok(is_detached.then_some(Ended::Outdated))
     }
 
+    fn report(&self, head: &Head) {
+        let (report, first, last) = (self.session.report, head.first(), head.after.index);
+        if head.kind == Kind::Gap && first <= self.covered {
+            report(Event::WithoutAttributes(first, last.min(self.covered)));
+        }
+        report(match head.kind {
+            Kind::Gap if self.covered < last => Event::Missed(first.max(self.covered + 1), last),
+            _ => Event::Archived(self.end()),
+        });
+    }
+
     /// False only if the store shows that it has no such object of the log.
-    async fn ends_at(&self, first: u64, end: ArchivePosition) -> bool {
-        let head = self.session.store.read_head(self.session.cluster, first);
+    async fn ends_at(&self, name: LogName, end: ArchivePosition) -> bool {
+        let head = self
+            .session
+            .store
+            .read_head(self.session.cluster, Listed::whole(name, 0));
         match timeout(LOOK_BACK_MAX, head).await {
             Ok(Ok(head)) => head.after == end,
             Ok(Err(error)) => error.is_temporary() || error.is_unavailable(),
             Err(_) => true,
         }
-    }
-}
-
-/// An operation that was received at this time.
-pub(super) fn received(operation: LoggedOperation, time: i64) -> Operation {
-    Operation {
-        place: ArchivePosition {
-            index: operation.index,
-            running_hash: operation.running_hash,
-        },
-        term: operation.term,
-        received: time,
-        data: operation.data,
     }
 }

@@ -8,7 +8,7 @@ use super::{Backoff, Copying, Event, RETRY_DELAYS, Session};
 use crate::{
     error::Error,
     names::SnapshotName,
-    object::ArchivePosition,
+    object::{ArchivePosition, Format},
     retention,
     snapshot::{self, Pending},
     source::Source,
@@ -49,6 +49,13 @@ impl<S: Source> Session<'_, S> {
                 is_tidy = self.tidy().await;
             }
             self.pause(rest()).await;
+        }
+    }
+
+    /// Notes the first operation with attributes, which was just archived. If the level was raised during this session, a snapshot is due.
+    pub(super) fn note_level_3(&self, first: u64) {
+        if self.attributes_from.replace(first) == 0 && first > 1 {
+            self.needs_snapshot.send_replace(true);
         }
     }
 
@@ -103,6 +110,7 @@ impl<S: Source> Session<'_, S> {
         let place = pending.place();
         reach(place.index).await?;
         self.check_history(place).await?;
+        self.note_retain_all().await?;
         pending.archive(self.store, now, true).await?;
         (self.report)(Event::Snapshot(place));
         Ok(())
@@ -137,7 +145,10 @@ impl<S: Source> Session<'_, S> {
     async fn tidy(&self) -> bool {
         let mut is_tidy = true;
         if let Some(keep) = self.settings.keep {
-            let deleted = retention::apply(self.store, self.cluster, self.time_before(keep)).await;
+            let deleted = match self.note_retain_all().await {
+                Ok(()) => retention::apply(self.store, self.cluster, self.time_before(keep)).await,
+                Err(error) => Err(error),
+            };
             is_tidy = deleted.is_ok();
             (self.report)(deleted.map_or_else(Event::NotDeleted, Event::Deleted));
         }
@@ -156,7 +167,8 @@ impl<S: Source> Session<'_, S> {
         now.min((self.wall)()).saturating_sub(milliseconds(keep))
     }
 
-    /// A snapshot is due at once if the newest cannot be read, if the log after it is gone, or if the clock was set back.
+    /// A snapshot is due at once if the newest cannot be read, if the log after it is gone, or if the clock was set back. So is the
+    /// first of feature level 3: its manifest tells earlier binaries that the archive continues where they do not look.
     async fn until_next_snapshot(&self, contents: &Contents) -> Duration {
         let has_log = |newest: &&SnapshotName| contents.containing(newest.index.saturating_add(1)).is_some();
         let Some(newest) = contents.snapshots.last().filter(has_log) else {
@@ -165,6 +177,9 @@ impl<S: Source> Session<'_, S> {
         let Ok((head, _)) = snapshot::read_manifest(self.store, self.cluster, *newest).await else {
             return Duration::ZERO;
         };
+        if head.format == Format::Plain && self.attributes_from.get() > 0 {
+            return Duration::ZERO;
+        }
         let age = u64::try_from((self.wall)().saturating_sub(head.times.latest)).unwrap_or(u64::MAX);
         self.settings
             .snapshot_every

@@ -7,6 +7,7 @@ mod copying;
 mod gap;
 mod maintenance;
 mod repair;
+mod resume;
 mod set_back;
 
 use std::{
@@ -28,7 +29,7 @@ use crate::{
     names,
     object::{ArchivePosition, Head},
     objects::Created,
-    source::Source,
+    source::{Found, Source},
     store::Store,
 };
 use copying::Copying;
@@ -64,6 +65,9 @@ pub enum Event {
     Archived(ArchivePosition),
     /// The operations from the first to the second are in no archive, because the cluster dropped them too early.
     Missed(u64, u64),
+    /// The operations from the first to the second stay without their attributes: an archiver of an earlier version has written them, and the
+    /// cluster has dropped them.
+    WithoutAttributes(u64, u64),
     /// The archive has a snapshot at this operation.
     Snapshot(ArchivePosition),
     /// There is no new snapshot for this reason. It will be tried again.
@@ -111,6 +115,8 @@ struct Session<'a, S> {
     started: (Instant, i64),
     report: &'a dyn Fn(Event),
     cluster: u64,
+    /// The first operation with attributes; 0 while that is not known.
+    attributes_from: Cell<u64>,
     /// Length of all objects of the cluster.
     bytes: Cell<u64>,
     /// Notified when operations arrive. A cluster without any has no snapshot.
@@ -132,13 +138,26 @@ impl<S> Session<'_, S> {
         (self.report)(Event::Size(bytes));
     }
 
+    /// Records in the archive that the cluster retains all operations, if it does. Retention and restores need no cluster to know it then.
+    async fn note_retain_all(&self) -> Result<(), Error>
+    where
+        S: Source,
+    {
+        let name = names::retain_all(self.cluster);
+        if self.source.retains_all(self.cluster).await && !self.store.has(&name).await? {
+            let text = "This cluster has run with --retain-all, so --keep deletes none of its operations.\n";
+            self.store.create(&name, text.into()).await?;
+        }
+        Ok(())
+    }
+
     /// Creates the next object of a chain, and continues after it, or else after the object that has its name. Returns that head.
-    async fn append(&self, chain: &mut Chain, Object { first, bytes }: Object) -> Result<Head, Error> {
+    async fn append(&self, chain: &mut Chain, Object { name: log, bytes }: Object) -> Result<Head, Error> {
         let own = Head::decode(&bytes).map_err(|error| Error::lasting(error.to_string()))?;
-        let name = names::log(self.cluster, first);
+        let name = log.path(self.cluster);
         let head = match self.store.create(&name, bytes.into()).await? {
             Created::Now => own,
-            Created::Before => self.store.read_log(self.cluster, first).await?.0,
+            Created::Before => self.store.read_log(self.cluster, log).await?.0,
         };
         chain
             .advance(&head, (self.wall)())
@@ -217,16 +236,21 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
         report: &dyn Fn(Event),
     ) -> Result<Ended, Error> {
         let find = async {
-            let (cluster, committed) = self.source.cluster().await?;
+            let Found {
+                cluster,
+                committed,
+                attributes_from,
+            } = self.source.cluster().await?;
             let contents = self.store.contents(cluster).await?;
-            let end = self.store.end(cluster, &contents).await?;
-            set_back::check(self.source, self.store, (cluster, committed), end).await?;
-            Ok::<_, Error>((cluster, end, contents))
+            let resume = resume::find(self.store, (cluster, &contents), attributes_from).await?;
+            set_back::check(self.source, self.store, (cluster, committed), resume.after).await?;
+            Ok::<_, Error>((cluster, attributes_from, resume, contents))
         };
-        let (cluster, end, contents) = tokio::select! {
+        let (cluster, attributes_from, resume, contents) = tokio::select! {
             () = &mut *stop => return Ok(Ended::Complete),
             found = find => found?,
         };
+        let end = resume.after;
         let session = Session {
             source: self.source,
             store: self.store,
@@ -235,6 +259,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             started,
             report,
             cluster,
+            attributes_from: Cell::new(attributes_from),
             bytes: Cell::new(0),
             arrived: Notify::new(),
             archived: watch::Sender::new(end.index),
@@ -245,7 +270,7 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
         };
         report(Event::Begun(cluster, end));
         session.set_size(contents.bytes);
-        let mut copying = Copying::new(&session, end, contents.log.last().map(|listed| listed.first));
+        let mut copying = Copying::new(&session, resume);
         let copy = async {
             let ended = copying.run().await?;
             if self.settings.once && matches!(ended, Ended::Complete) && copying.end().index > 0 {

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::{Backoff, Copying, Event, RETRIES, Session, copying::received};
+use super::{Backoff, Copying, Event, RETRIES, Session};
 use crate::{
-    chain::Chain,
+    chain::{Chain, Mismatch},
     error::Error,
+    segment::Operation,
     source::{Next, Operations as _, Source},
     store::Contents,
     survey::{Hole, Survey},
@@ -115,7 +116,7 @@ impl<S: Source> Session<'_, S> {
         let dropped = self.source.dropped(self.cluster, 1).await.last;
         let oldest = contents.containing(dropped.map_or(0, |last| last.index));
         Scope {
-            from: oldest.map_or(0, |listed| listed.first).min(base(contents)),
+            from: oldest.map_or(0, |listed| listed.name.first).min(base(contents)),
             survey: Survey::default(),
         }
     }
@@ -124,6 +125,9 @@ impl<S: Source> Session<'_, S> {
     async fn repair(&self, scope: &mut Scope, report: &mut dyn FnMut(Event)) -> Result<Verdict, Error> {
         let archived = *self.archived.borrow();
         self.survey(scope).await?;
+        if !scope.survey.contents.retains_all {
+            self.note_retain_all().await?;
+        }
         if scope.survey.ends_before(archived) {
             return Ok(Verdict::Shortened(Error::temporary(format!(
                 "objects of cluster {:016x} have disappeared from {}, and are archived again as far as the cluster has them: check the \
@@ -149,7 +153,9 @@ impl<S: Source> Session<'_, S> {
             self.survey(scope).await?;
         }
         if let Some(error) = self.problem(&scope.survey) {
-            return Ok(Verdict::Unrestorable(error));
+            // An object of a newer format is intact, so there is nothing to repair.
+            let newer = scope.survey.flaws.iter().find(|flaw| flaw.error.is_newer());
+            return newer.map_or(Ok(Verdict::Unrestorable(error)), |flaw| Err(flaw.error.clone()));
         }
         scope.from = base(&scope.survey.contents);
         Ok(Verdict::Restorable)
@@ -183,7 +189,8 @@ impl<S: Source> Session<'_, S> {
         )))
     }
 
-    /// Archives the operations of a hole again. Returns false if the cluster no longer has them.
+    /// Archives the operations of a hole again. Returns false if the cluster no longer has them, or the object before them lacks its
+    /// attributes, whose hash they continue.
     async fn fill(&self, hole: &Hole) -> Result<bool, Error> {
         let first = hole.before.index + 1;
         let time = hole.received.unwrap_or_else(self.wall);
@@ -206,7 +213,12 @@ impl<S: Source> Session<'_, S> {
                 if chain.is_full() {
                     self.write_all(&mut chain).await?;
                 }
-                chain.take(received(operation, time), Duration::ZERO)?;
+                match chain.take(Operation::from_logged(operation, time)?, Duration::ZERO) {
+                    Err(Mismatch::Attributes { .. }) if chain.last().attributes_hash == 0 => {
+                        return Ok(false);
+                    }
+                    taken => taken?,
+                }
             }
         }
         self.write_all(&mut chain).await?;
@@ -229,5 +241,5 @@ impl<S: Source> Session<'_, S> {
 fn base(contents: &Contents) -> u64 {
     let newest = contents.snapshots.last();
     let listed = newest.and_then(|newest| contents.containing(newest.index));
-    listed.map_or(0, |listed| listed.first)
+    listed.map_or(0, |listed| listed.name.first)
 }

@@ -18,7 +18,7 @@ pub(super) async fn check(
 ) -> Result<(), Error> {
     let is_set_back = match committed.index.cmp(&end.index) {
         Ordering::Greater => false,
-        Ordering::Equal => end.index > 0 && committed != end,
+        Ordering::Equal => end.index > 0 && !committed.agrees_with(end),
         // The replicator may lag, so the leader has to confirm it. Without a leader, the reader of the log asks again later.
         Ordering::Less => source.operations(cluster, end.index, true).next().await == Ok(Next::End),
     };

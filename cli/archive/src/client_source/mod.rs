@@ -20,7 +20,7 @@ use tonic::{Status, Streaming};
 use crate::{
     error::Error,
     object::ArchivePosition,
-    source::{Data, Dropped, Source, Taken},
+    source::{Data, Dropped, Found, Source, Taken},
 };
 use log_reader::{LogReader, Reading};
 pub use replicators::{Finder, Replicators};
@@ -75,7 +75,7 @@ impl Source for ClusterSource {
     type Operations = LogReader;
     type Data = Download;
 
-    async fn cluster(&self) -> Result<(u64, ArchivePosition), Error> {
+    async fn cluster(&self) -> Result<Found, Error> {
         // Without any node, the known replicators may still serve the log.
         if let Ok(found) = self.finder.find().await {
             *self.lock() = found;
@@ -84,8 +84,17 @@ impl Source for ClusterSource {
         let committed = ArchivePosition {
             index: status.commit_index,
             running_hash: status.commit_hash,
+            attributes_hash: status.commit_attributes_hash,
         };
-        Ok((status.cluster_id, committed))
+        Ok(Found {
+            cluster: status.cluster_id,
+            committed,
+            attributes_from: status.attributes_from,
+        })
+    }
+
+    async fn retains_all(&self, cluster: u64) -> bool {
+        self.replicators().any_retains_all(cluster).await
     }
 
     async fn dropped(&self, cluster: u64, next: u64) -> Dropped {
@@ -133,6 +142,7 @@ impl Source for ClusterSource {
             place: ArchivePosition {
                 index: response.index,
                 running_hash: response.running_hash,
+                attributes_hash: response.attributes_hash,
             },
             manifest,
             executor: executor.kind,

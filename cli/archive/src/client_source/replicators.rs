@@ -48,6 +48,13 @@ impl Replicators {
         }
     }
 
+    /// One replicator is enough: the flag may be missing on the others by mistake.
+    pub(super) async fn any_retains_all(&self, cluster: u64) -> bool {
+        let answers = join_all(self.endpoints.iter().map(|replicator| self.status(replicator))).await;
+        let mut answers = answers.into_iter().flatten();
+        answers.any(|status| status.cluster_id == cluster && status.retain_all)
+    }
+
     /// Asks all replicators which operations of the cluster they have dropped.
     pub(super) async fn dropped(&self, cluster: u64, next: u64) -> Dropped {
         let requests = self.endpoints.iter().map(|replicator| async move {
@@ -82,6 +89,7 @@ fn dropped(
             Ok(status) if status.dropped_index >= next => places.push(ArchivePosition {
                 index: status.dropped_index,
                 running_hash: status.dropped_hash,
+                attributes_hash: status.dropped_attributes_hash,
             }),
             Ok(_) => {}
         }

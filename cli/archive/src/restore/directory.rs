@@ -1,13 +1,11 @@
 //! Writes the data directory of a node.
 
 use bytes::Bytes;
-use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::{
-    entry::{self, Entry, HardState, Payload, SessionStamp},
+    entry::{Entry, HardState},
     ids::{ClusterId, MemberId},
     membership::Member,
     message::LogPosition,
-    restored,
 };
 use raftlog_storage::{
     Append, Disk, Op, OpenError, Outcome, Wal, WalOptions,
@@ -16,7 +14,7 @@ use raftlog_storage::{
 };
 
 use super::{Restored, buffered::BUFFER_BYTES};
-use crate::{error::Error, object::ArchivePosition, segment::Operation};
+use crate::error::Error;
 
 pub(super) fn manifest(last: LogPosition, metadata: Bytes, (bytes, crc): (u64, u32)) -> Manifest {
     Manifest {
@@ -33,8 +31,6 @@ pub(super) struct Directory<'a> {
     wal: Wal<Entry>,
     member: MemberId,
     last: LogPosition,
-    /// For the next operation.
-    stamp: Option<SessionStamp>,
 }
 
 impl<'a> Directory<'a> {
@@ -52,7 +48,6 @@ impl<'a> Directory<'a> {
             wal,
             member,
             last,
-            stamp: None,
         };
         directory.write(Vec::new())?;
         Ok(directory)
@@ -87,51 +82,20 @@ impl<'a> Directory<'a> {
         }
     }
 
-    /// The next operations, up to `last`, count as executed.
-    pub(super) fn begin_executed(&mut self, last: u64) {
-        self.stamp = Some(restored::stamp(OperationIndex(last)));
+    /// The last entry of the log, or of the snapshot before it.
+    pub(super) fn last(&self) -> LogPosition {
+        self.last
     }
 
-    /// Appends the progress mark after these operations.
-    pub(super) fn end_executed(&mut self, last: ArchivePosition) -> Result<(), Error> {
-        self.last.index += 1;
-        self.write(vec![Entry {
-            log_index: self.last.index,
-            term: self.last.term,
-            operation_index: OperationIndex(last.index),
-            running_hash: last.running_hash,
-            payload: Payload::ExecutionProgress {
-                executed_through: OperationIndex(last.index),
-            },
-        }])
-    }
-
-    /// Appends operations, which follow all that was written before.
-    pub(super) fn append(&mut self, operations: Vec<Operation>) -> Result<(), Error> {
-        let mut entries = Vec::with_capacity(operations.len());
-        for Operation {
-            place, term, data, ..
-        } in operations
-        {
-            self.last = LogPosition {
-                index: self.last.index + 1,
-                term: self.last.term.max(Term(term)),
-            };
-            if self.last.term != Term(term) {
-                return Err(Error::lasting(format!(
-                    "operation {} has term {term} after an entry of term {}: the snapshot before it belongs to another log",
-                    place.index, self.last.term
-                )));
-            }
-            let session = self.stamp.take();
-            entries.push(Entry {
-                log_index: self.last.index,
-                term: Term(term),
-                operation_index: OperationIndex(place.index),
-                running_hash: place.running_hash,
-                payload: Payload::Operation(entry::Operation { data, session }),
-            });
-        }
+    /// Appends entries, which follow all that was written before.
+    pub(super) fn append(&mut self, entries: Vec<Entry>) -> Result<(), Error> {
+        let Some(last) = entries.last() else {
+            return Ok(());
+        };
+        self.last = LogPosition {
+            index: last.log_index,
+            term: last.term,
+        };
         self.write(entries)
     }
 

@@ -12,8 +12,9 @@ const ENTRY_BYTES: u64 = 64;
 
 /// The operation after which the restored log begins: 0, `target`, or the first operation of an object in `log`, which ends with the
 /// target and has no gap. The snapshot before the log needs the term of that operation.
-pub(super) fn begins_after(log: &[Listed], target: u64, volume_bytes: u64) -> u64 {
-    let bytes_max = BYTES_MAX.min(volume_bytes / VOLUME_DIVISOR);
+/// Without `volume_bytes`, all of `log` is restored.
+pub(super) fn begins_after(log: &[Listed], target: u64, volume_bytes: Option<u64>) -> u64 {
+    let bytes_max = volume_bytes.map_or(u64::MAX, |volume| BYTES_MAX.min(volume / VOLUME_DIVISOR));
     let mut bytes = 0_u64;
     let fitting = log.iter().rev().take_while(|listed| {
         bytes = bytes.saturating_add(listed.bytes);
@@ -30,16 +31,23 @@ pub(super) fn begins_after(log: &[Listed], target: u64, volume_bytes: u64) -> u6
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{names::LogName, object::Format};
 
     #[test]
     fn latest_objects_are_restored_as_far_as_they_fit() {
-        let log = [1, 11, 21].map(|first| Listed {
-            first,
-            bytes: 100_000,
+        let log = [1, 11, 21].map(|first| {
+            Listed::whole(
+                LogName {
+                    format: Format::Plain,
+                    first,
+                },
+                100_000,
+            )
         });
         for (bytes_max, expected) in [(99_000, 25), (150_000, 21), (300_000, 11), (310_000, 0)] {
-            assert_eq!(begins_after(&log, 25, bytes_max * VOLUME_DIVISOR), expected);
+            assert_eq!(begins_after(&log, 25, Some(bytes_max * VOLUME_DIVISOR)), expected);
         }
-        assert_eq!(begins_after(&[], 25, u64::MAX), 25);
+        assert_eq!(begins_after(&[], 25, Some(u64::MAX)), 25);
+        assert_eq!(begins_after(&log, u64::from(u32::MAX), None), 0);
     }
 }

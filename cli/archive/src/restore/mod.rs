@@ -7,27 +7,35 @@
 //! State machines get the newest snapshot up to the target, and the operations after it to apply. The executors `log`, `http` and `exec`
 //! have no state of their own, and must not repeat what the restored operations did outside. For them the directory contains the latest
 //! operations, marked as executed, after a snapshot that stands for all earlier operations.
+//!
+//! A cluster that retains all operations gets all of them, in a log without a snapshot: its executors never skip operations. If the archive
+//! lacks the first operations, the log begins as early as possible.
 
 mod buffered;
 mod directory;
+mod entries;
 mod history;
 mod target;
+
+use std::ops::RangeInclusive;
 
 use futures::TryStreamExt as _;
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::{
+    entry::OPERATIONS_MAX,
+    feature::FeatureLevel,
     ids::{ClusterId, MemberId},
     membership::{Configuration, Member},
     message::LogPosition,
     replicated_state::{Decoder, ReplicatedState},
-    session::Sessions,
 };
 use raftlog_storage::{Disk, snapshots::Manifest as NodeManifest};
+use raftlog_time::UnixMicros;
 
 use crate::{
-    error::Error,
+    error::{Error, unless_temporary},
     names::{self, SnapshotName},
-    object::{ArchivePosition, Head},
+    object::{ArchivePosition, Format, Head},
     operations,
     segment::Operation,
     snapshot::{self, Manifest, Metadata, PART_BYTES},
@@ -36,6 +44,7 @@ use crate::{
 };
 use buffered::Buffered;
 use directory::Directory;
+use entries::Entries;
 use target::Choice;
 pub use target::Target;
 
@@ -52,6 +61,10 @@ pub struct Restore<'a> {
     pub term: u64,
     /// When the archiver received it; `None` if it is known from a snapshot only.
     pub received: Option<i64>,
+    /// Its own time, if it has any.
+    pub time: Option<UnixMicros>,
+    /// The operation that was asked for, if that is inside a submission. The target is then the last operation before that submission.
+    pub rounded_from: Option<u64>,
     /// The last operation in the archive.
     pub last: u64,
     /// The target is a time after that of the last operation in the archive.
@@ -62,8 +75,14 @@ pub struct Restore<'a> {
     first: u64,
     /// The newest snapshot up to the target, or else the first after it.
     nearest: Archived,
-    /// The replicated state of that snapshot.
-    replicated_state: ReplicatedState,
+    /// For a state machine whose whole history is restored, and begins after operation 1: the first snapshot in that history.
+    oldest: Option<Archived>,
+    /// The cluster retains all operations, and gets all that the archive has.
+    retains_all: bool,
+    /// The first operation with attributes, if the archive shows it.
+    attributes_from: Option<u64>,
+    /// The operations in plain segments that had attributes, or may have had them if `attributes_from` is not known.
+    plain: Vec<RangeInclusive<u64>>,
 }
 
 /// A snapshot in the archive.
@@ -72,6 +91,18 @@ struct Archived {
     name: SnapshotName,
     manifest: Manifest,
     metadata: Metadata,
+    state: ReplicatedState,
+}
+
+/// Restored operations that an archiver of an earlier version may have written without their attributes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WithoutAttributes {
+    /// The first of them.
+    pub first: u64,
+    /// The last of them. Operations between the two may have their attributes.
+    pub last: u64,
+    /// They did have attributes. Otherwise the archive does not show whether the cluster had reached feature level 3.
+    pub is_certain: bool,
 }
 
 /// The identity of the restored node.
@@ -102,70 +133,111 @@ impl<'a> Restore<'a> {
             return Err(no_snapshot());
         }
         let choice = Choice::new(store, cluster, &survey);
-        let (index, chain) = choice.find(target).await?;
+        let (asked, chain) = choice.find(target).await?;
+        let index = choice.round_down(asked).await?;
         let last = choice.last();
-        let before = chain
-            .snapshots(&contents.snapshots)
-            .rev()
-            .filter(|name| name.index <= index);
+        let before = || {
+            chain
+                .snapshots(&contents.snapshots)
+                .filter(|name| name.index <= index)
+        };
         let after = contents.snapshots.iter().filter(|name| name.index > index);
-        let mut nearest = None;
-        for name in before.chain(after) {
-            let found = read_snapshot(store, cluster, *name).await.map_err(of_snapshot)?;
-            if snapshot::matches_log(store, cluster, contents, found.metadata.place).await? {
-                nearest = Some(found);
-                break;
-            }
-        }
+        let log = (cluster, contents);
+        let nearest = first_matching(store, log, before().rev().chain(after)).await?;
         let nearest = nearest.ok_or_else(no_snapshot)?;
-        let replicated_state = read_replicated_state(store, cluster, &nearest)
-            .await
-            .map_err(of_snapshot)?;
-        let operation = match survey.head_of(index) {
-            Some(_) => read_operation(store, cluster, contents, index).await?,
-            None => None,
+        let mut oldest = None;
+        if contents.retains_all && chain.first > 1 && nearest.is_of_state_machine() {
+            oldest = unless_temporary(first_matching(store, log, before()).await)?
+                .ok()
+                .flatten();
+        }
+        let operations = match survey.head_of(index) {
+            Some(_) => operations::of_object(store, log, index).await?,
+            None => Vec::new(),
         };
-        let (place, term, received) = match operation {
-            Some(operation) => (operation.place, operation.term, Some(operation.received)),
-            None if nearest.metadata.place.index == index => {
-                (nearest.metadata.place, nearest.metadata.term, None)
-            }
-            None => return Err(store.missing(cluster, index).advising(operations::REMEDY)),
-        };
+        let (place, term, received, time) =
+            match operations.iter().find(|operation| operation.place.index == index) {
+                Some(operation) => (
+                    operation.place,
+                    operation.term,
+                    Some(operation.received),
+                    operation.own_time(),
+                ),
+                None if nearest.metadata.place.index == index => {
+                    let time = Some(nearest.state.time).filter(|time| time.0 > 0);
+                    (nearest.metadata.place, nearest.metadata.term, None, time)
+                }
+                None => return Err(missing(store, log, index)),
+            };
+        let attributes_from = survey.attributes_from();
+        let mut manifests = survey.snapshots.values();
+        let below_level_3 = manifests.rfind(|(head, _)| head.format == Format::Plain);
+        let doubtful_from =
+            attributes_from.unwrap_or(below_level_3.map_or(0, |(head, _)| head.after.index) + 1);
         Ok(Self {
             store,
-            is_after_end: index == last
-                && matches!(target, Target::Time(time) if received.is_none_or(|at| at < time)),
+            is_after_end: asked == last
+                && matches!(target, Target::Time(at) if target::moment(time, received.unwrap_or(i64::MIN)) < at),
             problems: survey.flaws.iter().map(Flaw::describe).collect(),
+            plain: survey.plain_from(doubtful_from).collect(),
+            retains_all: contents.retains_all,
             contents: survey.contents,
             cluster,
             target: place,
             term,
             received,
+            time,
+            rounded_from: Some(asked).filter(|asked| *asked != index),
             last,
             first: chain.first,
             nearest,
-            replicated_state,
+            oldest,
+            attributes_from,
         })
     }
 
     /// Restores no operations that only clients would read.
     pub fn omit_history(&mut self) {
-        self.first = self.target.index + 1;
+        (self.first, self.retains_all) = (self.target.index + 1, false);
+    }
+
+    /// For a cluster that retains all operations, the operation after which its restored history begins: 0 if it is complete.
+    pub fn whole_history_after(&self) -> Option<u64> {
+        self.retains_all.then(|| self.log_begins_after(u64::MAX))
+    }
+
+    /// The operations that are restored without their attributes.
+    pub fn without_attributes(&self) -> Option<WithoutAttributes> {
+        // An executor without state gets a snapshot that is made of the operation before the log.
+        let start = self.log_begins_after(u64::MAX) + u64::from(self.is_replayed());
+        let ranges = self
+            .plain
+            .iter()
+            .map(|range| start.max(*range.start())..=self.target.index.min(*range.end()));
+        let mut ranges = ranges.filter(|range| !range.is_empty());
+        let first = ranges.next()?;
+        Some(WithoutAttributes {
+            first: *first.start(),
+            last: *ranges.next_back().unwrap_or(first).end(),
+            is_certain: self.attributes_from.is_some(),
+        })
     }
 
     /// The members of the archived cluster.
     pub fn members(&self) -> &Configuration {
-        &self.replicated_state.configuration
+        &self.nearest.state.configuration
     }
 
     /// Whether the restored operations are applied again, by a state machine.
     pub fn is_replayed(&self) -> bool {
-        self.nearest.manifest.executor == "state-machine"
+        self.nearest.is_of_state_machine()
     }
 
-    /// The newest snapshot up to the target.
+    /// The snapshot from which the operations lead to the target: the newest, unless a state machine has to apply the whole history.
     fn base(&self) -> Option<&Archived> {
+        if self.retains_all && self.is_replayed() && (self.first == 1 || self.oldest.is_some()) {
+            return self.oldest.as_ref();
+        }
         Some(&self.nearest).filter(|snapshot| snapshot.metadata.place.index <= self.target.index)
     }
 
@@ -184,60 +256,89 @@ impl<'a> Restore<'a> {
         let mut disk = Buffered::new(disk);
         let mut directory = Directory::create(&mut disk, restored.member)?;
         let after = self.log_begins_after(directory.volume_bytes()?);
-        if self.is_replayed() {
-            if let Some(base) = self.base() {
+        let state = match self.base() {
+            _ if !self.is_replayed() => self.write_executed(&mut directory, after).await?,
+            Some(base) => {
                 self.copy_snapshot(&mut directory, base, seen).await?;
+                base.state.clone()
             }
-            self.copy_operations(&mut directory, after, seen).await?;
-        } else {
-            self.write_executed(&mut directory, after).await?;
-            directory.begin_executed(self.target.index);
-            self.copy_operations(&mut directory, after, seen).await?;
-            directory.end_executed(self.target)?;
+            None => ReplicatedState::default(),
+        };
+        let after = state.operation_index.0;
+        let mut entries = Entries::after(directory.last(), state, self.without_attributes().is_none());
+        if !self.is_replayed() {
+            entries.begin_executed(self.target.index);
         }
+        self.copy_operations((&mut directory, &mut entries), after, seen)
+            .await?;
+        if self.had_level_3() {
+            entries.raise_level(Term(self.term))?;
+        }
+        if !self.is_replayed() {
+            entries.end_executed()?;
+        }
+        directory.append(entries.take())?;
         let parent = ClusterId::new(self.cluster)
             .ok_or_else(|| Error::lasting("the archive belongs to no cluster: its cluster ID is 0"))?;
         directory.finish(restored, parent, node)?;
         Ok(restored)
     }
 
-    /// The operation after which the restored log begins.
+    /// Whether the archived cluster is known to have had feature level 3 after the target, even if no restored operation has attributes.
+    fn had_level_3(&self) -> bool {
+        self.attributes_from.is_some_and(|from| from <= self.target.index)
+            || self.base().is_some_and(|base| base.state.has_attributes())
+    }
+
+    /// The operation after which the restored log begins, or after whose submission.
     fn log_begins_after(&self, volume_bytes: u64) -> u64 {
         if self.is_replayed() {
             return self.start().index;
         }
         let log = self.contents.covering(&(self.first..=self.target.index));
-        history::begins_after(log, self.target.index, volume_bytes)
+        history::begins_after(
+            log,
+            self.target.index,
+            Some(volume_bytes).filter(|_| !self.retains_all),
+        )
     }
 
-    /// Writes a snapshot of an executor without state after the operation `index`, if there is such an operation.
-    async fn write_executed(&self, directory: &mut Directory<'_>, index: u64) -> Result<(), Error> {
-        let (at, term) = match index {
-            0 => return Ok(()),
-            _ if index == self.target.index => (self.target, self.term),
-            _ => read_operation(self.store, self.cluster, &self.contents, index)
+    /// Writes a snapshot of an executor without state after the submission of the operation `index`, if there is such an operation.
+    /// Returns the replicated state there.
+    async fn write_executed(
+        &self,
+        directory: &mut Directory<'_>,
+        index: u64,
+    ) -> Result<ReplicatedState, Error> {
+        let log = (self.cluster, &self.contents);
+        let (at, term, time) = match index {
+            0 => return Ok(ReplicatedState::default()),
+            _ if index == self.target.index => (self.target, self.term, self.time),
+            _ => operations::of_object(self.store, log, index)
                 .await?
-                .map(|operation| (operation.place, operation.term))
-                .ok_or_else(|| {
-                    self.store
-                        .missing(self.cluster, index)
-                        .advising(operations::REMEDY)
-                })?,
+                .iter()
+                .find(|operation| operation.place.index >= index && operation.ends_submission())
+                .map(|operation| (operation.place, operation.term, operation.own_time()))
+                .ok_or_else(|| missing(self.store, log, index))?,
         };
         let last = LogPosition {
-            index: LogIndex(index),
+            index: LogIndex(at.index),
             term: Term(term),
         };
-        let members = self.replicated_state.configuration.members().to_vec();
-        let replicated_state = ReplicatedState {
-            operation_index: OperationIndex(index),
+        let members = self.members().members().to_vec();
+        let mut replicated_state = ReplicatedState {
+            operation_index: OperationIndex(at.index),
             running_hash: at.running_hash,
-            executed_through: OperationIndex(index),
-            configuration: Configuration::new(LogIndex(0), members),
-            sessions: Sessions::default(),
-            parent: None,
-            ..self.replicated_state.clone()
+            executed_through: OperationIndex(at.index),
+            ..ReplicatedState::new(Configuration::new(LogIndex(0), members))
         };
+        if at.attributes_hash != 0 {
+            replicated_state.feature_level = FeatureLevel::ATTRIBUTES;
+            replicated_state.attributes_hash = at.attributes_hash;
+            // With too early an index, conditions are refused as too old, and never answered wrongly.
+            replicated_state.attributes_from = OperationIndex(self.attributes_from.unwrap_or(1));
+            replicated_state.time = time.unwrap_or_default();
+        }
         // These executors have the same short state after all operations: it consists of their kind.
         let state_bytes = self.nearest.metadata.state_bytes;
         let place = (self.cluster, self.nearest.name);
@@ -263,7 +364,8 @@ impl<'a> Restore<'a> {
         );
         let mut receiving = directory.receive(manifest)?;
         receiving.push(&data)?;
-        receiving.finish()
+        receiving.finish()?;
+        Ok(replicated_state)
     }
 
     async fn copy_snapshot(
@@ -316,15 +418,14 @@ impl<'a> Restore<'a> {
     /// Checks that the operations lead from the base to the target, and appends those that follow `after`.
     async fn copy_operations(
         &self,
-        directory: &mut Directory<'_>,
+        (directory, entries): (&mut Directory<'_>, &mut Entries),
         after: u64,
         seen: &mut dyn FnMut(u64),
     ) -> Result<(), Error> {
         let mut take = |head: &Head, mut operations: Vec<Operation>| {
             operations.retain(|operation| operation.place.index > after);
-            if !operations.is_empty() {
-                directory.append(operations)?;
-            }
+            entries.add(&operations)?;
+            directory.append(entries.take())?;
             seen(head.object_bytes());
             Ok(())
         };
@@ -340,57 +441,81 @@ impl<'a> Restore<'a> {
     }
 }
 
+impl Archived {
+    fn is_of_state_machine(&self) -> bool {
+        self.manifest.executor == "state-machine"
+    }
+}
+
 fn of_snapshot(error: Error) -> Error {
     error.advising(snapshot::REMEDY)
 }
 
-async fn read_snapshot(store: &Store, cluster: u64, name: SnapshotName) -> Result<Archived, Error> {
+fn missing(store: &Store, (cluster, contents): (u64, &Contents), index: u64) -> Error {
+    store
+        .missing(cluster, contents.name_of_missing(index))
+        .advising(operations::REMEDY)
+}
+
+/// Reads the first of these snapshots that belongs to the archived operations.
+async fn first_matching(
+    store: &Store,
+    (cluster, contents): (u64, &Contents),
+    names: impl Iterator<Item = &SnapshotName>,
+) -> Result<Option<Archived>, Error> {
+    for &name in names {
+        let (manifest, metadata) = read_metadata(store, cluster, name).await.map_err(of_snapshot)?;
+        if snapshot::matches_log(store, cluster, contents, metadata.place).await? {
+            let state = read_replicated_state(store, (cluster, name), &manifest, metadata).await;
+            let state = state.map_err(of_snapshot)?;
+            return Ok(Some(Archived {
+                name,
+                manifest,
+                metadata,
+                state,
+            }));
+        }
+    }
+    Ok(None)
+}
+
+async fn read_metadata(
+    store: &Store,
+    cluster: u64,
+    name: SnapshotName,
+) -> Result<(Manifest, Metadata), Error> {
     let (head, manifest) = snapshot::read_manifest(store, cluster, name).await?;
     let corrupt = |why| store.corrupt(&names::manifest(cluster, name), why);
     let metadata =
         snapshot::metadata(&manifest).ok_or_else(|| corrupt("its metadata are of another version"))?;
-    if metadata.place != head.after || metadata.place.index > manifest.last_log_index {
+    let per_entry = match head.format {
+        Format::Plain => 1,
+        Format::Attributes => OPERATIONS_MAX as u64,
+    };
+    if metadata.place != head.after
+        || metadata.place.index > manifest.last_log_index.saturating_mul(per_entry)
+    {
         return Err(corrupt("its metadata are those of another snapshot"));
     }
-    Ok(Archived {
-        name,
-        manifest,
-        metadata,
-    })
+    Ok((manifest, metadata))
 }
 
 /// Reads the end of a snapshot, which is its replicated state.
 async fn read_replicated_state(
     store: &Store,
-    cluster: u64,
-    base: &Archived,
+    (cluster, name): (u64, SnapshotName),
+    manifest: &Manifest,
+    metadata: Metadata,
 ) -> Result<ReplicatedState, Error> {
-    let mut decoder = Decoder::new(LogIndex(base.manifest.last_log_index));
-    let begins = usize::try_from(base.metadata.state_bytes).unwrap_or(usize::MAX);
-    for number in begins / PART_BYTES..base.manifest.parts.len() {
-        let mut part = snapshot::read_part(store, (cluster, base.name), &base.manifest, number).await?;
+    let mut decoder = Decoder::new(LogIndex(manifest.last_log_index));
+    let begins = usize::try_from(metadata.state_bytes).unwrap_or(usize::MAX);
+    for number in begins / PART_BYTES..manifest.parts.len() {
+        let mut part = snapshot::read_part(store, (cluster, name), manifest, number).await?;
         let before = begins.saturating_sub(number * PART_BYTES).min(part.len());
         decoder.push(part.split_off(before));
     }
     decoder.finish().map_err(|error| {
-        let name = names::manifest(cluster, base.name);
+        let name = names::manifest(cluster, name);
         store.corrupt(&name, &format!("its replicated state is {error}"))
     })
-}
-
-/// Reads an operation. `None` if it is in a gap, or before all segments.
-async fn read_operation(
-    store: &Store,
-    cluster: u64,
-    contents: &Contents,
-    index: u64,
-) -> Result<Option<Operation>, Error> {
-    let Some(listed) = contents.containing(index) else {
-        return Ok(None);
-    };
-    let read = store.read_segment(cluster, listed.first).await;
-    let (_, operations) = read.map_err(|error| error.advising(operations::REMEDY))?;
-    Ok(operations
-        .into_iter()
-        .find(|operation| operation.place.index == index))
 }

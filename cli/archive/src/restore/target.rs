@@ -1,10 +1,13 @@
 //! Finds the operation up to which a cluster is restored, or explains why there is none.
 
+use raftlog_time::UnixMicros;
+
 use crate::{
     error::Error,
     inventory::{Chain, chains_of},
-    object::{Head, Kind},
+    object::{Format, Head, Kind},
     operations,
+    segment::Operation,
     store::Store,
     survey::Survey,
 };
@@ -14,10 +17,18 @@ use crate::{
 pub enum Target {
     /// The last operation in the archive.
     Last,
-    /// The operation with this index.
+    /// The operation with this index, or the last before its submission if it does not end that.
     Index(u64),
-    /// The last operation that the archiver had received at this time, in milliseconds since 1970.
+    /// The last operation up to this time, in microseconds since 1970: see [`moment`].
     Time(i64),
+}
+
+/// The time by which an operation is chosen, in microseconds since 1970: its own time, or else the time at which it was received.
+pub(super) fn moment(own: Option<UnixMicros>, received: i64) -> i64 {
+    match own {
+        Some(UnixMicros(own @ 1..)) => i64::try_from(own).unwrap_or(i64::MAX),
+        _ => received.saturating_mul(1000),
+    }
 }
 
 /// The operations that a cluster can be restored to.
@@ -64,6 +75,36 @@ impl<'a> Choice<'a> {
         Err(self.refusal(&format!("operation {index}"), why, index))
     }
 
+    /// The last operation up to `index` that ends a submission. Each segment does, and so does each snapshot.
+    pub(super) async fn round_down(&self, index: u64) -> Result<u64, Error> {
+        let is_inside = |head: &&Head| {
+            (head.format, head.kind) == (Format::Attributes, Kind::Segment) && index < head.after.index
+        };
+        let Some(head) = self.survey.head_of(index).filter(is_inside) else {
+            return Ok(index);
+        };
+        let operations = self.operations_of(head).await?;
+        let ends = operations.iter().filter(|operation| operation.ends_submission());
+        let ends = ends.map(|operation| operation.place.index);
+        match ends
+            .clone()
+            .rfind(|end| *end <= index)
+            .unwrap_or(head.before.index)
+        {
+            0 => {
+                let end = ends.min().unwrap_or(head.after.index);
+                let why = format!("it is inside the first submission, which ends with operation {end}");
+                Err(self.refusal(&format!("operation {index}"), Some(why), end))
+            }
+            end => Ok(end),
+        }
+    }
+
+    async fn operations_of(&self, head: &Head) -> Result<Vec<Operation>, Error> {
+        let contents = &self.survey.contents;
+        operations::of_object(self.store, (self.cluster, contents), head.first()).await
+    }
+
     /// Fails if a flaw may hide later operations.
     fn index_of_last(&self) -> Result<u64, Error> {
         let last = self.last();
@@ -78,32 +119,34 @@ impl<'a> Choice<'a> {
         }
     }
 
-    /// The last operation that was received at or before this time. Clocks jump, so the search goes back from the end.
+    /// The last operation up to this time. The archiver's clock jumps, so the search goes back from the end.
     async fn index_at(&self, time: i64) -> Result<u64, Error> {
+        // Gaps of earlier archivers have no time.
+        let has_begun = |head: &&Head| {
+            moment(Some(head.own_times.0), head.times.earliest) <= time
+                && (head.kind, head.times.latest) != (Kind::Gap, 0)
+        };
         let end = self.survey.end();
         let manifests = self.survey.snapshots.values().map(|(head, _)| head);
-        let mut heads = self
-            .survey
-            .heads
-            .iter()
-            .chain(manifests.filter(|head| head.after.index > end));
-        // Gaps of earlier archivers have no time.
-        let has_begun =
-            |head: &&Head| head.times.earliest <= time && (head.kind, head.times.latest) != (Kind::Gap, 0);
-        let Some(head) = heads.rfind(has_begun) else {
+        let mut manifests = manifests.filter(|head| head.after.index > end || head.own_times.1.0 > 0);
+        let found = [
+            manifests.rfind(has_begun),
+            self.survey.heads.iter().rfind(has_begun),
+        ];
+        let Some(head) = found.into_iter().flatten().max_by_key(|head| head.after.index) else {
             return Err(Error::lasting(format!(
                 "{} has no operation of cluster {:016x} from that time or before: 'raftctl archive list' shows the times",
                 self.store.url(),
                 self.cluster
             )));
         };
-        let (index, received) = self.last_by(head, time).await?;
+        let (index, moment) = self.last_by(head, time).await?;
         let refusal = |why| Err(self.refusal("that time", Some(why), index));
         if let Some(flaw) = self.survey.flaw_of(index + 1) {
             return refusal(flaw.error.to_string());
         }
         let next = self.chains.iter().find(|chain| chain.last > index);
-        match next.filter(|next| next.first > index + 1 && received < time) {
+        match next.filter(|next| next.first > index + 1 && moment < time) {
             Some(next) => refusal(format!(
                 "it is in the gap from operation {} to {}",
                 index + 1,
@@ -113,16 +156,23 @@ impl<'a> Choice<'a> {
         }
     }
 
-    /// The last operation of an object that was received by this time, and its own time.
+    /// The last operation of an object up to this time, and its [`moment`].
     async fn last_by(&self, head: &Head, time: i64) -> Result<(u64, i64), Error> {
-        let whole = (head.after.index, head.times.latest);
+        let whole = (
+            head.after.index,
+            moment(Some(head.own_times.1), head.times.latest),
+        );
         if head.kind != Kind::Segment {
             return Ok(whole);
         }
-        let read = self.store.read_segment(self.cluster, head.first()).await;
-        let (_, operations) = read.map_err(|error| error.advising(operations::REMEDY))?;
-        let last = operations.iter().rfind(|operation| operation.received <= time);
-        Ok(last.map_or(whole, |last| (last.place.index, last.received)))
+        let operations = self.operations_of(head).await?;
+        let mut moments = operations.iter().map(|operation| {
+            (
+                operation.place.index,
+                moment(operation.own_time(), operation.received),
+            )
+        });
+        Ok(moments.rfind(|(_, moment)| *moment <= time).unwrap_or(whole))
     }
 
     /// The nearest operations that can be restored: up to this operation, and after it.

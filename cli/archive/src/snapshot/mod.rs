@@ -49,6 +49,14 @@ pub struct Manifest {
     /// earlier archivers.
     #[serde(default)]
     pub is_in_log: bool,
+    /// The first operation with attributes, which may follow the snapshot; 0 below feature level 3.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub attributes_from: u64,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 /// A cluster that another was recovered from, and their last common operation.
@@ -69,7 +77,8 @@ impl From<Parent> for ParentView {
     }
 }
 
-/// The metadata of a node's snapshot, format version 1. Its data are the state of the executor, followed by the replicated state.
+/// The metadata of a node's snapshot. Its data are the state of the executor, followed by the replicated state. Version 2 adds the
+/// attributes hash, unless that is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Metadata {
     /// The last operation.
@@ -85,29 +94,38 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    const VERSION: u8 = 1;
+    /// Length of version 1.
     const BYTES: usize = 1 + 6 * 8;
 
     /// Decodes the metadata. `None` if they have another version.
     pub fn decode(mut from: &[u8]) -> Option<Self> {
-        if from.len() != Self::BYTES || from.get_u8() != Self::VERSION {
-            return None;
-        }
+        let has_attributes = match (from.len().checked_sub(Self::BYTES)?, from.get_u8()) {
+            (0, 1) => false,
+            (8, 2) => true,
+            _ => return None,
+        };
         let (index, term) = (from.get_u64_le(), from.get_u64_le());
         let running_hash = from.get_u64_le();
+        let (state_bytes, cluster, member) = (from.get_u64_le(), from.get_u64_le(), from.get_u64_le());
+        let attributes_hash = if has_attributes { from.get_u64_le() } else { 0 };
         Some(Self {
-            place: ArchivePosition { index, running_hash },
+            place: ArchivePosition {
+                index,
+                running_hash,
+                attributes_hash,
+            },
             term,
-            state_bytes: from.get_u64_le(),
-            cluster: from.get_u64_le(),
-            member: from.get_u64_le(),
+            state_bytes,
+            cluster,
+            member,
         })
     }
 
     /// Encodes the metadata.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(Self::BYTES);
-        out.put_u8(Self::VERSION);
+        let has_attributes = self.place.attributes_hash != 0;
+        out.put_u8(if has_attributes { 2 } else { 1 });
         for field in [
             self.place.index,
             self.term,
@@ -118,11 +136,14 @@ impl Metadata {
         ] {
             out.put_u64_le(field);
         }
+        if has_attributes {
+            out.put_u64_le(self.place.attributes_hash);
+        }
         out.freeze()
     }
 }
 
-/// Whether a snapshot up to `place` belongs to the archived operations: they have the same running hash there. A node whose volume was set
+/// Whether a snapshot up to `place` belongs to the archived operations: they have the same hashes there. A node whose volume was set
 /// back may have sent another. Corrupt objects decide nothing.
 pub async fn matches_log(
     store: &Store,
@@ -134,9 +155,9 @@ pub async fn matches_log(
     let Some(listed) = contents.containing(place.index).or_else(next) else {
         return Ok(true);
     };
-    match store.read_segment(cluster, listed.first).await {
+    match store.read_segment(cluster, listed).await {
         Ok((head, operations)) => {
-            Ok(place_at(&head, &operations, place.index).is_none_or(|known| known == place))
+            Ok(place_at(&head, &operations, place.index).is_none_or(|known| known.agrees_with(place)))
         }
         Err(error) if error.is_temporary() => Err(error),
         Err(_) => Ok(true),
@@ -225,18 +246,21 @@ mod tests {
 
     #[test]
     fn metadata_are_read_as_they_were_written() {
-        let metadata_of = Metadata {
-            place: ArchivePosition {
-                index: 7,
-                running_hash: 11,
-            },
-            term: 2,
-            state_bytes: 4,
-            cluster: 21,
-            member: 22,
-        };
-        let encoded = metadata_of.encode();
-        assert_eq!(Metadata::decode(&encoded), Some(metadata_of));
-        assert_eq!(Metadata::decode(&encoded[1..]), None);
+        for attributes_hash in [0, 12] {
+            let metadata_of = Metadata {
+                place: ArchivePosition {
+                    index: 7,
+                    running_hash: 11,
+                    attributes_hash,
+                },
+                term: 2,
+                state_bytes: 4,
+                cluster: 21,
+                member: 22,
+            };
+            let encoded = metadata_of.encode();
+            assert_eq!(Metadata::decode(&encoded), Some(metadata_of));
+            assert_eq!(Metadata::decode(&encoded[1..]), None);
+        }
     }
 }

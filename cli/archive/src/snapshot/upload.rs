@@ -3,13 +3,13 @@
 use bytes::{Bytes, BytesMut};
 use raftlog_proto::v1::SnapshotManifest;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::replicated_state::Decoder;
+use raftlog_raft::replicated_state::{Decoder, ReplicatedState};
 
 use super::{Manifest, Metadata, PART_BYTES, ParentView, REMEDY, read_manifest};
 use crate::{
     error::Error,
     names::{self, SnapshotName},
-    object::{ArchivePosition, Head, Kind, Times},
+    object::{ArchivePosition, Format, Head, Kind, Times},
     objects::Created,
     source::{Data, Source, Taken},
     store::Store,
@@ -79,23 +79,24 @@ impl<D: Data> Pending<D> {
         while let Some(piece) = data.next().await? {
             upload.push(piece).await?;
         }
-        let (parts, parent) = upload.finish(taken.manifest.bytes).await?;
-        let manifest = manifest(&taken, parts, parent, is_in_log);
+        let (parts, state) = upload.finish(taken.manifest.bytes).await?;
+        let manifest = manifest(&taken, parts, &state, is_in_log);
         let body = serde_json::to_vec(&manifest)
             .map_err(|error| Error::lasting(format!("cannot write a manifest: {error}")))?;
-        let before = ArchivePosition {
-            index: taken.place.index.saturating_sub(1),
-            running_hash: 0,
-        };
+        let before = ArchivePosition::at(taken.place.index.saturating_sub(1));
         let times = Times::at(now);
-        let head = Head::new(Kind::Snapshot, cluster, (before, taken.place), times, &body);
+        let mut head = Head::new(Kind::Snapshot, cluster, (before, taken.place), times, &body);
+        // Also before the first operation with attributes, earlier binaries cannot read the replicated state.
+        if state.has_attributes() {
+            (head.format, head.own_times) = (Format::Attributes, (state.time, state.time));
+        }
         let object = head.encode(&body).into();
         store.create(&names::manifest(cluster, name), object).await?;
         Ok(())
     }
 }
 
-fn manifest(taken: &Taken, parts: Vec<u32>, parent: Option<ParentView>, is_in_log: bool) -> Manifest {
+fn manifest(taken: &Taken, parts: Vec<u32>, state: &ReplicatedState, is_in_log: bool) -> Manifest {
     let SnapshotManifest {
         last_log_index,
         last_log_term,
@@ -111,8 +112,9 @@ fn manifest(taken: &Taken, parts: Vec<u32>, parent: Option<ParentView>, is_in_lo
         crc,
         parts,
         executor: taken.executor.clone(),
-        parent,
+        parent: state.parent.map(ParentView::from),
         is_in_log,
+        attributes_from: state.attributes_from.0,
     }
 }
 
@@ -184,7 +186,7 @@ impl<'a> Upload<'a> {
         Ok(())
     }
 
-    async fn finish(mut self, bytes: u64) -> Result<(Vec<u32>, Option<ParentView>), Error> {
+    async fn finish(mut self, bytes: u64) -> Result<(Vec<u32>, ReplicatedState), Error> {
         if !self.part.is_empty() {
             self.write_part().await?;
         }
@@ -198,6 +200,6 @@ impl<'a> Upload<'a> {
                 "the replicated state of a snapshot is {error}: use the raftctl of the node's version"
             ))
         })?;
-        Ok((self.parts, replicated_state.parent.map(ParentView::from)))
+        Ok((self.parts, replicated_state))
     }
 }

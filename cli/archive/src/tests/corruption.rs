@@ -33,8 +33,8 @@ async fn corrupt_head_of_the_newest_segment_leaves_earlier_operations_restorable
     let (ranges, problems) = offered(&store).await;
     assert_eq!(ranges, [(1, 30)]);
     assert!(problems.contains(&name), "{problems}");
-    assert_eq!(target(&store, Target::Time(2 * HOUR)).await, Ok(20));
-    for refused in [Target::Last, Target::Index(35), Target::Time(4 * HOUR)] {
+    assert_eq!(target(&store, at_millis(2 * HOUR)).await, Ok(20));
+    for refused in [Target::Last, Target::Index(35), at_millis(4 * HOUR)] {
         let why = target(&store, refused).await.unwrap_err();
         assert!(why.contains(&name) && why.contains("--at 30"), "{why}");
     }
@@ -99,7 +99,7 @@ async fn snapshot_after_the_end_of_the_log_is_offered() {
     store_snapshot(&Cluster::new(15, 1, "state-machine"), &store).await;
     assert_eq!(offered(&store).await, (vec![(15, 15)], String::new()));
     assert_eq!(verified(&store).await, (0, 1, Vec::new()));
-    for last in [Target::Last, Target::Time(1000)] {
+    for last in [Target::Last, at_millis(1000)] {
         assert_eq!(target(&store, last).await, Ok(15));
     }
 }
@@ -108,7 +108,7 @@ async fn snapshot_after_the_end_of_the_log_is_offered() {
 async fn restore_knows_that_its_time_is_after_the_end() {
     let (_, store) = three_hours().await;
     for (time, is_after_end) in [(2 * HOUR + 1, false), (3 * HOUR, false), (3 * HOUR + 1, true)] {
-        let restore = Restore::prepare(&store, CLUSTER, Target::Time(time)).await;
+        let restore = Restore::prepare(&store, CLUSTER, at_millis(time)).await;
         assert_eq!(restore.unwrap().is_after_end, is_after_end, "{time}");
     }
 }

@@ -62,7 +62,7 @@ async fn full_store_is_a_single_failure_and_changes_no_times() {
         1,
         "a new session ends the failure in the status"
     );
-    assert_eq!(target(&store, Target::Time(1000)).await, Ok(20));
+    assert_eq!(target(&store, at_millis(1000)).await, Ok(20));
 }
 
 #[tokio::test]
@@ -114,14 +114,14 @@ async fn time_in_a_lost_segment_does_not_select_an_earlier_operation() {
     let name = names::log(CLUSTER, 11);
     objects.objects().get_mut(&name).unwrap().truncate(HEAD_BYTES);
     assert!(
-        target(&store, Target::Time(2 * HOUR))
+        target(&store, at_millis(2 * HOUR))
             .await
             .unwrap_err()
             .contains(&name)
     );
     objects.objects().remove(&name);
     assert!(
-        target(&store, Target::Time(2 * HOUR))
+        target(&store, at_millis(2 * HOUR))
             .await
             .unwrap_err()
             .contains(&name)
@@ -132,13 +132,13 @@ async fn time_in_a_lost_segment_does_not_select_an_earlier_operation() {
 async fn time_in_a_gap_is_refused_and_time_after_it_selects_its_snapshot() {
     let (_, store) = three_hours().await;
     run(&Cluster::new(50, 45, "log"), &store, settings(true), || 5 * HOUR).await;
-    assert_eq!(target(&store, Target::Time(3 * HOUR)).await, Ok(30));
-    let why = target(&store, Target::Time(4 * HOUR)).await.unwrap_err();
+    assert_eq!(target(&store, at_millis(3 * HOUR)).await, Ok(30));
+    let why = target(&store, at_millis(4 * HOUR)).await.unwrap_err();
     assert!(
         why.contains("in the gap") && why.contains("--at 30 or --at 50"),
         "{why}"
     );
-    assert_eq!(target(&store, Target::Time(5 * HOUR)).await, Ok(50));
+    assert_eq!(target(&store, at_millis(5 * HOUR)).await, Ok(50));
 }
 
 #[tokio::test]

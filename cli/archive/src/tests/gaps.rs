@@ -30,7 +30,7 @@ async fn gap_waits_for_a_silent_replicator_but_not_for_ever() {
     let wall = || i64::try_from(start.elapsed().as_millis()).unwrap();
     let events = run(&cluster, &store, settings(false), wall).await;
     assert!(events.contains(&Event::Missed(11, 24)), "{events:?}");
-    let written = store.read_head(CLUSTER, 11).await.unwrap().times.latest;
+    let written = head_at(&store, 11).await.times.latest;
     assert!((300_000..360_000).contains(&written), "after {written} ms");
 }
 

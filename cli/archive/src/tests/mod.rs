@@ -1,5 +1,6 @@
 //! The archiver with a cluster in memory.
 
+mod attributes;
 mod cold;
 mod corruption;
 mod faults;
@@ -22,6 +23,7 @@ use raftlog_proto::v1::{LoggedOperation, SnapshotManifest};
 use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::{
     entry::{Entry, Payload},
+    feature::FeatureLevel,
     membership::{Configuration, Member},
     replicated_state::ReplicatedState,
 };
@@ -30,12 +32,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::{
     Archiver, Error, Event, Settings, Store, inventory, names,
-    object::ArchivePosition,
+    object::{ArchivePosition, Head},
     objects::{Answer, Created, Objects},
     restore::{Restore, Target},
     segment::{self, Operation},
     snapshot::{Metadata, Pending},
-    source::{Data, Dropped, Next, Operations, Source, Taken},
+    source::{Data, Dropped, Found, Next, Operations, Source, Taken},
     verify,
 };
 
@@ -43,6 +45,7 @@ const CLUSTER: u64 = 0xc1;
 const STATE: &[u8] = b"the state of a state machine";
 
 /// A cluster whose replicators hold the operations from `first` on.
+#[expect(clippy::struct_excessive_bools, reason = "tests combine them freely")]
 struct Cluster {
     log: Vec<Operation>,
     first: u64,
@@ -57,6 +60,7 @@ struct Cluster {
     dropped: Option<u64>,
     /// The last operation in a snapshot, if that is not the last of the log.
     snapshot: Option<Operation>,
+    retains_all: bool,
 }
 
 impl Cluster {
@@ -70,7 +74,13 @@ impl Cluster {
             has_silent_replicator: false,
             dropped: None,
             snapshot: None,
+            retains_all: false,
         }
+    }
+
+    fn attributes_from(&self) -> u64 {
+        let first = self.log.iter().find(|operation| operation.attributes.is_some());
+        first.map_or(0, |first| first.place.index)
     }
 
     fn last(&self) -> &Operation {
@@ -104,8 +114,16 @@ impl Source for Cluster {
     type Operations = Reader;
     type Data = Pieces;
 
-    async fn cluster(&self) -> Result<(u64, ArchivePosition), Error> {
-        Ok((CLUSTER, self.last().place))
+    async fn cluster(&self) -> Result<Found, Error> {
+        Ok(Found {
+            cluster: CLUSTER,
+            committed: self.last().place,
+            attributes_from: self.attributes_from(),
+        })
+    }
+
+    async fn retains_all(&self, _cluster: u64) -> bool {
+        self.retains_all
     }
 
     async fn dropped(&self, _cluster: u64, _next: u64) -> Dropped {
@@ -128,13 +146,9 @@ impl Source for Cluster {
             .filter(|operation| operation.place.index >= from)
             .collect();
         let batches = later.chunks(3).map(|batch| {
-            let logged = batch.iter().map(|operation| LoggedOperation {
-                index: operation.place.index,
-                term: operation.term,
-                running_hash: operation.place.running_hash,
-                data: operation.data.clone(),
-                ..Default::default()
-            });
+            let logged = batch
+                .iter()
+                .map(|&operation| LoggedOperation::from(operation.clone()));
             Ok(Next::Operations(logged.collect()))
         });
         let end = if self.is_lost {
@@ -161,16 +175,24 @@ impl Source for Cluster {
             cluster: CLUSTER,
             member: 7,
         };
-        let replicated_state = ReplicatedState {
+        let mut replicated_state = ReplicatedState {
             operation_index: OperationIndex(last.place.index),
             running_hash: last.place.running_hash,
             ..ReplicatedState::new(Configuration::new(LogIndex(0), vec![member()]))
         };
+        let mut last_log_index = last.place.index + 4;
+        if let Some(attributes) = &last.attributes {
+            replicated_state.feature_level = FeatureLevel::ATTRIBUTES;
+            replicated_state.attributes_from = OperationIndex(self.attributes_from());
+            (replicated_state.attributes_hash, replicated_state.time) = (attributes.hash, attributes.time);
+            // Some entries have several operations.
+            last_log_index = last.place.index - 1;
+        }
         replicated_state.encode(&mut data);
         let taken = Taken {
             place: last.place,
             manifest: SnapshotManifest {
-                last_log_index: last.place.index + 4,
+                last_log_index,
                 last_log_term: last.term,
                 metadata: metadata.encode(),
                 bytes: data.len() as u64,
@@ -182,6 +204,16 @@ impl Source for Cluster {
         pieces.reverse();
         Ok((taken, Pieces(pieces)))
     }
+}
+
+fn at_millis(time: i64) -> Target {
+    Target::Time(time * 1000)
+}
+
+/// The head of the object of the log that has this operation.
+async fn head_at(store: &Store, index: u64) -> Head {
+    let listed = store.contents(CLUSTER).await.unwrap().containing(index);
+    store.read_head(CLUSTER, listed.unwrap()).await.unwrap()
 }
 
 fn member() -> Member {
@@ -347,7 +379,7 @@ async fn verified(store: &Store) -> (u64, u64, Vec<String>) {
 async fn two_archivers_write_one_chain() {
     let (_, store) = store();
     let (shorter, longer) = (Cluster::new(20, 1, "log"), Cluster::new(50, 1, "log"));
-    join(archive(&longer, &store), archive(&shorter, &store)).await;
+    Box::pin(join(archive(&longer, &store), archive(&shorter, &store))).await;
     let events = archive(&longer, &store).await;
     assert_eq!(events.first(), Some(&Event::Begun(CLUSTER, longer.last().place)));
     assert_eq!(verified(&store).await, (50, 2, Vec::new()));
@@ -559,7 +591,7 @@ async fn time_selects_the_last_operation_that_was_received_by_then() {
         archiver.run(pending(), &mut |_| {}).await.unwrap();
     }
     for (time, index) in [(2999, None), (3000, Some(20)), (6999, Some(20)), (7000, Some(30))] {
-        let restore = Restore::prepare(&store, CLUSTER, Target::Time(time)).await;
+        let restore = Restore::prepare(&store, CLUSTER, at_millis(time)).await;
         assert_eq!(restore.ok().map(|restore| restore.target.index), index, "{time}");
     }
 }
@@ -591,7 +623,7 @@ async fn retention_keeps_every_restore_within_its_period_possible() {
         // From this day on, every time of the last three days can be restored.
         for time in [(now - 3 * DAY).max(DAY), now - DAY / 2, now] {
             if time >= DAY {
-                let restore = Restore::prepare(&store, CLUSTER, Target::Time(time)).await;
+                let restore = Restore::prepare(&store, CLUSTER, at_millis(time)).await;
                 let index = restore.map(|restore| restore.target.index);
                 assert_eq!(index, Ok(10 * (time / DAY).unsigned_abs()), "day {day}");
             }

@@ -73,7 +73,7 @@ async fn hole_before_the_newest_snapshot_is_filled_and_keeps_the_order_of_times(
     })
     .await;
     assert_eq!(offered(&store).await, (vec![(1, 30)], String::new()));
-    assert_eq!(store.read_head(CLUSTER, 11).await.unwrap().times.latest, 3 * HOUR);
+    assert_eq!(head_at(&store, 11).await.times.latest, 3 * HOUR);
 }
 
 #[tokio::test]

@@ -29,7 +29,7 @@ pub(crate) struct ArchiveArgs {
     #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = interval)]
     pub(super) snapshot_timeout: Duration,
     /// Delete what is not needed to restore the cluster as it was within this period, such as 30d; 6m are six minutes, and
-    /// 6months six months [default: keep everything]
+    /// 6months six months. Of a cluster with --retain-all, only snapshots are deleted [default: keep everything]
     #[arg(long, value_name = "DURATION", value_parser = keep)]
     pub(super) keep: Option<Keep>,
     /// Address for health, status and metrics, such as [::]:8080. The archiver then tries again after every failure
@@ -124,8 +124,8 @@ pub(super) struct RestoreArgs {
     /// URL of the archive, instead of --from
     #[arg(value_name = "URL", value_parser = Location::parse)]
     pub(super) location: Option<Location>,
-    /// Last operation to restore: its index, or a time such as 2026-01-31T12:00:00Z, up to which the archiver had received it
-    /// [default: the last operation in the archive]
+    /// Last operation to restore: its index, or a time such as 2026-01-31T12:00:00Z. A restore ends at the end of a
+    /// submission, before this operation if necessary [default: the last operation in the archive]
     #[arg(long, value_name = "INDEX|TIME", value_parser = target)]
     pub(super) at: Option<Target>,
     /// ID of the archived cluster, if there are several
@@ -193,7 +193,7 @@ fn target(text: &str) -> Result<Target, String> {
     }
     // A time without an offset is in UTC.
     let time = text.parse::<Timestamp>().or_else(|_| format!("{text}Z").parse());
-    time.map(|time| Target::Time(time.as_millisecond())).map_err(|_| {
+    time.map(|time| Target::Time(time.as_microsecond())).map_err(|_| {
         "must be an index, or a time such as 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00".to_owned()
     })
 }
@@ -206,11 +206,12 @@ mod tests {
     fn target_is_an_index_or_a_time() {
         for (text, expected) in [
             ("7", Some(Target::Index(7))),
-            ("1970-01-01T00:00:01.5Z", Some(Target::Time(1500))),
-            ("1970-01-01 00:00:01", Some(Target::Time(1000))),
-            ("1970-01-01T02:00:01+02:00", Some(Target::Time(1000))),
-            ("1970-01-01T02:00:01.5+02:00", Some(Target::Time(1500))),
-            ("1970-01-01T00:00:01.5-00:30", Some(Target::Time(1_801_500))),
+            ("1970-01-01T00:00:01.5Z", Some(Target::Time(1_500_000))),
+            ("1970-01-01 00:00:01", Some(Target::Time(1_000_000))),
+            ("1970-01-01T02:00:01+02:00", Some(Target::Time(1_000_000))),
+            ("1970-01-01T02:00:01.5+02:00", Some(Target::Time(1_500_000))),
+            ("1970-01-01T00:00:01.5-00:30", Some(Target::Time(1_801_500_000))),
+            ("1970-01-01T00:00:00.000007Z", Some(Target::Time(7))),
             ("1970-01-01T00:00:01.5+99:00", None),
             ("1970-01-01T00:00:01.5 CET", None),
             ("1970-02-30T00:00:00Z", None),

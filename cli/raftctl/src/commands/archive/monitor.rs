@@ -104,6 +104,8 @@ impl Monitor {
                     .inc_by(last.saturating_sub(*first).saturating_add(1));
                 self.archived(&mut state, *last);
             }
+            // The archive has them, and `archive verify` counts them.
+            Event::WithoutAttributes(..) => {}
             Event::Size(bytes) => {
                 state.bytes = Some(*bytes);
                 self.metrics.bytes.set(*bytes);
@@ -204,10 +206,7 @@ mod tests {
     #[test]
     fn status_has_the_last_operation_and_the_present_problem() {
         let monitor = Monitor::new();
-        let place = |index| ArchivePosition {
-            index,
-            running_hash: 0,
-        };
+        let place = ArchivePosition::at;
         monitor.note(&Event::Begun(7, place(3)));
         monitor.note(&Event::Size(1_000));
         monitor.note(&Event::Failing(Error::temporary("no route to the store")));

@@ -48,18 +48,8 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) ->
     }
     let (mut output, mut records) = (Output::stdout(), Records::new(common.output));
     let mut print = |_: &Head, operations: Vec<Operation>| {
-        for Operation {
-            place, term, data, ..
-        } in operations
-        {
-            let operation = LoggedOperation {
-                index: place.index,
-                term,
-                running_hash: place.running_hash,
-                data,
-                ..Default::default()
-            };
-            logged_operation::print(&operation, None, &mut output, &mut records)?;
+        for operation in operations {
+            logged_operation::print(&LoggedOperation::from(operation), None, &mut output, &mut records)?;
         }
         output.flush()
     };
@@ -76,7 +66,11 @@ fn first_of_tail(contents: &Contents, count: u64, last: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_archive::{object::HEAD_BYTES, store::Listed};
+    use raftlog_archive::{
+        names::LogName,
+        object::{Format, HEAD_BYTES},
+        store::Listed,
+    };
 
     use super::*;
 
@@ -84,7 +78,17 @@ mod tests {
     fn tail_begins_after_the_last_gap() {
         let log = [(1, 500), (11, HEAD_BYTES as u64), (21, 500), (31, 500)];
         let contents = Contents {
-            log: log.map(|(first, bytes)| Listed { first, bytes }).into(),
+            log: log
+                .map(|(first, bytes)| {
+                    Listed::whole(
+                        LogName {
+                            format: Format::Plain,
+                            first,
+                        },
+                        bytes,
+                    )
+                })
+                .into(),
             ..Contents::default()
         };
         for (count, last, first) in [

@@ -4,7 +4,7 @@ use std::{fs, io::ErrorKind, path::Path};
 
 use raftlog_archive::{
     Store,
-    restore::{Restore, Restored, Target},
+    restore::{Restore, Restored, Target, WithoutAttributes},
 };
 use raftlog_client::Endpoint;
 use raftlog_raft::{ids::MemberId, membership::Member};
@@ -14,6 +14,7 @@ use serde::Serialize;
 
 use super::{args::RestoreArgs, cluster, progress_bar, utc, warn};
 use crate::{
+    attributes,
     commands::restored::RestoredView,
     common::Common,
     failure::Failure,
@@ -32,10 +33,15 @@ struct PlanView {
     index: u64,
     running_hash: String,
     received: Option<String>,
+    /// Its own time.
+    time: Option<String>,
+    /// The operation in `--at`, if that is inside a submission.
+    rounded_from: Option<u64>,
     /// The time in `--at` is after that of the last operation in the archive.
     after_end: bool,
     /// Length of the objects that would be read.
     bytes: u64,
+    warnings: Vec<String>,
 }
 
 pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs) -> Result<(), Failure> {
@@ -49,6 +55,10 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
     let node = node_of(arguments, &restore)?;
     check_empty(directory)?;
     warn(&restore.problems);
+    let warnings = warnings(&restore);
+    for warning in &warnings {
+        eprintln!("raftctl: warning: {warning}");
+    }
     let plan = plan(arguments, store, &restore, &node);
     let mut output = Output::stdout();
     if arguments.dry_run {
@@ -57,8 +67,11 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &RestoreArgs)
             index: restore.target.index,
             running_hash: format!("{:016x}", restore.target.running_hash),
             received: restore.received.map(utc),
+            time: own_time(&restore),
+            rounded_from: restore.rounded_from,
             after_end: restore.is_after_end,
             bytes: restore.bytes(),
+            warnings,
         };
         let table = || {
             format!("{plan}\nNothing was changed. Give --yes instead of --dry-run to create the directory.")
@@ -158,12 +171,45 @@ fn ask(common: &Common, directory: &Path) -> Result<(), Failure> {
     )))
 }
 
+fn own_time(restore: &Restore<'_>) -> Option<String> {
+    attributes::time(restore.time?.0)
+}
+
+/// Where the result differs from what was asked for, or from the archived cluster.
+fn warnings(restore: &Restore<'_>) -> Vec<String> {
+    let rounded = restore.rounded_from.map(|asked| {
+        format!(
+            "operation {asked} is inside a submission, which is restored as a whole or not at all: the target is rounded down to operation {}",
+            restore.target.index
+        )
+    });
+    let plain = restore.without_attributes().map(|WithoutAttributes { first, last, is_certain }| {
+        let (verb, why) = if is_certain {
+            ("lack", "an archiver of an earlier version wrote them at feature level 3")
+        } else {
+            ("may lack", "they do if an archiver of an earlier version wrote them at feature level 3")
+        };
+        format!(
+            "operations from {first} to {last} {verb} their subject, headers, time and submitter: {why}. Conditions and reads by \
+             subject then miss them, and a restore may end inside one of their submissions; to leave them out, give an earlier --at"
+        )
+    });
+    let history = restore.whole_history_after().filter(|after| *after > 0).map(|after| {
+        format!(
+            "the cluster retains all operations, but its history can be restored only after operation {after}: see 'raftctl archive list'"
+        )
+    });
+    [rounded, plain, history].into_iter().flatten().collect()
+}
+
 /// Describes the target, the loss, and the steps to confirm.
 fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Member) -> String {
     let (index, cluster) = (restore.target.index, text::id(restore.cluster));
-    let received = restore
-        .received
-        .map_or_else(String::new, |time| format!(", received at {}", utc(time)));
+    let received = match (own_time(restore), restore.received) {
+        (Some(time), _) => format!(", the last with the time {time}"),
+        (None, Some(time)) => format!(", received at {}", utc(time)),
+        (None, None) => String::new(),
+    };
     let left = if restore.last > index {
         format!(
             "operations {} to {} of the archive, and all later operations",
@@ -176,7 +222,14 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     } else {
         "all operations that were not archived".to_owned()
     };
-    let execution = if restore.is_replayed() {
+    let has_all = restore.whole_history_after() == Some(0);
+    let execution = if has_all && restore.is_replayed() {
+        "The cluster retains all operations: they are all restored, and the state machine applies them again. Start it with --retain-all."
+    } else if has_all {
+        "The cluster retains all operations: they are all restored, and count as executed. Start it with --retain-all."
+    } else if restore.is_replayed() && restore.whole_history_after().is_some() {
+        "The state machine gets the oldest snapshot and applies the operations after it."
+    } else if restore.is_replayed() {
         "The state machine gets the newest snapshot and applies the operations after it."
     } else if arguments.without_history {
         "All restored operations count as executed, and the new cluster's log begins after them."
@@ -186,7 +239,7 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     format!(
         "{}: operations 1 to {index} of cluster {cluster}{received}.\n\
          Left out: {left}.\n\
-         Forgotten: all sessions; an operation that a client submits again may be appended twice.\n\
+         Forgotten: all sessions, and idempotency keys that are not in a restored snapshot; an operation that a client submits again may be appended twice.\n\
          {execution}\n\
          Never start nodes of the old cluster with their old data again: they would continue as the old cluster, next to the new cluster.\n\
          To be done: {} becomes the data directory of node {}, at {} and for clients at {}, the only voter of a new cluster, which \

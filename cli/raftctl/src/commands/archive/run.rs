@@ -146,6 +146,14 @@ fn describe(store: &Store, settings: Settings, event: Event) -> Option<EventView
             );
             ("missed", Some(last), message)
         }
+        Event::WithoutAttributes(first, last) => (
+            "without-attributes",
+            Some(last),
+            format!(
+                "operations {first} to {last} stay without subject, headers, time and submitter: an archiver of an earlier version wrote \
+                 them, and the replicators have dropped them"
+            ),
+        ),
         Event::Snapshot(place) => (
             "snapshot",
             Some(place.index),

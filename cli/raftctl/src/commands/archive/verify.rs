@@ -40,6 +40,13 @@ pub(super) async fn run(common: &Common, store: &Store) -> Result<(), Failure> {
                 count(operations, "operation"),
                 count(snapshots, "snapshot")
             ))?;
+            if verified.without_attributes > 0 {
+                output.line(&format!(
+                    "warning: an archiver of an earlier version wrote {} without subject, headers, time and submitter: if the cluster \
+                     still has them, 'raftctl archive --to URL --once' archives them again",
+                    count(verified.without_attributes, "operation")
+                ))?;
+            }
             for problem in &verified.problems {
                 output.line(problem)?;
             }

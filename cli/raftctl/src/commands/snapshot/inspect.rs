@@ -7,7 +7,7 @@ use raftlog_raft::membership::Member;
 use raftlog_replicator::core::STATE_HEADER_BYTES;
 use serde::Serialize;
 
-use crate::{common::Common, failure::Failure, output::Output, text};
+use crate::{attributes, common::Common, failure::Failure, output::Output, text};
 
 #[derive(Serialize)]
 struct SnapshotView {
@@ -21,11 +21,17 @@ struct SnapshotView {
     index: u64,
     term: u64,
     running_hash: String,
+    /// Zeros before the first operation of feature level 3.
+    attributes_hash: String,
+    /// The time of that operation, if it has any.
+    time: Option<String>,
+    feature_level: u8,
     last_log_index: u64,
     last_log_term: u64,
     configuration_version: u64,
     members: Vec<MemberView>,
     sessions: usize,
+    idempotency_keys: usize,
     #[serde(skip_serializing_if = "Option::is_none")]
     recovered_from: Option<Parent>,
     /// Size of the replicator's state.
@@ -76,11 +82,15 @@ impl SnapshotView {
             index: saved.place.index.0,
             term: saved.place.term.0,
             running_hash: format!("{:016x}", saved.place.running_hash),
+            attributes_hash: format!("{:016x}", saved.place.attributes_hash),
+            time: attributes::time(saved.time.0),
+            feature_level: saved.feature_level.get(),
             last_log_index: saved.last.index.0,
             last_log_term: saved.last.term.0,
             configuration_version: saved.configuration.version.0,
             members: members.iter().map(MemberView::new).collect(),
             sessions: saved.sessions,
+            idempotency_keys: saved.keys,
             recovered_from: saved.parent.map(|parent| Parent {
                 cluster_id: parent.cluster.to_string(),
                 index: parent.operation_index.0,
@@ -117,6 +127,13 @@ impl SnapshotView {
                 ),
             ),
         ];
+        if let Some(time) = &self.time {
+            lines.push((
+                "time",
+                format!("{time}, attributes hash {}", self.attributes_hash),
+            ));
+        }
+        lines.push(("feature level", self.feature_level.to_string()));
         let content = if self.has_executor_state {
             "the executor's state after these operations, not the operations"
         } else {
@@ -128,6 +145,12 @@ impl SnapshotView {
             lines.push((title, member.text()));
         }
         lines.push(("sessions", self.sessions.to_string()));
+        if self.idempotency_keys > 0 {
+            lines.push((
+                "keys",
+                text::count(self.idempotency_keys as u64, "idempotency key"),
+            ));
+        }
         if let Some(parent) = &self.recovered_from {
             let parent = format!("cluster {}, behind index {}", parent.cluster_id, parent.index);
             lines.push(("recovered from", parent));

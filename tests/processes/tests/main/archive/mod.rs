@@ -2,6 +2,7 @@
 
 mod changes;
 mod flags;
+mod level_3;
 mod repairs;
 
 use processes::cluster::{Cluster, Options};
@@ -195,7 +196,7 @@ async fn archive_commands_refuse_unusable_input() {
         .find(|path| path.is_dir());
     let segment = own
         .expect("a directory of the cluster")
-        .join("log/00000000000000000001");
+        .join("level3/log/00000000000000000001");
     let mut bytes = std::fs::read(&segment).expect("it was written");
     *bytes.last_mut().expect("it is not empty") ^= 1;
     std::fs::write(&segment, bytes).expect("it can be changed");

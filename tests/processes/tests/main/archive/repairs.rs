@@ -17,7 +17,9 @@ async fn three_objects(cluster: &Cluster) -> PathBuf {
     }
     let listed = json(&archive(cluster, &["list", "-o", "json"]).await);
     let id = listed["cluster"].as_str().expect("an ID");
-    cluster.directory().join(format!("archive/{id}/log/{:020}", 3))
+    cluster
+        .directory()
+        .join(format!("archive/{id}/level3/log/{:020}", 3))
 }
 
 #[test_support::test]

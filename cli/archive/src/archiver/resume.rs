@@ -1,0 +1,42 @@
+//! Finds where an archiver continues. That is before the end of the archive if an archiver of an earlier version has written operations without
+//! their attributes: they are archived again.
+
+use crate::{
+    error::Error,
+    names::LogName,
+    object::ArchivePosition,
+    operations::place_at,
+    store::{Contents, REWRITE, Store},
+};
+
+/// The last operation that need not be archived again.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Resume {
+    pub(super) after: ArchivePosition,
+    /// The object that ends with it, if any.
+    pub(super) object: Option<LogName>,
+}
+
+/// `attributes_from` is the first operation of the cluster with attributes, or 0.
+pub(super) async fn find(
+    store: &Store,
+    (cluster, contents): (u64, &Contents),
+    attributes_from: u64,
+) -> Result<Resume, Error> {
+    let Some(&last) = contents.with_attributes.last().or(contents.log.last()) else {
+        return Ok(Resume::default());
+    };
+    let after = store.end_of(cluster, last).await?;
+    if after.attributes_hash != 0 || !(1..=after.index).contains(&attributes_from) {
+        let object = Some(last.name);
+        return Ok(Resume { after, object });
+    }
+    let Some(listed) = contents.containing(attributes_from - 1) else {
+        return Ok(Resume::default());
+    };
+    let read = store.read_segment(cluster, listed).await;
+    let (head, operations) = read.map_err(|error| error.advising(REWRITE))?;
+    // The object may end earlier, if the next is missing.
+    let after = place_at(&head, &operations, attributes_from - 1).unwrap_or(head.after);
+    Ok(Resume { after, object: None })
+}

@@ -1,0 +1,218 @@
+//! The objects of a cluster, as one log.
+//!
+//! A cluster has a list of objects in each [`Format`]. They overlap if an archiver of an earlier version ran at feature level 3: it writes plain
+//! objects, whatever attributes the operations have. Each operation is taken from a segment with attributes if there is such a segment, and
+//! otherwise from a plain object. So some objects count only in part, and others not at all.
+
+use std::ops::RangeInclusive;
+
+use crate::{
+    error::{Error, unless_temporary},
+    names::{self, LogName, Named, SnapshotName},
+    object::Format,
+    store::Store,
+};
+
+/// An object of the log, or the part of it that counts: a segment or a gap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Listed {
+    /// The object.
+    pub name: LogName,
+    /// Its first operation that counts.
+    pub first: u64,
+    /// Its operations after this index do not count. It may end earlier.
+    pub through: u64,
+    /// Length of the whole object.
+    pub bytes: u64,
+}
+
+impl Listed {
+    /// An object that counts as a whole.
+    pub fn whole(name: LogName, bytes: u64) -> Self {
+        Self {
+            name,
+            first: name.first,
+            through: u64::MAX,
+            bytes,
+        }
+    }
+
+    /// Only a gap has no body.
+    pub fn is_gap(&self) -> bool {
+        self.bytes == self.name.format.head_bytes() as u64
+    }
+}
+
+/// The names under the prefix of a cluster.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Contents {
+    /// Segments and gaps, in the order of their operations.
+    pub log: Vec<Listed>,
+    /// The objects of the log in the format with attributes, in order, whether they count or not.
+    pub with_attributes: Vec<Listed>,
+    /// The complete snapshots, in the order of their operations.
+    pub snapshots: Vec<SnapshotName>,
+    /// The cluster has run with `--retain-all`.
+    pub retains_all: bool,
+    /// Length of all objects.
+    pub bytes: u64,
+}
+
+impl Contents {
+    /// Sorts the names under the prefix of a cluster. If the log has both formats, it reads where their lists end.
+    pub async fn of(store: &Store, cluster: u64, names: &[(String, u64)]) -> Result<Self, Error> {
+        let mut contents = Self::unmerged(cluster, names);
+        let (Some(&plain), Some(&other)) = (contents.log.last(), contents.with_attributes.last()) else {
+            contents.log.extend(&contents.with_attributes);
+            return Ok(contents);
+        };
+        // Whoever needs an object that cannot be read reports it.
+        let end_of = async |listed| {
+            let head = unless_temporary(store.read_head(cluster, listed).await)?;
+            Ok::<_, Error>(head.ok().map(|head| head.after.index))
+        };
+        let plain_end = end_of(plain).await?.unwrap_or(plain.first);
+        let end = if plain_end < other.first {
+            None
+        } else {
+            end_of(other).await?
+        };
+        contents.log = merge((&contents.log, plain_end), (&contents.with_attributes, end));
+        Ok(contents)
+    }
+
+    /// Its log has only the plain objects.
+    pub(crate) fn unmerged(cluster: u64, names: &[(String, u64)]) -> Self {
+        let mut contents = Self::default();
+        for (name, bytes) in names {
+            contents.bytes += bytes;
+            match names::parse(cluster, name) {
+                Some(Named::Log(name)) => match name.format {
+                    Format::Plain => contents.log.push(Listed::whole(name, *bytes)),
+                    Format::Attributes => contents.with_attributes.push(Listed::whole(name, *bytes)),
+                },
+                // Earlier archivers saved snapshots of empty clusters, which cannot be read.
+                Some(Named::Manifest(name)) if name.index > 0 => contents.snapshots.push(name),
+                Some(Named::RetainAll) => contents.retains_all = true,
+                _ => {}
+            }
+        }
+        contents.log.sort_unstable_by_key(|listed| listed.first);
+        contents
+            .with_attributes
+            .sort_unstable_by_key(|listed| listed.first);
+        contents.snapshots.sort_unstable();
+        contents
+    }
+
+    /// The objects that have any of these operations.
+    pub fn covering(&self, indexes: &RangeInclusive<u64>) -> &[Listed] {
+        covering(&self.log, indexes)
+    }
+
+    /// The object that has this operation, unless the operation is after the end of the archive.
+    pub fn containing(&self, index: u64) -> Option<Listed> {
+        self.covering(&(index..=index)).first().copied()
+    }
+
+    /// The name of a missing object that begins with this operation, in the format of the next object, or else of the last.
+    pub(crate) fn name_of_missing(&self, first: u64) -> LogName {
+        let next = self.log.iter().find(|listed| listed.first > first);
+        let neighbour = next.or(self.log.last());
+        let format = neighbour.map_or(Format::Plain, |listed| listed.name.format);
+        LogName { format, first }
+    }
+}
+
+fn covering<'a>(log: &'a [Listed], indexes: &RangeInclusive<u64>) -> &'a [Listed] {
+    if indexes.is_empty() {
+        return &[];
+    }
+    let after = |index: u64| log.partition_point(|listed| listed.first <= index);
+    let places = after(*indexes.start()).saturating_sub(1)..after(*indexes.end());
+    log.get(places).unwrap_or_default()
+}
+
+/// Takes each list with its last operation. Plain objects count before the objects with attributes, in their gaps, and after them.
+fn merge((plain, plain_end): (&[Listed], u64), (others, end): (&[Listed], Option<u64>)) -> Vec<Listed> {
+    let plain_part = |first: u64, through: u64| {
+        covering(plain, &(first..=through))
+            .iter()
+            .map(move |listed| Listed {
+                first: listed.first.max(first),
+                through,
+                ..*listed
+            })
+    };
+    let plain_start = plain.first().map_or(u64::MAX, |listed| listed.first);
+    let start = others.first().map_or(u64::MAX, |listed| listed.first);
+    let mut log: Vec<_> = plain_part(1, start.saturating_sub(1)).collect();
+    let mut ends = others.iter().skip(1).map(|next| next.first.saturating_sub(1));
+    for &(mut listed) in others {
+        if let Some(last) = ends.next().or(end)
+            && listed.is_gap()
+            && listed.first <= plain_end
+            && plain_start <= last
+        {
+            if listed.first < plain_start {
+                log.push(Listed {
+                    through: plain_start - 1,
+                    ..listed
+                });
+            }
+            log.extend(plain_part(listed.first, last));
+            if plain_end >= last {
+                continue;
+            }
+            listed.first = plain_end + 1;
+        }
+        log.push(listed);
+    }
+    if let Some(end) = end.filter(|end| *end < plain_end) {
+        log.extend(plain_part(end + 1, u64::MAX));
+    }
+    log
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn plain_objects_count_only_where_no_segment_has_attributes() {
+        let object = |format, first, bytes| Listed::whole(LogName { format, first }, bytes);
+        let plain = [1, 11, 21].map(|first| object(Format::Plain, first, 500));
+        let segment = |first| object(Format::Attributes, first, 500);
+        let gap = |first| object(Format::Attributes, first, Format::Attributes.head_bytes() as u64);
+        for (others, end, expected) in [
+            (&[segment(31)][..], 40, "p1 p11 p21 a31"),
+            (&[segment(15)], 40, "p1 p11 a15"),
+            (&[segment(1)], 30, "a1"),
+            (&[segment(15)], 17, "p1 p11 a15 p11@18 p21"),
+            (&[gap(5), segment(25)], 40, "p1 p1@5 p11 p21 a25"),
+            (&[gap(25), segment(35)], 40, "p1 p11 p21 p21@25 a25@31 a35"),
+            (&[segment(1), gap(15)], 25, "a1 p11@15 p21 p21@26"),
+        ] {
+            let show = |listed: &Listed| {
+                let format = if listed.name.format == Format::Plain {
+                    'p'
+                } else {
+                    'a'
+                };
+                let from = (listed.first != listed.name.first).then(|| format!("@{}", listed.first));
+                format!("{format}{}{}", listed.name.first, from.unwrap_or_default())
+            };
+            let log = merge((&plain, 30), (others, Some(end)));
+            assert_eq!(log.iter().map(show).collect::<Vec<_>>().join(" "), expected);
+            for pair in log.windows(2).filter(|pair| pair[0].name == pair[1].name) {
+                assert_eq!(pair[0].through + 1, pair[1].first, "{expected}");
+            }
+        }
+        let after_retention = merge((&plain[1..], 30), (&[gap(5)], Some(30)));
+        let parts: Vec<_> = after_retention
+            .iter()
+            .map(|part| (part.first, part.through))
+            .collect();
+        assert_eq!(parts, [(5, 10), (11, 30), (21, 30)]);
+    }
+}

@@ -1,0 +1,130 @@
+//! Turns archived operations into the entries of a log: an entry for each submission, as in the archived cluster.
+
+use raftlog_raft::{
+    attributes::Attributes,
+    entry::{self, Entry, Operations, Payload, SessionStamp, Submission},
+    feature::FeatureLevel,
+    ids::{OperationIndex, Term},
+    message::LogPosition,
+    replicated_state::ReplicatedState,
+    restored,
+};
+
+use crate::{error::Error, segment::Operation};
+
+/// The end of a log that is being rebuilt.
+pub(super) struct Entries {
+    last: LogPosition,
+    state: ReplicatedState,
+    /// No operation has lost its attributes, so the attributes hash has to be that of the archived cluster.
+    has_all_attributes: bool,
+    /// For the next operation.
+    stamp: Option<SessionStamp>,
+    new: Vec<Entry>,
+}
+
+impl Entries {
+    /// Continues the log that ends with the entry `last`, and has this state there.
+    pub(super) fn after(last: LogPosition, state: ReplicatedState, has_all_attributes: bool) -> Self {
+        Self {
+            last,
+            state,
+            has_all_attributes,
+            stamp: None,
+            new: Vec::new(),
+        }
+    }
+
+    /// The entries since the previous call.
+    pub(super) fn take(&mut self) -> Vec<Entry> {
+        std::mem::take(&mut self.new)
+    }
+
+    /// The next operations, up to `last`, count as executed.
+    pub(super) fn begin_executed(&mut self, last: u64) {
+        self.stamp = Some(restored::stamp(OperationIndex(last)));
+    }
+
+    /// Adds the progress mark after these operations.
+    pub(super) fn end_executed(&mut self) -> Result<(), Error> {
+        let executed_through = self.state.operation_index;
+        self.push(self.last.term, Payload::ExecutionProgress { executed_through })
+    }
+
+    /// Raises the feature level to that of attributes, unless the log has it.
+    pub(super) fn raise_level(&mut self, term: Term) -> Result<(), Error> {
+        if self.state.has_attributes() {
+            return Ok(());
+        }
+        self.push(
+            self.last.term.max(term),
+            Payload::FeatureLevel(FeatureLevel::ATTRIBUTES),
+        )
+    }
+
+    /// Adds the next operations, which are whole submissions.
+    pub(super) fn add(&mut self, operations: &[Operation]) -> Result<(), Error> {
+        for submission in operations.split_inclusive(Operation::ends_submission) {
+            let Some(last) = submission.last() else { continue };
+            let (term, place) = (Term(last.term), last.place);
+            if term < self.last.term {
+                return Err(Error::lasting(format!(
+                    "operation {} has term {term} after an entry of term {}: the snapshot before it belongs to another log",
+                    place.index, self.last.term
+                )));
+            }
+            if last.attributes.is_some() {
+                self.raise_level(term)?;
+            }
+            let payload = self.payload(submission, last)?;
+            self.push(term, payload)?;
+            let state = &self.state;
+            if (state.operation_index.0, state.running_hash) != (place.index, place.running_hash)
+                || (self.has_all_attributes && state.attributes_hash != place.attributes_hash)
+            {
+                return Err(unusable(place.index, &"it has other hashes than in the archive"));
+            }
+        }
+        Ok(())
+    }
+
+    /// An operation that has lost its attributes becomes an anonymous submission at the time of the previous submission.
+    fn payload(&mut self, submission: &[Operation], last: &Operation) -> Result<Payload, Error> {
+        let session = self.stamp.take();
+        if !self.state.has_attributes() {
+            let data = last.data.clone();
+            return Ok(Payload::Operation(entry::Operation { data, session }));
+        }
+        let parts = submission.iter().map(|operation| {
+            let envelope = operation.attributes.as_ref().map(|own| own.envelope.clone());
+            (envelope.unwrap_or_default(), operation.data.clone())
+        });
+        let operations =
+            Operations::new(&parts.collect::<Vec<_>>()).map_err(|why| unusable(last.place.index, &why))?;
+        let Attributes { submitter, time, .. } = last.attributes.clone().unwrap_or(Attributes {
+            time: self.state.time,
+            ..Attributes::default()
+        });
+        Ok(Payload::Submission(Submission {
+            session,
+            ..Submission::new(operations, submitter, time)
+        }))
+    }
+
+    fn push(&mut self, term: Term, payload: Payload) -> Result<(), Error> {
+        let index = self.last.index + 1;
+        let entry = self.state.next_entry(index, term, payload);
+        let checked = self.state.check(&entry);
+        checked.map_err(|why| unusable(entry.operation_index.0, &why))?;
+        self.state.apply(&entry);
+        self.last = LogPosition { index, term };
+        self.new.push(entry);
+        Ok(())
+    }
+}
+
+fn unusable(index: u64, why: &dyn std::fmt::Display) -> Error {
+    Error::lasting(format!(
+        "cannot restore operation {index}: {why}; run 'raftctl archive verify', or choose an earlier operation"
+    ))
+}
