@@ -6,6 +6,7 @@ shared=../shared
 export CARGO_INCREMENTAL=0
 export RUST_BACKTRACE=0
 export RAFT_TEST_REQUIRE_ALL=1
+export RAFT_TEST_RELEASED=$PWD/$shared/released/93444da/bin
 
 fail() { # MESSAGE
   echo ".ci/run: $1" >&2

@@ -157,7 +157,12 @@ impl Program {
 
     /// Replaces the binary from the next start on. The flags stay the same.
     pub fn install(&mut self, binary: &'static str) {
-        binaries::path(binary).clone_into(&mut self.binary);
+        self.install_from(binaries::path(binary));
+    }
+
+    /// Like [`Program::install`], for a binary that this workspace does not build.
+    pub fn install_from(&mut self, binary: &Path) {
+        binary.clone_into(&mut self.binary);
     }
 
     /// Runs the process on a host.

@@ -12,8 +12,10 @@
 //! - [`load`] submits in sessions and records every acknowledgement, and [`readers`] reads. [`history`],
 //!   [`linearizability`] and [`executed_lines`] are the checkers. They are pure functions with their own tests, because
 //!   a checker that cannot fail proves nothing.
+//! - [`events`] appends and reads with subjects. [`accounts`] has clients that rely on conditions, and their checker.
 //! - [`wait`] polls a condition until a deadline, or checks that it holds for a while. Tests do not sleep instead.
 
+pub mod accounts;
 pub mod address;
 pub mod api;
 pub mod binaries;
@@ -22,6 +24,7 @@ pub mod certificates;
 pub mod cluster;
 pub mod collector;
 pub mod containers;
+pub mod events;
 pub mod executed_lines;
 pub mod history;
 pub mod http;

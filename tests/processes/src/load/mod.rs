@@ -273,7 +273,7 @@ impl Client {
 }
 
 /// Checks that a crash, a partition or overload can cause this error. Valid requests get no other errors.
-fn assert_can_be_retried(client: &str, sequence: u64, status: &Status) {
+pub(crate) fn assert_can_be_retried(client: &str, sequence: u64, status: &Status) {
     let reason = reason_of(status);
     let explained = match reason.as_deref() {
         Some(reason) => [

@@ -64,6 +64,11 @@ async fn wrong_usage_exits_with_2() {
             &["--id", "1", "--replicator", "ftp://x"],
             "--replicator",
         ),
+        (
+            "raft-node",
+            &["--feature-level-delay", "soon"],
+            "--feature-level-delay",
+        ),
         ("raft-node", &["--otlp-endpoint", "x"], "--otlp-endpoint"),
         ("raft-replicator", &["--otlp-endpoint", "x"], "--otlp-endpoint"),
         ("raft-replicator", &["--id", "1", "--unheard-of"], "--unheard-of"),

@@ -6,6 +6,7 @@
 
 mod addresses;
 mod alerts;
+mod append;
 mod archive;
 mod archive_in_s3;
 mod backups;
@@ -60,6 +61,7 @@ mod state_machines;
 mod streams;
 mod traces;
 mod unary_paths;
+mod upgrade_from_release;
 mod upgrades;
 mod verify;
 mod version;

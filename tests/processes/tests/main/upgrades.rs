@@ -10,7 +10,12 @@ const LATER: &str = "raft-node-later";
 /// last upgrade, and no acknowledged operation is lost. From then on, the earlier version is refused.
 #[test_support::test]
 async fn a_cluster_is_upgraded_node_by_node_under_load() {
-    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let mut cluster = Cluster::start(
+        Options::quick()
+            .of(3)
+            .with_node_flags(&["--feature-level-delay", "0"]),
+    )
+    .await;
     let load = cluster.load("upgrades", 8, 5);
     load.wait_for_acknowledgements(100).await;
     let last = cluster.leader().await;
@@ -22,14 +27,14 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
         load.wait_for_acknowledgements(100).await;
         assert_eq!(
             levels(&cluster).await,
-            [1, 1, 1],
+            [3, 3, 3],
             "node {last} does not support more"
         );
     }
     install(&mut cluster, last, LATER).await;
-    wait_for_level(&cluster, 2).await;
+    wait_for_level(&cluster, 4).await;
     load.wait_for_acknowledgements(100).await;
-    let line = "raises the cluster's feature level from 1 to 2, as every member supports it";
+    let line = "raises the cluster's feature level from 3 to 4, as every member supports it";
     let mut told = 0;
     for node in cluster.numbers() {
         let outputs = cluster.node(node).outputs().concat();
@@ -38,12 +43,12 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
     assert_eq!(told, 1, "raised once");
     let status = cluster.raftctl(&["status"]).await.expect(0, &[]).text();
     assert!(
-        status.contains("SUPPORTS") && status.contains(" 1-2 "),
+        status.contains("SUPPORTS") && status.contains(" 1-4 "),
         "{status}"
     );
     let listed = cluster.raftctl(&["member", "list"]).await.expect(0, &[]).text();
     assert_eq!(
-        listed.lines().filter(|line| line.ends_with("1-2")).count(),
+        listed.lines().filter(|line| line.ends_with("1-4")).count(),
         3,
         "{listed}"
     );
@@ -54,7 +59,7 @@ async fn a_cluster_is_upgraded_node_by_node_under_load() {
     cluster.kill_all().await;
     cluster.start_all();
     cluster.wait_until_nodes_are_ready(&[1, 2, 3]).await;
-    wait_for_level(&cluster, 2).await;
+    wait_for_level(&cluster, 4).await;
     let logs = cluster.settled_logs(&[1, 2, 3]).await;
     assert_eq!(processes::history::check(&history, &logs), Ok(()));
 }
@@ -71,8 +76,8 @@ async fn refuses_to_go_back(cluster: &mut Cluster, node: u32) {
     assert_eq!(
         said,
         format!(
-            "raft-node: cannot use data directory {directory}: the cluster is at feature level 2, which cannot be lowered, and this \
-             version supports level 1: run a version that supports level 2"
+            "raft-node: cannot use data directory {directory}: the cluster is at feature level 4, which cannot be lowered, and this \
+             version supports levels 1 to 3: run a version that supports level 4"
         )
     );
     cluster.node(node).install(LATER);
@@ -87,10 +92,7 @@ async fn refuses_to_be_added(cluster: &mut Cluster) {
         .await;
     let address = format!("127.0.0.1:{}", cluster.port(fourth));
     let refused = cluster.raftctl(&["member", "add", &address]).await;
-    refused.expect(
-        3,
-        &["node 4 at", "supports feature level 1, and the cluster is at 2"],
-    );
+    refused.expect(3, &["node 4 at", "and the cluster is at 4"]);
     cluster.node(fourth).kill().await;
     cluster.replicator(fourth).kill().await;
     cluster.node(fourth).install(LATER);

@@ -2,10 +2,12 @@
 
 use crate::fault::{Drawing, Fault, Group, Round};
 use crate::replacement::Replacement;
+use processes::accounts::{self, Accounts, Answer, Attempt};
 use processes::api;
 use processes::certificates::Certificates;
 use processes::cluster::{Cluster, Options, Program, kill_together};
-use processes::history::Logged;
+use processes::events;
+use processes::history::{Logged, Unanswered};
 use processes::key_value::{self, QueryClients, Submitted, Writes};
 use processes::linearizability::{self, History};
 use processes::links::Losses;
@@ -46,6 +48,8 @@ pub(crate) struct Run {
     stores: Option<Stores>,
     load: Load,
     readers: Readers,
+    /// Only without stores, which would not understand their operations.
+    accounts: Option<Accounts>,
     network: Network,
     all: Group,
     /// The replacement of a lost pod.
@@ -166,6 +170,8 @@ impl Run {
             .map(|&node| (node, cluster.address(node), cluster.replicator_address(node)))
             .collect();
         let readers = Readers::start(&pods, READERS, load.began(), seed);
+        let accounts =
+            (executor == Executor::Log).then(|| Accounts::start(&pods, load.began(), seed, 10 * pause_max));
         let nodes: Vec<_> = pods.iter().map(|&(node, at, _)| (node, at)).collect();
         let stores = machines.map(|machines| Stores {
             machines,
@@ -176,6 +182,7 @@ impl Run {
             stores,
             load,
             readers,
+            accounts,
             network,
             all,
             replacement: None,
@@ -200,7 +207,13 @@ impl Run {
         }
         self.recover().await;
         self.show_coverage();
-        let told = self.load.finish().await;
+        let mut told = self.load.finish().await;
+        let attempts = match self.accounts.take() {
+            Some(accounts) => Some(accounts.finish().await),
+            None => None,
+        };
+        told.unanswered
+            .extend(attempts.iter().flatten().flat_map(possibly_appended));
         let seen = self.readers.finish().await;
         let queries = seen.queries.len();
         let history = History {
@@ -213,6 +226,9 @@ impl Run {
             Some(stores) => stores.check(&mut self.cluster, &history).await,
             None => self.cluster.check_linearizability(&history).await,
         };
+        if let Some(attempts) = &attempts {
+            check_accounts(&self.cluster, attempts).await;
+        }
         let terms = log.last().map_or(0, |last| last.term);
         println!(
             "{} operations in the log, {} of them acknowledged; {} reads, {queries} of them queries, {} views; the last term is {terms}",
@@ -418,6 +434,40 @@ impl Run {
         let stores = self.stores.as_mut();
         stores.map_or_else(Vec::new, |stores| stores.machines.of_all(group))
     }
+}
+
+/// The operations of a submission, for the check of linearizability. Its answer has a checker of its own.
+fn possibly_appended(attempt: &Attempt) -> impl Iterator<Item = Unanswered> {
+    attempt.submission.operations.iter().map(|operation| Unanswered {
+        data: operation.data.clone(),
+        submitted_micros: attempt.submitted_micros,
+    })
+}
+
+/// Checks counters and transfers against the log of each replicator.
+async fn check_accounts(cluster: &Cluster, attempts: &[Attempt]) {
+    for node in cluster.numbers() {
+        let log = events::log(cluster.replicator_address(node)).await;
+        assert_eq!(accounts::check(attempts, &log), Ok(()), "replicator {node}");
+    }
+    let committed = |operations: usize| {
+        let of_this_kind = attempts
+            .iter()
+            .filter(|it| it.submission.operations.len() == operations);
+        of_this_kind
+            .filter(|it| matches!(it.answer, Answer::Committed(_)))
+            .count()
+    };
+    let (increments, transfers) = (committed(1), committed(2));
+    let conflicts = attempts
+        .iter()
+        .filter(|it| matches!(it.answer, Answer::Conflict(..)))
+        .count();
+    println!("{increments} increments, {transfers} transfers, {conflicts} conflicts");
+    assert!(
+        increments.min(transfers).min(conflicts) > 0,
+        "the run has shown nothing"
+    );
 }
 
 fn wipe(network: &Network, node: u32, program: &mut Program) {

@@ -3,6 +3,7 @@
 mod connections;
 mod files;
 mod one_address;
+mod submitters;
 mod tokens;
 mod tools;
 

@@ -1,0 +1,185 @@
+//! The clients. Half of them retry in a session, and half with idempotency keys.
+
+use super::{ACCOUNT, Answer, Attempt, COUNTER, value};
+use crate::address::Address;
+use crate::real_time::micros_since;
+use crate::{api, events, load};
+use raftlog_proto::reason::{self, Retry};
+use raftlog_proto::v1::operation_log_client::OperationLogClient;
+use raftlog_proto::v1::operations_client::OperationsClient;
+use raftlog_proto::v1::{AppendRequest, AppendSubmission, ReadRequest};
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+use tonic::transport::Channel;
+
+const CLIENTS: u64 = 32;
+const COUNTERS: u32 = 8;
+const ACCOUNTS: u32 = 4;
+
+/// Running clients.
+#[derive(Debug)]
+pub struct Accounts {
+    stop: Arc<AtomicBool>,
+    clients: JoinSet<Vec<Attempt>>,
+}
+
+struct Client {
+    name: String,
+    has_session: bool,
+    nodes: Vec<OperationsClient<Channel>>,
+    logs: Vec<OperationLogClient<Channel>>,
+    random: ChaCha8Rng,
+    stop: Arc<AtomicBool>,
+}
+
+impl Accounts {
+    /// Starts the clients of these nodes and replicators. They pause for up to `pause_max` between submissions. Times are relative to
+    /// `began`.
+    pub fn start(pods: &[(u32, Address, Address)], began: Instant, seed: u64, pause_max: Duration) -> Self {
+        let nodes: Vec<_> = pods.iter().map(|&(_, node, _)| api::operations(node)).collect();
+        let logs: Vec<_> = pods.iter().map(|&(_, _, log)| api::operation_log(log)).collect();
+        let (stop, mut clients) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
+        for number in 1..=CLIENTS {
+            let client = Client {
+                name: format!("accounts-{number}"),
+                has_session: number % 2 == 0,
+                nodes: nodes.clone(),
+                logs: logs.clone(),
+                random: ChaCha8Rng::seed_from_u64(seed ^ (number << 32)),
+                stop: Arc::clone(&stop),
+            };
+            clients.spawn(client.run(began, pause_max));
+        }
+        Self { stop, clients }
+    }
+
+    /// Stops the clients, and returns all submissions.
+    ///
+    /// # Panics
+    /// When a client received an unexpected error.
+    pub async fn finish(self) -> Vec<Attempt> {
+        self.stop.store(true, Ordering::Relaxed);
+        self.clients.join_all().await.concat()
+    }
+}
+
+impl Client {
+    async fn run(mut self, began: Instant, pause_max: Duration) -> Vec<Attempt> {
+        let mut attempts = Vec::new();
+        while !self.stop.load(Ordering::Relaxed) {
+            let sequence = attempts.len() as u64 + 1;
+            if let Some(submission) = self.decide(sequence).await {
+                let submitted_micros = micros_since(began);
+                let answer = self.append(submission.clone(), sequence).await;
+                attempts.push(Attempt {
+                    submission,
+                    submitted_micros,
+                    answer,
+                });
+            }
+            sleep(self.random.random_range(Duration::ZERO..=pause_max)).await;
+        }
+        attempts
+    }
+
+    /// Reads a counter or two accounts, and returns their change; `None` if a read fails.
+    async fn decide(&mut self, sequence: u64) -> Option<AppendSubmission> {
+        let changes = if self.random.random_bool(0.6) {
+            vec![(format!("{COUNTER}{}", self.random.random_range(0..COUNTERS)), 1)]
+        } else {
+            let from = self.random.random_range(0..ACCOUNTS);
+            let to = (from + self.random.random_range(1..ACCOUNTS)) % ACCOUNTS;
+            let amount = self.random.random_range(1..100);
+            vec![
+                (format!("{ACCOUNT}{from}"), -amount),
+                (format!("{ACCOUNT}{to}"), amount),
+            ]
+        };
+        let mut submission = AppendSubmission::default();
+        for ((subject, change), part) in changes.iter().zip(1..) {
+            let (value, since) = self.read(subject).await?;
+            let data = format!("{}/{sequence}/{part} {}", self.name, value + change);
+            let part = events::submission(&[(subject, &data)], &[(subject, since)]);
+            submission.operations.extend(part.operations);
+            submission.conditions.extend(part.conditions);
+        }
+        Some(submission)
+    }
+
+    /// The value of a subject, and an index for `unchanged_since`. A stale read is as safe as any other, and makes conflicts more likely.
+    async fn read(&mut self, subject: &str) -> Option<(i64, u64)> {
+        let request = ReadRequest {
+            subjects: vec![subject.to_owned()],
+            last: 1,
+            allow_stale: self.random.random_bool(0.2),
+            ..ReadRequest::default()
+        };
+        let mut log = self.logs.choose(&mut self.random)?.clone();
+        let (operations, searched_through) = timeout(api::CALL_TIMEOUT, events::read(&mut log, request))
+            .await
+            .ok()?
+            .ok()?;
+        let searched_through = searched_through.expect("a filtered read says how far it has searched");
+        let (value, index) = operations.last().map_or((0, 0), |last| (value(last), last.index));
+        // The subject's own last index is older, so that a new leader may have to ask its replicator.
+        Some((
+            value,
+            if self.random.random() {
+                searched_through
+            } else {
+                index
+            },
+        ))
+    }
+
+    /// Repeats the submission at random nodes until its outcome is known.
+    async fn append(&mut self, mut submission: AppendSubmission, sequence: u64) -> Answer {
+        let mut request = AppendRequest::default();
+        if self.has_session {
+            (request.client_id, request.acknowledged_through) = (self.name.clone(), sequence - 1);
+            submission.sequence = sequence;
+        } else {
+            submission.idempotency_key = format!("{}/{sequence}", self.name);
+        }
+        request.submissions.push(submission);
+        while !self.stop.load(Ordering::Relaxed) {
+            let mut node = self
+                .nodes
+                .choose(&mut self.random)
+                .expect("there are nodes")
+                .clone();
+            match api::call(node.append(request.clone())).await {
+                Err(status) => load::assert_can_be_retried(&self.name, sequence, &status),
+                Ok(mut response) => {
+                    let outcome = response.outcomes.pop().expect("an outcome for each submission");
+                    let metadata = |name| {
+                        outcome
+                            .error_metadata
+                            .get(name)
+                            .expect("the metadata of a conflict")
+                    };
+                    match &*outcome.error_reason {
+                        "" => return Answer::Committed(outcome.first_index),
+                        reason::CONDITION_FAILED => {
+                            return Answer::Conflict(
+                                metadata("index").parse().expect("an index"),
+                                metadata("subject").clone(),
+                            );
+                        }
+                        other => {
+                            assert_ne!(reason::retry(other), Retry::Never, "{outcome:?} for {request:?}");
+                        }
+                    }
+                }
+            }
+            sleep(Duration::from_millis(self.random.random_range(20..100))).await;
+        }
+        Answer::Unknown
+    }
+}

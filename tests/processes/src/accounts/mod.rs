@@ -1,0 +1,46 @@
+//! An event store under optimistic concurrency: clients increment counters and move amounts between accounts, each by a read of the
+//! subjects and a conditional append. A checker compares their answers with the log.
+//!
+//! An operation is `NAME VALUE`: a unique name, and the new value of its subject. All subjects begin at 0.
+
+mod check;
+mod clients;
+
+pub use check::{Violation, check};
+pub use clients::Accounts;
+
+use raftlog_proto::v1::{AppendSubmission, LoggedOperation};
+
+/// The beginning of the subjects of counters.
+const COUNTER: &str = "counter/";
+/// The beginning of the subjects of accounts, whose values add up to 0.
+const ACCOUNT: &str = "account/";
+
+/// A submission, with the answer that its client got in the end.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Attempt {
+    /// Its operations and conditions.
+    pub submission: AppendSubmission,
+    /// When it was sent for the first time, in microseconds since the load began.
+    pub submitted_micros: u64,
+    /// The answer.
+    pub answer: Answer,
+}
+
+/// The outcome of a submission.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// It is committed, from this index on.
+    Committed(u64),
+    /// A condition has failed, because the operation with this index has that subject.
+    Conflict(u64, String),
+    /// The client was stopped before it got an answer.
+    Unknown,
+}
+
+/// The value in an operation.
+fn value(operation: &LoggedOperation) -> i64 {
+    let text = String::from_utf8_lossy(&operation.data);
+    let value = text.split_once(' ').and_then(|(_, value)| value.parse().ok());
+    value.unwrap_or_else(|| panic!("{operation:?} has no value"))
+}

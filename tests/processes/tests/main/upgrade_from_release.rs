@@ -1,0 +1,235 @@
+//! The upgrade from version 0.1.0 (93444da) to feature level 3, with the released binaries.
+
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+use processes::cluster::{Cluster, Options};
+use processes::events::{self, append, request, submission};
+use processes::key_value::{self, Submitted, Writes};
+use processes::load::Load;
+use processes::machines::{Kind, Machines};
+use processes::process::{self, Process};
+use processes::wait::eventually;
+use processes::{api, binaries, history};
+use raftlog_proto::error::reason_of;
+use raftlog_proto::reason;
+use raftlog_proto::v1::cluster_client::ClusterClient;
+use raftlog_proto::v1::{RaiseFeatureLevelRequest, RaiseFeatureLevelResponse};
+use tempfile::TempDir;
+use test_support::requirements;
+use tonic::Status;
+
+/// The directory with the released binaries, each compressed as `NAME.xz`.
+const RELEASED: &str = "RAFT_TEST_RELEASED";
+
+fn unpack() -> TempDir {
+    let packed =
+        std::env::var_os(RELEASED).unwrap_or_else(|| requirements::skip(&format!("{RELEASED} is not set")));
+    let (xz, directory) = (requirements::binary("xz"), tempfile::tempdir().unwrap());
+    for name in ["raft-node", "raft-replicator", "raftctl", "key-value"] {
+        let (from, to) = (
+            PathBuf::from(&packed).join(format!("{name}.xz")),
+            directory.path().join(name),
+        );
+        let unpacked = Command::new(&xz)
+            .arg("-dc")
+            .arg(from)
+            .stdout(File::create(&to).unwrap())
+            .status();
+        assert!(unpacked.unwrap().success(), "{name}");
+        fs::set_permissions(to, fs::Permissions::from_mode(0o755)).unwrap();
+    }
+    directory
+}
+
+/// Restarts a member with these binaries of node and replicator.
+async fn install(cluster: &mut Cluster, load: &Load, member: u32, [node, replicator]: [&Path; 2]) {
+    cluster.node(member).terminate().await;
+    cluster.replicator(member).terminate().await;
+    cluster.node(member).install_from(node);
+    cluster.replicator(member).install_from(replicator);
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    load.wait_for_acknowledgements(20).await;
+}
+
+async fn raise(cluster: &Cluster, node: u32) -> Result<RaiseFeatureLevelResponse, Status> {
+    let mut client = ClusterClient::new(api::channel(cluster.address(node)));
+    Ok(client
+        .raise_feature_level(RaiseFeatureLevelRequest {})
+        .await?
+        .into_inner())
+}
+
+/// Waits until `Append` is refused at these nodes with these words. It must never succeed or be unimplemented.
+async fn is_unavailable(cluster: &Cluster, nodes: &[u32], words: &str) {
+    for &node in nodes {
+        eventually(words, async || {
+            let status = append(
+                cluster.address(node),
+                request([submission(&[("s", "early")], &[])]),
+            )
+            .await
+            .unwrap_err();
+            match reason_of(&status).as_deref() {
+                Some(reason::FEATURE_UNAVAILABLE) if status.message().contains(words) => Ok(()),
+                Some(reason::FEATURE_UNAVAILABLE | reason::NO_LEADER) => Err(status.to_string()),
+                _ => panic!("{status:?}"),
+            }
+        })
+        .await;
+    }
+}
+
+async fn cannot_be_raised(cluster: &Cluster, node: u32, words: &str) {
+    let status = raise(cluster, node).await.unwrap_err();
+    assert_eq!(
+        reason_of(&status).as_deref(),
+        Some(reason::FEATURE_UNAVAILABLE),
+        "{status:?}"
+    );
+    assert!(status.message().contains(words), "{status:?}");
+}
+
+/// State machines, a watcher and raftctl remain those of the release.
+#[test_support::test]
+async fn upgrade_rollback_and_raise_lose_nothing() {
+    let directory = unpack();
+    let released = |name: &str| directory.path().join(name);
+    let (old_node, old_replicator) = (released("raft-node"), released("raft-replicator"));
+    let (old, new) = (
+        [&*old_node, &*old_replicator],
+        ["raft-node", "raft-replicator"].map(binaries::path),
+    );
+    // The leader has to stay unless it is stopped.
+    let mut options = Options::with_timings("2s..3s", "100ms").of(3);
+    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
+    let mut cluster = Cluster::prepare(options).await;
+    for node in cluster.numbers() {
+        cluster.node(node).install_from(&old_node);
+        cluster.replicator(node).install_from(&old_replicator);
+        machines.of(node).install_from(&released("key-value"));
+    }
+    machines.start_all();
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    let mut watcher = Process::spawn(
+        "watch",
+        &released("raftctl"),
+        &cluster.with_addresses(&["watch", "--from", "1", "-o", "raw"]),
+    );
+    let load = Load::start_with_commands(
+        "upgrade",
+        &cluster.addresses(),
+        2,
+        1,
+        Duration::from_millis(100),
+        Writes::default,
+    );
+    load.wait_for_acknowledgements(20).await;
+
+    let last = cluster.leader().await;
+    let [first, second] = cluster.others(&[last])[..] else {
+        unreachable!()
+    };
+    install(&mut cluster, &load, first, new).await;
+    let words = format!("Node {last} runs a version without a higher level");
+    is_unavailable(&cluster, &[first], &words).await;
+    cannot_be_raised(&cluster, first, &words).await;
+    install(&mut cluster, &load, second, [new[0], old[1]]).await;
+    install(&mut cluster, &load, last, new).await;
+    let words = format!("the replicator of Node {second} runs a version");
+    is_unavailable(&cluster, &[1, 2, 3], &words).await;
+    cannot_be_raised(&cluster, last, &words).await;
+    install(&mut cluster, &load, second, new).await;
+    is_unavailable(&cluster, &[1, 2, 3], "raises the level in 59").await;
+
+    // The member has led as the new version, and has written a snapshot.
+    let leader = cluster.leader().await;
+    let snapshot = ["snapshot", "save", &released("backup").display().to_string()].map(str::to_owned);
+    let only_leader = ["--endpoints".to_owned(), cluster.address(leader).to_string()];
+    process::run(&released("raftctl"), &[&only_leader[..], &snapshot].concat(), b"")
+        .await
+        .expect(0, &[]);
+    install(&mut cluster, &load, leader, old).await;
+    is_unavailable(
+        &cluster,
+        &cluster.others(&[leader]),
+        &format!("Node {leader} runs a version"),
+    )
+    .await;
+    install(&mut cluster, &load, leader, new).await;
+    is_unavailable(&cluster, &[leader], "raises the level in 59").await;
+    let raised = raise(&cluster, leader).await.unwrap();
+    assert_eq!((raised.previous_level, raised.level), (1, 3));
+
+    let pair = submission(&[("s", "put a 1"), ("t", "put b 2")], &[("s", 0)]);
+    assert_eq!(
+        append(cluster.address(leader), request([pair])).await.unwrap()[0].error_message,
+        ""
+    );
+    load.wait_for_acknowledgements(20).await;
+    let told = load.finish().await;
+    let submit = cluster.with_addresses(&[
+        "submit",
+        "--wait-for",
+        "executed",
+        "-o",
+        "raw",
+        "cas b 2 released",
+    ]);
+    assert_eq!(
+        process::run(&released("raftctl"), &submit, b"")
+            .await
+            .expect(0, &[])
+            .text()
+            .trim(),
+        "ok"
+    );
+    let logs = cluster.settled_logs(&[1, 2, 3]).await;
+    assert_eq!(history::check(&told.acknowledged, &logs), Ok(()));
+    let submitted = Submitted {
+        acknowledged: told.acknowledged,
+        unanswered: told.unanswered,
+    };
+    assert_eq!(key_value::check(&logs[&1], &submitted, &[]), Ok(()));
+    watcher.wait_for_line("cas b 2 released").await;
+    assert!(
+        watcher
+            .stdout()
+            .iter()
+            .take(logs[&1].len())
+            .map(String::as_bytes)
+            .eq(logs[&1].iter().map(|it| &it.data[..]))
+    );
+    let attributes_from = cluster.status(leader).await.unwrap().attributes_from;
+    let log = events::log(cluster.replicator_address(leader)).await;
+    assert!(
+        attributes_from > 1
+            && log
+                .iter()
+                .all(|it| (it.time_micros > 0) == (it.index >= attributes_from))
+    );
+
+    is_not_fed(&mut cluster, leader, &old_replicator).await;
+}
+
+/// At level 3, a released replicator gets no operations, and its node says so.
+async fn is_not_fed(cluster: &mut Cluster, node: u32, released: &Path) {
+    cluster.replicator(node).kill().await;
+    cluster.replicator(node).delete_directory();
+    cluster.replicator(node).install_from(released);
+    cluster.start_all();
+    cluster
+        .wait_until_unready(node, &["feature level 3", "upgrade the replicator"])
+        .await;
+    let status = api::call(
+        api::operation_log(cluster.replicator_address(node))
+            .get_log_status(raftlog_proto::v1::GetLogStatusRequest {}),
+    )
+    .await;
+    assert_eq!(status.unwrap().commit_index, 0);
+}
