@@ -88,6 +88,7 @@ pub(super) struct Handle {
     commit: watch::Receiver<OperationIndex>,
     cluster: watch::Receiver<Option<ClusterId>>,
     dropped: watch::Receiver<OperationPosition>,
+    first_subject: watch::Receiver<Option<OperationIndex>>,
     disconnected: watch::Receiver<Option<Instant>>,
     status: Arc<Mutex<Status>>,
     streams: Arc<AtomicU64>,
@@ -104,6 +105,7 @@ pub(super) struct Inbox {
     pub(super) commit: watch::Sender<OperationIndex>,
     pub(super) cluster: watch::Sender<Option<ClusterId>>,
     pub(super) dropped: watch::Sender<OperationPosition>,
+    pub(super) first_subject: watch::Sender<Option<OperationIndex>>,
     /// Since when there is no node; `None` while it is connected.
     pub(super) disconnected: watch::Sender<Option<Instant>>,
     pub(super) status: Arc<Mutex<Status>>,
@@ -124,6 +126,7 @@ pub(super) fn channels(
     let (commit_sender, commit) = watch::channel(status.commit.index);
     let (cluster_sender, cluster) = watch::channel(status.cluster);
     let (dropped_sender, dropped) = watch::channel(status.before_first);
+    let (first_subject_sender, first_subject) = watch::channel(None);
     let (disconnected_sender, disconnected) = watch::channel(Some(Instant::now()));
     let (ready, ready_receiver) = watch::channel(status.readiness.ready);
     let status = Arc::new(Mutex::new(status));
@@ -133,6 +136,7 @@ pub(super) fn channels(
         commit,
         cluster,
         dropped,
+        first_subject,
         disconnected,
         status: Arc::clone(&status),
         streams: Arc::default(),
@@ -145,11 +149,30 @@ pub(super) fn channels(
         commit: commit_sender,
         cluster: cluster_sender,
         dropped: dropped_sender,
+        first_subject: first_subject_sender,
         disconnected: disconnected_sender,
         status,
         ready,
     };
     (handle, inbox, ready_receiver)
+}
+
+impl Inbox {
+    /// Notes the first of these operations that has a subject, before the core gets them.
+    pub(super) fn look_for_subjects(&self, operations: &[Operation]) {
+        if let Some(found) = operations
+            .iter()
+            .find(|operation| !operation.subject().is_empty())
+        {
+            self.first_subject.send_if_modified(|first| {
+                let is_lower = first.is_none_or(|first| found.index < first);
+                if is_lower {
+                    *first = Some(found.index);
+                }
+                is_lower
+            });
+        }
+    }
 }
 
 impl Handle {
@@ -235,6 +258,20 @@ impl Handle {
     /// The last operation that was compacted, and its changes.
     pub(super) fn dropped(&self) -> watch::Receiver<OperationPosition> {
         self.dropped.clone()
+    }
+
+    /// The lowest operation with a subject that a node has sent to this process, and its changes.
+    pub(super) fn first_subject(&self) -> watch::Receiver<Option<OperationIndex>> {
+        self.first_subject.clone()
+    }
+
+    /// No operation in the log before this has attributes. It is at most one above the commit index.
+    pub(super) fn first_with_attributes(&self) -> OperationIndex {
+        let status = self.status.lock().unwrap_or_else(PoisonError::into_inner);
+        match status.commit.attributes_hash {
+            0 => status.commit.index.saturating_add(1),
+            _ => status.attributes_from,
+        }
     }
 
     /// Time since the replicator lost its node, or since it started without a node; 0 while they are connected.

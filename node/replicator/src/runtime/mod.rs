@@ -16,6 +16,7 @@ mod query;
 mod result_hashes;
 mod run;
 mod security_flags;
+mod subjects;
 mod telemetry;
 
 use std::ffi::OsString;

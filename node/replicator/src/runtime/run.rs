@@ -38,6 +38,7 @@ use super::grpc::serve::{self, Services};
 use super::grpc::watchers::Watchers;
 use super::handle::{self, Handle};
 use super::listen::{self, ListenAddress, Listener};
+use super::subjects::SubjectIndex;
 use super::telemetry::metrics::Metrics;
 use super::telemetry::probe::ReplicatorProbe;
 use crate::core::{self, Replicator};
@@ -91,6 +92,9 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
 
     let stopping = CancellationToken::new();
     let (handle, inbox, ready) = handle::channels(core.status(), stopping.clone());
+    let (subjects, upkeep) = SubjectIndex::open(&config.data_dir, handle.clone());
+    subjects.register(&mut registry);
+    let upkeep = tokio::spawn(upkeep);
     listeners
         .announce(&config, &core.status())
         .map_err(|error| format!("cannot determine the listening addresses: {error}"))?;
@@ -118,8 +122,14 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     let mut servers = JoinSet::new();
     for (listener, services) in listeners.grpc {
         let health = HealthReporter::new();
-        let routes = serve::routes(services, &handle, (&watchers, &hashes), &health, &guard)
-            .map_err(|error| format!("cannot serve reflection: {error}"))?;
+        let routes = serve::routes(
+            services,
+            &handle,
+            (&watchers, &hashes, &subjects),
+            &health,
+            &guard,
+        )
+        .map_err(|error| format!("cannot serve reflection: {error}"))?;
         tokio::spawn(serve::report_health(services, health, ready.clone()));
         let server = serve::serve(
             listener,
@@ -155,6 +165,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     let ended = tokio::select! {
         ended = &mut driver => ended,
         Ok(lost) = lost => return Err(lost.to_string()),
+        Err(error) = upkeep => return Err(format!("the task of the index of subjects ended: {error}")),
         // A replicator without its ports is useless. A restart may be able to bind them again.
         Some(ended) = servers.join_next() => return Err(format!("a gRPC server ended: {ended:?}")),
         ended = &mut http => return Err(format!("the HTTP server ended: {ended:?}")),

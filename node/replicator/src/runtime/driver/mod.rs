@@ -367,6 +367,9 @@ impl Driver {
     }
 
     fn take_from_node(&mut self, FromNode { stream, message }: FromNode) {
+        if let ToReplicator::Feed { operations, .. } = &message {
+            self.inbox.look_for_subjects(operations);
+        }
         let ToReplicator::ResultsWanted { indexes } = message else {
             return self.core.handle(Event::Received { stream, message });
         };

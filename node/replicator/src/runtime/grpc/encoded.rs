@@ -5,14 +5,14 @@
 //! and one encoding.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use prost::Message as _;
 use raftlog_proto::OPERATION_BYTES_MAX;
-use raftlog_proto::v1::ReadResponse;
 use raftlog_raft::attributes::{ENVELOPE_BYTES_MAX, SUBMITTER_BYTES_MAX};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
@@ -20,9 +20,15 @@ use tonic::Status;
 
 use crate::core::{FetchError, Operation, OperationPosition};
 use crate::runtime::grpc::operation_log::{busy_status, dropped_status};
+use crate::runtime::grpc::watchers::Reader;
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};
+use crate::runtime::subjects::Filter;
 
+/// A watch counts as being at the end of the log for this long after it was last there.
+pub(super) const LIVE_MAX: Duration = Duration::from_secs(1);
+/// The number of the field `operations`, in both `WatchResponse` and `ReadResponse`.
+const OPERATIONS_FIELD: u32 = 1;
 /// Maximum size of the operations in a message, in bytes. A single larger operation is sent alone.
 const MESSAGE_BYTES: usize = 256 << 10;
 /// The room that is taken before operations are read, as their size is not known yet.
@@ -45,6 +51,17 @@ pub(super) enum Lane {
     Reserved,
     /// All others.
     Behind,
+}
+
+impl Lane {
+    /// The lane of a call, unless it is at the end of the log.
+    pub(super) fn of(reader: &Reader) -> Self {
+        if reader.is_reserved() {
+            Self::Reserved
+        } else {
+            Self::Behind
+        }
+    }
 }
 
 /// The budget. Clones share it.
@@ -89,12 +106,39 @@ struct Recent {
     bytes: usize,
 }
 
-/// Consecutive operations, encoded as the field `operations`, which has the same number in `WatchResponse` and `ReadResponse`.
+/// Operations, encoded as the field `operations`. Those in [`Lane::Live`] are consecutive.
 #[derive(Debug)]
 pub(super) struct Encoded {
-    pub(super) bytes: Vec<u8>,
+    bytes: Vec<u8>,
     pub(super) span: Span,
-    _room: Room,
+    subjects: Subjects,
+    room: Room,
+}
+
+/// The operations of a message that have a subject, for watches with a filter. Empty except in [`Lane::Live`].
+#[derive(Debug, Default)]
+struct Subjects {
+    texts: Vec<u8>,
+    /// The index, the subject in `texts`, and the operation in the message.
+    operations: Vec<(OperationIndex, Range<usize>, Range<usize>)>,
+}
+
+/// A message that has its room, and takes operations.
+pub(super) struct Draft {
+    bytes: Vec<u8>,
+    bytes_max: usize,
+    ends: Option<(OperationIndex, OperationPosition)>,
+    subjects: Option<Subjects>,
+    permit: OwnedSemaphorePermit,
+    buffers: Buffers,
+}
+
+/// The operations of a message that one call sends.
+pub(super) struct Selection {
+    encoded: Arc<Encoded>,
+    ranges: Vec<Range<usize>>,
+    /// With a filter, it stands for the matches between its ends.
+    pub(super) span: Span,
 }
 
 /// Identifies encoded operations, so that they can be read again.
@@ -144,20 +188,20 @@ impl Buffers {
         first: OperationIndex,
         to: OperationIndex,
     ) -> Result<Arc<Encoded>, Status> {
-        if lane != Lane::Live {
-            return self.encode(lane, fetch(handle, first, to)).await;
+        if lane == Lane::Live {
+            return self.read_shared(handle, first, |span| span.first == first).await;
         }
-        let cluster = *handle.cluster().borrow();
-        if let Some(encoded) = self.recent().get(cluster, first) {
-            return Ok(encoded);
-        }
-        let _reading = self.0.reading.lock().await;
-        if let Some(encoded) = self.recent().get(cluster, first) {
-            return Ok(encoded);
-        }
-        let encoded = self.encode(lane, fetch(handle, first, to)).await?;
-        self.recent().add(cluster, Arc::clone(&encoded));
-        Ok(encoded)
+        self.encode(handle, lane, first, to).await
+    }
+
+    /// A message of [`Lane::Live`] that contains a committed operation.
+    pub(super) async fn read_around(
+        &self,
+        handle: &Handle,
+        index: OperationIndex,
+    ) -> Result<Arc<Encoded>, Status> {
+        self.read_shared(handle, index, |span| span.last.index >= index)
+            .await
     }
 
     /// The same bytes as before, unless the operations were compacted meanwhile.
@@ -166,23 +210,39 @@ impl Buffers {
         handle: &Handle,
         lane: Lane,
         span: Span,
-    ) -> Result<Arc<Encoded>, Status> {
-        self.0.metrics.read_again.inc();
-        let operations = async {
-            let (mut operations, mut next) = (Vec::new(), span.first);
-            // A read from disk may end earlier than the first read did.
-            while next <= span.last.index {
-                operations.extend(fetch(handle, next, span.last.index).await?);
-                next = operations.last().ok_or_else(wire::stopping)?.index + 1;
+    ) -> Result<Selection, Status> {
+        let (mut draft, mut next) = (self.draft_again(lane).await?, span.first);
+        // A read from disk may end earlier than the first read did.
+        while next <= span.last.index {
+            for operation in fetch(handle, next, span.last.index).await? {
+                next = operation.index + 1;
+                draft.push(operation);
             }
-            Ok(operations)
-        };
-        let encoded = self.encode(lane, operations).await?;
-        if encoded.span == span {
-            Ok(encoded)
-        } else {
-            Err(wire::stopping())
         }
+        let selection = draft.finish().map(Selection::all);
+        selection
+            .filter(|again| again.span == span)
+            .ok_or_else(wire::stopping)
+    }
+
+    /// Waits for room for a message. Its operations are read only then.
+    pub(super) async fn draft(&self, lane: Lane) -> Result<Draft, Status> {
+        Ok(Draft {
+            permit: self.share(lane).take().await?,
+            bytes: Vec::new(),
+            bytes_max: MESSAGE_BYTES,
+            ends: None,
+            subjects: (lane == Lane::Live).then(Subjects::default),
+            buffers: self.clone(),
+        })
+    }
+
+    /// Like [`Buffers::draft`], for the operations of a message that was given up. All of them fit.
+    pub(super) async fn draft_again(&self, lane: Lane) -> Result<Draft, Status> {
+        self.0.metrics.read_again.inc();
+        let mut draft = self.draft(lane).await?;
+        draft.bytes_max = usize::MAX;
+        Ok(draft)
     }
 
     /// Waits until a call waits for room in this lane.
@@ -198,35 +258,49 @@ impl Buffers {
         Some(self.room(permit.ok()?))
     }
 
-    /// Waits for room, and only then for the operations.
+    /// The last of the recent messages that begin at `first` or before, if it suits. Otherwise reads from `first` on, for all watches.
+    async fn read_shared(
+        &self,
+        handle: &Handle,
+        first: OperationIndex,
+        suits: impl Fn(Span) -> bool,
+    ) -> Result<Arc<Encoded>, Status> {
+        let cluster = *handle.cluster().borrow();
+        let recent = || {
+            self.recent()
+                .get(cluster, first)
+                .filter(|encoded| suits(encoded.span))
+        };
+        if let Some(encoded) = recent() {
+            return Ok(encoded);
+        }
+        let _reading = self.0.reading.lock().await;
+        if let Some(encoded) = recent() {
+            return Ok(encoded);
+        }
+        let encoded = self
+            .encode(handle, Lane::Live, first, OperationIndex::MAX)
+            .await?;
+        self.recent().add(cluster, Arc::clone(&encoded));
+        Ok(encoded)
+    }
+
     async fn encode(
         &self,
+        handle: &Handle,
         lane: Lane,
-        operations: impl Future<Output = Result<Vec<Operation>, Status>>,
+        first: OperationIndex,
+        to: OperationIndex,
     ) -> Result<Arc<Encoded>, Status> {
-        let mut permit = self.share(lane).take().await?;
-        let operations = operations.await?;
-        let (Some(first), Some(last)) = (operations.first(), operations.last()) else {
-            return Err(wire::stopping());
-        };
-        let (first, last) = (first.index, last.place());
-        let message = ReadResponse {
-            operations: operations.into_iter().map(wire::logged).collect(),
-            commit_index: 0,
-            searched_through: None,
-        };
-        let bytes = message.encode_to_vec();
-        drop(permit.split(ENCODED_BYTES_MAX.saturating_sub(bytes.len())));
-        self.0.metrics.encoded.inc();
-        Ok(Arc::new(Encoded {
-            span: Span {
-                first,
-                last,
-                bytes: bytes.len(),
-            },
-            bytes,
-            _room: self.room(permit),
-        }))
+        let mut draft = self.draft(lane).await?;
+        let operations = fetch(handle, first, to).await?;
+        draft
+            .bytes
+            .reserve(operations.iter().map(Operation::weight).sum());
+        for operation in operations {
+            draft.push(operation);
+        }
+        draft.finish().ok_or_else(wire::stopping)
     }
 
     fn room(&self, permit: OwnedSemaphorePermit) -> Room {
@@ -251,9 +325,90 @@ impl Buffers {
     }
 }
 
-async fn fetch(handle: &Handle, first: OperationIndex, to: OperationIndex) -> Result<Vec<Operation>, Status> {
+impl Draft {
+    pub(super) fn is_half_full(&self) -> bool {
+        self.bytes.len() >= self.bytes_max / 2
+    }
+
+    pub(super) fn has_room_for(&self, operation: &Operation) -> bool {
+        self.ends.is_none() || self.bytes.len() + operation.weight() <= self.bytes_max
+    }
+
+    pub(super) fn push(&mut self, operation: Operation) {
+        let (index, start) = (operation.index, self.bytes.len());
+        self.ends = Some((self.ends.map_or(index, |(first, _)| first), operation.place()));
+        let logged = wire::logged(operation);
+        prost::encoding::message::encode(OPERATIONS_FIELD, &logged, &mut self.bytes);
+        if let Some(Subjects { texts, operations }) =
+            self.subjects.as_mut().filter(|_| !logged.subject.is_empty())
+        {
+            let text = texts.len()..texts.len() + logged.subject.len();
+            texts.extend_from_slice(logged.subject.as_bytes());
+            operations.push((index, text, start..self.bytes.len()));
+        }
+    }
+
+    /// Gives back the room that the message does not need. `None` if it has no operation.
+    pub(super) fn finish(mut self) -> Option<Arc<Encoded>> {
+        let (first, last) = self.ends?;
+        self.bytes.shrink_to_fit();
+        let (bytes, subjects) = (self.bytes.len(), self.subjects.unwrap_or_default());
+        let needed = bytes + subjects.texts.len() + size_of_val(&*subjects.operations);
+        drop(self.permit.split(ENCODED_BYTES_MAX.saturating_sub(needed)));
+        self.buffers.0.metrics.encoded.inc();
+        Some(Arc::new(Encoded {
+            bytes: self.bytes,
+            span: Span { first, last, bytes },
+            subjects,
+            room: self.buffers.room(self.permit),
+        }))
+    }
+}
+
+impl Selection {
+    pub(super) fn all(encoded: Arc<Encoded>) -> Self {
+        Self {
+            ranges: std::iter::once(0..encoded.span.bytes).collect(),
+            span: encoded.span,
+            encoded,
+        }
+    }
+
+    /// The matches from `first` on in a message of [`Lane::Live`], if any.
+    pub(super) fn matching(encoded: Arc<Encoded>, first: OperationIndex, filter: &Filter) -> Option<Self> {
+        let Subjects { texts, operations } = &encoded.subjects;
+        let mut ranges: Vec<Range<usize>> = Vec::new();
+        for (_, subject, range) in &operations[operations.partition_point(|(index, ..)| *index < first)..] {
+            if filter.matches(&texts[subject.clone()]) {
+                match ranges.last_mut() {
+                    Some(last) if last.end == range.start => last.end = range.end,
+                    _ => ranges.push(range.clone()),
+                }
+            }
+        }
+        let (last, bytes) = (encoded.span.last, ranges.iter().map(Range::len).sum());
+        (bytes > 0).then(|| Self {
+            encoded,
+            ranges,
+            span: Span { first, last, bytes },
+        })
+    }
+
+    /// The encoded operations.
+    pub(super) fn slices(&self) -> impl Iterator<Item = &[u8]> {
+        self.ranges.iter().map(|range| &self.encoded.bytes[range.clone()])
+    }
+}
+
+/// The operations for one message from the committed operation `first` on, at least one.
+pub(super) async fn fetch(
+    handle: &Handle,
+    first: OperationIndex,
+    to: OperationIndex,
+) -> Result<Vec<Operation>, Status> {
     let fetched = handle.fetch(first, to, MESSAGE_BYTES).await;
     match fetched.map_err(|Stopping| wire::stopping())? {
+        Ok((operations, _)) if operations.is_empty() => Err(wire::stopping()),
         Ok((operations, _)) => Ok(operations),
         Err(FetchError::Busy(busy)) => Err(busy_status(busy)),
         Err(FetchError::Compacted { first: held }) => Err(dropped_status(first, held)),
@@ -294,9 +449,10 @@ impl Drop for Waiting<'_> {
 impl Recent {
     fn get(&self, cluster: Option<ClusterId>, first: OperationIndex) -> Option<Arc<Encoded>> {
         self.by_first
-            .get(&first)
+            .range(..=first)
+            .next_back()
             .filter(|_| self.cluster == cluster)
-            .cloned()
+            .map(|(_, encoded)| Arc::clone(encoded))
     }
 
     fn add(&mut self, cluster: Option<ClusterId>, encoded: Arc<Encoded>) {
@@ -306,13 +462,13 @@ impl Recent {
                 ..Self::default()
             };
         }
-        self.bytes += encoded.span.bytes;
+        self.bytes += encoded.room.permit.num_permits();
         let replaced = self.by_first.insert(encoded.span.first, encoded);
         debug_assert!(replaced.is_none(), "only one watch reads at a time");
         while (self.bytes > RECENT_BYTES || self.by_first.len() > RECENT_MAX)
             && let Some((_, oldest)) = self.by_first.pop_first()
         {
-            self.bytes -= oldest.span.bytes;
+            self.bytes -= oldest.room.permit.num_permits();
         }
     }
 }

@@ -2,6 +2,8 @@
 
 mod contact;
 mod encoded;
+mod lookups;
+mod matches;
 pub(super) mod operation_log;
 mod outlet;
 mod relayed;

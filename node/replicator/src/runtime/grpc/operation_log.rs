@@ -1,7 +1,7 @@
 //! The service `OperationLog`: committed operations for clients.
 //!
 //! `Watch` and `Read` return messages of about 256 KiB, with at least one operation each unless they are keep-alive
-//! messages. The next is read from the log only when the connection has written the previous ([`super::sending`]).
+//! messages or the call has a filter ([`super::matches`]). The next is read from the log only when the connection has written the previous ([`super::sending`]).
 //!
 //! * `Watch` starts at any index, even if that is not committed yet, and continues with new operations. With
 //!   `until_current` it ends where a `Read` would, and is as linearizable. It can also resume after a message
@@ -13,7 +13,7 @@
 //! In both calls, compacted operations are `OUT_OF_RANGE`, and the error's metadata has the first index in
 //! the log. This includes index 1, and index 0, which means 1: a client that requests the beginning does not
 //! expect a later index. A watch that is so slow that the log is compacted beyond it ends in the same way:
-//! no operation is kept for it.
+//! no operation is kept for it. With a filter, operations from before feature level 3 do not count, as they have no subject.
 //!
 //! A watch without `until_current` ends with `UNAVAILABLE` when it waits at a replicator that has lost contact with
 //! the cluster ([`super::contact`]).
@@ -33,12 +33,15 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::core::{Busy, ReadIndexError};
 use crate::runtime::grpc::contact::Contact;
+use crate::runtime::grpc::encoded::Lane;
+use crate::runtime::grpc::matches::Search;
 use crate::runtime::grpc::outlet::{Outlet, Placeholder};
 use crate::runtime::grpc::resume_token::Token;
-use crate::runtime::grpc::sending::{End, Sending, Start};
+use crate::runtime::grpc::sending::{End, Sending, Start, Wanted};
 use crate::runtime::grpc::watchers::{Kind, Reader, Watch, Watchers};
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};
+use crate::runtime::subjects::{Filter, SubjectIndex};
 
 /// Maximum time that a read waits for its read index.
 const READ_INDEX_MAX: Duration = Duration::from_secs(5);
@@ -48,30 +51,47 @@ pub(in crate::runtime) struct OperationLogService {
     handle: Handle,
     contact: Contact,
     watchers: Watchers,
+    subjects: SubjectIndex,
 }
 
 impl OperationLogService {
-    pub(in crate::runtime) fn new(handle: Handle, watchers: Watchers) -> Self {
+    pub(in crate::runtime) fn new(handle: Handle, watchers: Watchers, subjects: SubjectIndex) -> Self {
         Self {
             contact: Contact::new(handle.clone()),
             handle,
             watchers,
+            subjects,
         }
     }
 
+    /// `None` if the request has no filter.
+    fn search(&self, subjects: &[String], prefixes: &[String]) -> Result<Option<Search>, Status> {
+        let filter =
+            Filter::new(subjects, prefixes).map_err(|invalid| wire::invalid(&invalid.to_string()))?;
+        Ok(filter.map(|filter| Search {
+            filter,
+            index: self.subjects.clone(),
+            handle: self.handle.clone(),
+            buffers: self.watchers.buffers().clone(),
+        }))
+    }
+
     /// The first index of a request, or an error if it was compacted.
-    fn first(&self, from_index: OperationIndex) -> Result<OperationIndex, Status> {
+    fn first(&self, from_index: OperationIndex, search: Option<&Search>) -> Result<OperationIndex, Status> {
         let first = self.handle.dropped().borrow().index.saturating_add(1);
-        match from_index.max(OperationIndex(1)) {
-            from if from < first => Err(dropped_status(from, first)),
-            from => Ok(from),
+        match (from_index.max(OperationIndex(1)), search) {
+            (from, Some(search)) => search.held_from(from).map(|_| from),
+            (from, None) if from < first => Err(dropped_status(from, first)),
+            (from, None) => Ok(from),
         }
     }
 
     /// The start of a watch. Errors that are already known are returned at once.
-    async fn start(&self, request: &WatchRequest) -> Result<Start, Status> {
+    async fn start(&self, request: &WatchRequest, search: Option<&Search>) -> Result<Start, Status> {
         if request.resume_token.is_empty() {
-            return self.first(OperationIndex(request.from_index)).map(Start::At);
+            return self
+                .first(OperationIndex(request.from_index), search)
+                .map(Start::At);
         }
         if request.from_index != 0 {
             return Err(wire::invalid("give from_index or resume_token, not both"));
@@ -79,28 +99,21 @@ impl OperationLogService {
         let token = Token::parse(&request.resume_token)?;
         if token.is_checkable(&self.handle) {
             token.check(&self.handle).await?;
-            return self.first(token.next()).map(|_| Start::After(token));
+            return self.first(token.next(), search).map(|_| Start::After(token));
         }
         Ok(Start::Behind(token))
     }
 
     /// Starts to send. `watch` is absent for a read.
-    fn respond<M>(
-        &self,
-        reader: Reader,
-        watch: Option<Watch>,
-        start: Start,
-        end: End,
-    ) -> Response<Placeholder<M>> {
-        let (outlet, response) = Outlet::open(reader, self.watchers.buffers().clone(), self.handle.clone());
-        Sending::spawn(
+    fn respond<M>(&self, reader: Reader, watch: Option<Watch>, wanted: Wanted) -> Response<Placeholder<M>> {
+        let search = wanted.matching.as_ref().map(|(search, _)| search.clone());
+        let (outlet, response) = Outlet::open(
+            reader,
+            self.watchers.buffers().clone(),
             self.handle.clone(),
-            self.watchers.clone(),
-            outlet,
-            watch,
-            start,
-            end,
+            search,
         );
+        Sending::spawn(self.handle.clone(), self.watchers.clone(), outlet, watch, wanted);
         response
     }
 
@@ -130,13 +143,14 @@ impl OperationLog for OperationLogService {
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
         let began = Instant::now();
         let request = request.into_inner();
+        let search = self.search(&request.subjects, &request.subject_prefixes)?;
         let kind = match (request.archiver, request.until_current) {
             (true, _) => Kind::Archiver,
             (false, true) => Kind::Finite,
             (false, false) => Kind::Following,
         };
         let reader = self.watchers.reader(kind, peer)?;
-        let start = self.start(&request).await?;
+        let start = self.start(&request, search.as_ref()).await?;
         let end = if request.until_current {
             End::At(self.readable(request.allow_stale).await?)
         } else {
@@ -147,13 +161,21 @@ impl OperationLog for OperationLogService {
             }
         };
         let watch = self.watchers.watch(peer, start.index());
-        Ok(self.respond(reader, Some(watch), start, end))
+        let matching = search.map(|search| (search, None));
+        Ok(self.respond(reader, Some(watch), Wanted { start, end, matching }))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let peer = Caller::of(request.extensions()).and_then(Caller::address);
         let request = request.into_inner();
-        let from = self.first(OperationIndex(request.from_index))?;
+        let search = self.search(&request.subjects, &request.subject_prefixes)?;
+        let [limit, last] = [request.limit, request.last].map(|count| Some(count).filter(|count| *count > 0));
+        let from = match (limit, last) {
+            (Some(_), Some(_)) => return Err(wire::invalid("give limit or last, not both")),
+            // Whether dropped operations matter is known only later.
+            (None, Some(_)) => OperationIndex(request.from_index.max(1)),
+            (_, None) => self.first(OperationIndex(request.from_index), search.as_ref())?,
+        };
         let kind = if request.to_index == from.0 {
             Kind::Single
         } else {
@@ -162,7 +184,21 @@ impl OperationLog for OperationLogService {
         let reader = self.watchers.reader(kind, peer)?;
         let commit = self.readable(request.allow_stale).await?;
         let (from, to) = range(from, OperationIndex(request.to_index), commit)?;
-        Ok(self.respond(reader, None, Start::At(from), End::At(to)))
+        let (from, to) = match (&search, limit, last) {
+            (None, Some(limit), _) => (from, to.min(from.saturating_add(limit - 1))),
+            (None, _, Some(last)) => (self.first(from.max((to + 1).saturating_sub(last)), None)?, to),
+            (Some(search), _, Some(last)) => (
+                search.start_of_last((from, to), last, Lane::of(&reader)).await?,
+                to,
+            ),
+            _ => (from, to),
+        };
+        let wanted = Wanted {
+            start: Start::At(from),
+            end: End::At(to),
+            matching: search.map(|search| (search, limit)),
+        };
+        Ok(self.respond(reader, None, wanted))
     }
 
     async fn get_log_status(

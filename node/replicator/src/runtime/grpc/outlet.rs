@@ -16,7 +16,8 @@ use tonic::body::Body;
 use tonic::codegen::http::{self, HeaderMap};
 use tonic::{Response, Status};
 
-use crate::runtime::grpc::encoded::{Buffers, Encoded, Lane, Room, Span};
+use crate::runtime::grpc::encoded::{Buffers, Lane, Room, Selection, Span};
+use crate::runtime::grpc::matches::Search;
 use crate::runtime::grpc::watchers::Reader;
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::Handle;
@@ -43,6 +44,8 @@ pub(super) struct Outlet {
     reader: Arc<Reader>,
     buffers: Buffers,
     handle: Handle,
+    /// Present if the call has a filter.
+    search: Option<Search>,
 }
 
 /// A gRPC message that is not completely handed over: its prefix, its operations, and its other fields.
@@ -57,7 +60,7 @@ struct Message {
 
 /// The operations of a message, while they are in memory.
 struct Held {
-    encoded: Arc<Encoded>,
+    selection: Selection,
     lane: Lane,
     since: Instant,
 }
@@ -83,6 +86,7 @@ impl Outlet {
         reader: Reader,
         buffers: Buffers,
         handle: Handle,
+        search: Option<Search>,
     ) -> (Self, Response<Placeholder<M>>) {
         let (parts, queue) = mpsc::channel(1);
         let body = Body::new(Parts(Some(queue)));
@@ -97,6 +101,7 @@ impl Outlet {
             reader: Arc::new(reader),
             buffers,
             handle,
+            search,
         };
         (outlet, response)
     }
@@ -109,17 +114,13 @@ impl Outlet {
 
     /// The lane of this call, unless it is at the end of the log.
     pub(super) fn lane(&self) -> Lane {
-        if self.reader.is_reserved() {
-            Lane::Reserved
-        } else {
-            Lane::Behind
-        }
+        Lane::of(&self.reader)
     }
 
     /// Begins a message of these operations and further encoded fields. [`Outlet::flush`] must have returned before, and sends it.
-    pub(super) fn begin(&mut self, operations: Option<(Arc<Encoded>, Lane)>, fields: Vec<u8>) {
+    pub(super) fn begin(&mut self, operations: Option<(Selection, Lane)>, fields: Vec<u8>) {
         assert!(self.message.is_none(), "messages are sent one after the other");
-        let span = operations.as_ref().map(|(encoded, _)| encoded.span);
+        let span = operations.as_ref().map(|(selection, _)| selection.span);
         let length = span.map_or(0, |span| span.bytes) + fields.len();
         let mut prefix = [0; 5];
         prefix[1..].copy_from_slice(
@@ -130,8 +131,8 @@ impl Outlet {
         self.message = Some(Message {
             prefix,
             span,
-            held: operations.map(|(encoded, lane)| Held {
-                encoded,
+            held: operations.map(|(selection, lane)| Held {
+                selection,
                 lane,
                 since: Instant::now(),
             }),
@@ -149,9 +150,13 @@ impl Outlet {
                 return Ok(());
             };
             if let (Some(span), None) = (message.span, &message.held) {
-                let encoded = self.buffers.read_again(&self.handle, lane, span).await?;
+                // Boxed, so that the task of every call does not have room for this rare case.
+                let selection = match &self.search {
+                    Some(search) => Box::pin(search.read_again(lane, span)).await?,
+                    None => self.buffers.read_again(&self.handle, lane, span).await?,
+                };
                 message.held = Some(Held {
-                    encoded,
+                    selection,
                     lane,
                     since: Instant::now(),
                 });
@@ -211,9 +216,13 @@ impl Message {
 
     /// Copies the next bytes. The operations must be in memory.
     fn take(&mut self, length: usize) -> Vec<u8> {
-        let operations = self.held.as_ref().map_or(&[][..], |held| &held.encoded.bytes);
+        let operations = self.held.iter().flat_map(|held| held.selection.slices());
         let (mut piece, mut skipped) = (Vec::with_capacity(length), self.sent);
-        for part in [&self.prefix[..], operations, &self.fields] {
+        for part in [&self.prefix[..]]
+            .into_iter()
+            .chain(operations)
+            .chain([&self.fields[..]])
+        {
             let rest = part.get(skipped..).unwrap_or_default();
             piece.extend_from_slice(&rest[..rest.len().min(length - piece.len())]);
             skipped = skipped.saturating_sub(part.len());

@@ -9,7 +9,8 @@ use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicator_server::Replicator;
 use raftlog_proto::v1::{
-    HashOperationsRequest, HashOperationsResponse, ReplicateLogRequest, ReplicateLogResponse,
+    HashOperationsRequest, HashOperationsResponse, LookUpSubjectsRequest, LookUpSubjectsResponse,
+    ReplicateLogRequest, ReplicateLogResponse,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
@@ -23,8 +24,9 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::runtime::executor::Wanted;
 use crate::runtime::grpc::reports::Reports;
-use crate::runtime::grpc::wire;
+use crate::runtime::grpc::{lookups, wire};
 use crate::runtime::handle::{FromNode, Handle, Request as CoreRequest, ToNode};
+use crate::runtime::subjects::SubjectIndex;
 
 /// Maximum number of open streams: that of the node, and others that are being replaced or refused.
 const STREAMS_MAX: usize = 16;
@@ -41,13 +43,15 @@ const RESULTS_MAX: usize = 128;
 /// See [`Replicator`].
 pub(in crate::runtime) struct ReplicatorService {
     handle: Handle,
+    subjects: SubjectIndex,
     streams: Arc<Semaphore>,
 }
 
 impl ReplicatorService {
-    pub(in crate::runtime) fn new(handle: Handle) -> Self {
+    pub(in crate::runtime) fn new(handle: Handle, subjects: SubjectIndex) -> Self {
         Self {
             handle,
+            subjects,
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         }
     }
@@ -98,6 +102,14 @@ impl Replicator for ReplicatorService {
                 .merge(answers)
                 .merge(chunks),
         )))
+    }
+
+    async fn look_up_subjects(
+        &self,
+        request: Request<LookUpSubjectsRequest>,
+    ) -> Result<Response<LookUpSubjectsResponse>, Status> {
+        let answer = lookups::answer(request.into_inner(), &self.handle, &self.subjects).await;
+        answer.map(Response::new)
     }
 
     async fn hash_operations(

@@ -5,11 +5,14 @@ use std::time::Duration;
 use prost::Message as _;
 use raftlog_proto::v1::{ReadResponse, WatchResponse};
 use raftlog_raft::ids::OperationIndex;
-use tokio::time::{Instant, sleep};
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, sleep_until};
 use tonic::Status;
 
+use crate::core::OperationPosition;
 use crate::runtime::grpc::contact::Contact;
-use crate::runtime::grpc::encoded::Lane;
+use crate::runtime::grpc::encoded::{LIVE_MAX, Lane, Selection};
+use crate::runtime::grpc::matches::{Matches, Search, Step};
 use crate::runtime::grpc::operation_log::dropped_status;
 use crate::runtime::grpc::outlet::Outlet;
 use crate::runtime::grpc::resume_token::Token;
@@ -19,8 +22,6 @@ use crate::runtime::handle::Handle;
 
 /// On request, a watch sends a message without operations after this time without any message.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
-/// A watch counts as being at the end of the log for this long after it was last there.
-const LIVE_MAX: Duration = Duration::from_secs(1);
 
 /// The start of a watch or read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,6 +54,23 @@ pub(super) enum End {
     },
 }
 
+impl End {
+    fn index(&self) -> Option<OperationIndex> {
+        match self {
+            Self::At(index) => Some(*index),
+            Self::WithoutContact { .. } => None,
+        }
+    }
+}
+
+/// The operations that a call sends.
+pub(super) struct Wanted {
+    pub(super) start: Start,
+    pub(super) end: End,
+    /// The filter, and the maximum number of its matches.
+    pub(super) matching: Option<(Search, Option<u64>)>,
+}
+
 /// A watch or read in progress.
 pub(super) struct Sending {
     handle: Handle,
@@ -67,16 +85,15 @@ pub(super) struct Sending {
 }
 
 impl Sending {
-    /// Starts a task that sends operations from `start` to `end`, until the client disconnects or the process shuts down.
+    /// Starts a task that sends the operations, until the client disconnects or the process shuts down.
     pub(super) fn spawn(
         handle: Handle,
         watchers: Watchers,
         outlet: Outlet,
         watch: Option<Watch>,
-        start: Start,
-        end: End,
+        wanted: Wanted,
     ) {
-        let token = match start {
+        let token = match wanted.start {
             Start::At(_) => None,
             Start::After(token) | Start::Behind(token) => Some(token),
         };
@@ -85,19 +102,19 @@ impl Sending {
             watchers,
             outlet,
             watch,
-            next: start.index(),
+            next: wanted.start.index(),
             token,
             has_sent: false,
         };
-        tokio::spawn(sending.run(start, end));
+        tokio::spawn(sending.run(wanted));
     }
 
     /// A client that does not read up to the final status keeps its place among the readers, because its connection still uses memory.
-    async fn run(mut self, start: Start, end: End) {
+    async fn run(mut self, wanted: Wanted) {
         let (stopping, closed) = (self.handle.stopping.clone(), self.outlet.closed());
         tokio::pin!(closed);
         let ended = tokio::select! {
-            ended = self.send_all(start, &end) => ended,
+            ended = self.send(wanted) => ended,
             () = &mut closed => return,
             () = stopping.cancelled() => Err(wire::stopping()),
         };
@@ -110,33 +127,32 @@ impl Sending {
         }
     }
 
-    async fn send_all(&mut self, start: Start, end: &End) -> Result<(), Status> {
+    async fn send(&mut self, Wanted { start, end, matching }: Wanted) -> Result<(), Status> {
         let handle = self.handle.clone();
-        let (mut commits, mut dropped) = (handle.commit(), handle.dropped());
-        let to = match end {
-            End::At(index) => *index,
-            End::WithoutContact { .. } => OperationIndex::MAX,
-        };
         if let Start::Behind(token) = start {
-            if self.next > to.saturating_add(1) {
+            if end.index().is_some_and(|to| self.next > to.saturating_add(1)) {
                 // The token is beyond the end of the read. Only its cluster can be checked.
                 token.check_cluster_known(&handle).await?;
             } else {
-                self.wait(token.check(&handle), end, None).await?;
+                self.wait(token.check(&handle), &end, None).await?;
             }
         }
+        let Some((search, limit)) = matching else {
+            return self.send_all(&end).await;
+        };
+        let matches = Matches::new(search, self.next, end.index(), limit);
+        Box::pin(self.send_matches(matches, &end)).await
+    }
+
+    async fn send_all(&mut self, end: &End) -> Result<(), Status> {
+        let handle = self.handle.clone();
+        let (mut commits, mut dropped) = (handle.commit(), handle.dropped());
+        let to = end.index().unwrap_or(OperationIndex::MAX);
         // When the watch last waited for an operation, and when it was last at the end of the log.
         let (mut received, mut caught_up) = (None, None);
         while self.next <= to {
             let next = self.next;
-            tokio::select! {
-                biased;
-                flushed = self.outlet.flush() => flushed?,
-                // No operation is kept for a client that does not read.
-                Ok(first) = async { dropped.wait_for(|last| last.index >= next).await.map(|last| last.index.saturating_add(1)) } => {
-                    return Err(dropped_status(next, first));
-                }
-            }
+            self.flush(&mut dropped, |_| true).await?;
             if *commits.borrow() < next {
                 let committed = async {
                     let committed = commits.wait_for(|commit| *commit >= next).await;
@@ -160,18 +176,94 @@ impl Sending {
             self.next = last.index + 1;
             if let Some(watch) = &self.watch {
                 watch.set_next(self.next);
-                self.token = handle.cluster().borrow().map(|cluster| Token {
-                    cluster,
-                    index: last.index,
-                    running_hash: last.running_hash,
-                });
+                self.token = self.token_at(last);
             }
             // The published index may lag slightly behind the core.
             let fields = self.fields(last.index.max(*commits.borrow()));
-            self.outlet.begin(Some((encoded, lane)), fields);
+            self.outlet.begin(Some((Selection::all(encoded), lane)), fields);
             self.has_sent = true;
         }
         Ok(())
+    }
+
+    /// Sends at least one message. The last of a call that ends says how far the search has reached.
+    async fn send_matches(&mut self, mut matches: Matches, end: &End) -> Result<(), Status> {
+        let (commits, mut dropped) = (self.handle.commit(), self.handle.dropped());
+        let keep_alive = matches!(end, End::WithoutContact { keep_alive: true, .. });
+        let (mut sent_at, mut received) = (Instant::now(), None);
+        // A keep-alive message may be on its way.
+        self.outlet.flush().await?;
+        loop {
+            let step = matches.step(self.outlet.lane()).await?;
+            self.next = matches.next();
+            if let Some(watch) = &self.watch {
+                watch.set_next(self.next);
+            }
+            let is_due = matches.is_done() || (keep_alive && sent_at.elapsed() >= KEEP_ALIVE_INTERVAL);
+            let operations = match (step, end) {
+                (Step::Send(selection, lane), _) => {
+                    received = (lane == Lane::Live).then(Instant::now).or(received);
+                    Some((selection, lane))
+                }
+                (Step::Passed, _) if !is_due => continue,
+                (Step::Idle, End::WithoutContact { contact, began, .. }) if self.has_sent && !is_due => {
+                    self.watch.iter().for_each(Watch::set_idle);
+                    tokio::select! {
+                        biased;
+                        () = matches.woken() => {}
+                        status = contact.lost(*began, received) => return Err(status),
+                        () = sleep_until(sent_at + KEEP_ALIVE_INTERVAL), if keep_alive => {}
+                    }
+                    continue;
+                }
+                (Step::Passed | Step::Idle, _) => None,
+            };
+            if self.watch.is_some() && self.token.is_none_or(|token| token.next() != self.next) {
+                let read = matches.last_read().and_then(|place| self.token_at(place));
+                self.token = match read.filter(|token| token.next() == self.next) {
+                    Some(token) => Some(token),
+                    // If this fails, an earlier token does as well: the operations after it have not matched.
+                    None => Token::before(self.next, &self.handle)
+                        .await
+                        .or(read)
+                        .or(self.token),
+                };
+            }
+            let known = matches.last_read().map(|place| place.index).max(end.index());
+            let fields = self.fields(known.unwrap_or_default().max(*commits.borrow()));
+            self.outlet.begin(operations, fields);
+            (self.has_sent, sent_at) = (true, Instant::now());
+            if matches.is_done() {
+                return Ok(());
+            }
+            self.flush(&mut dropped, |last| last.attributes_hash != 0).await?;
+        }
+    }
+
+    /// Waits until the connection has written the message. No operation is kept for a client that does not read: this fails if the next
+    /// is dropped meanwhile, and the last dropped operation `matters`.
+    async fn flush(
+        &mut self,
+        dropped: &mut watch::Receiver<OperationPosition>,
+        matters: fn(&OperationPosition) -> bool,
+    ) -> Result<(), Status> {
+        let next = self.next;
+        let is_overtaken = |last: &OperationPosition| last.index >= next && matters(last);
+        tokio::select! {
+            biased;
+            flushed = self.outlet.flush() => flushed,
+            Ok(first) = async { dropped.wait_for(is_overtaken).await.map(|last| last.index.saturating_add(1)) } => {
+                Err(dropped_status(next, first))
+            }
+        }
+    }
+
+    fn token_at(&self, last: OperationPosition) -> Option<Token> {
+        self.handle.cluster().borrow().map(|cluster| Token {
+            cluster,
+            index: last.index,
+            running_hash: last.running_hash,
+        })
     }
 
     /// Waits for a result, or until the call has to end without it. `received` is the time of the last new operation.

@@ -34,6 +34,7 @@ use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::handle::Handle;
 use crate::runtime::listen::Listener;
 use crate::runtime::result_hashes::ResultHashes;
+use crate::runtime::subjects::SubjectIndex;
 
 /// A silent connection is pinged at this interval, so that dead clients do not keep their slots.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_mins(1);
@@ -124,7 +125,7 @@ pub(in crate::runtime) async fn serve(
 pub(in crate::runtime) fn routes(
     services: Services,
     handle: &Handle,
-    (watchers, hashes): (&Watchers, &ResultHashes),
+    (watchers, hashes, subjects): (&Watchers, &ResultHashes, &SubjectIndex),
     health: &HealthReporter,
     guard: &Guard,
 ) -> Result<Routes, tonic_reflection::server::Error> {
@@ -155,8 +156,8 @@ pub(in crate::runtime) fn routes(
             .accept_compressed(Gzip)
             .max_decoding_message_size(raftlog_proto::PUBLIC_REQUEST_BYTES_MAX),
     );
-    let operation_log = OperationLogServer::new(OperationLogService::new(handle.clone(), watchers.clone()))
-        .accept_compressed(Gzip);
+    let operation_log = OperationLogService::new(handle.clone(), watchers.clone(), subjects.clone());
+    let operation_log = OperationLogServer::new(operation_log).accept_compressed(Gzip);
     if services.operation_log {
         routes = routes.add_service(InterceptedService::new(operation_log.clone(), of_client));
         let service = ResultLogServer::new(ResultLogService::new(handle.clone(), hashes.clone()))
@@ -165,7 +166,7 @@ pub(in crate::runtime) fn routes(
         routes = routes.add_service(InterceptedService::new(service, of_client));
     }
     if services.replicator {
-        let service = ReplicatorServer::new(ReplicatorService::new(handle.clone()))
+        let service = ReplicatorServer::new(ReplicatorService::new(handle.clone(), subjects.clone()))
             .accept_compressed(Gzip)
             .max_decoding_message_size(MESSAGE_BYTES_MAX);
         let service = WithRelayed {

@@ -29,6 +29,8 @@ const RESERVED: [(Kind, u32); 4] = [
 ];
 /// Maximum number of watches in `/status`. Those that lag furthest behind come first.
 const LISTED_MAX: usize = 20;
+/// Instead of the next operation of a watch that waits for a match.
+const IDLE: u64 = 0;
 /// Quantiles of the lag in the metrics, as per cent and as the label.
 const QUANTILES: [(usize, &str); 3] = [(50, "0.5"), (90, "0.9"), (100, "1")];
 
@@ -238,7 +240,10 @@ impl Watchers {
     fn all(&self, commit: OperationIndex) -> Vec<WatchStatus> {
         let watches = locked(&self.watches);
         let told = |progress: &Progress| {
-            let next_index = OperationIndex(progress.next.load(Ordering::Relaxed));
+            let next_index = match progress.next.load(Ordering::Relaxed) {
+                IDLE => commit.saturating_add(1),
+                next => OperationIndex(next),
+            };
             WatchStatus {
                 peer: progress.peer.as_ref().map(SocketAddr::to_string),
                 next_index,
@@ -273,6 +278,11 @@ impl Watch {
     /// Records the next operation that the client will get.
     pub(in crate::runtime) fn set_next(&self, next: OperationIndex) {
         self.next.store(next.0, Ordering::Relaxed);
+    }
+
+    /// Records that the client lacks nothing until [`Watch::set_next`], however many operations are committed that its filter leaves out.
+    pub(in crate::runtime) fn set_idle(&self) {
+        self.next.store(IDLE, Ordering::Relaxed);
     }
 }
 

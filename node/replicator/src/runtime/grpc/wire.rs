@@ -54,7 +54,6 @@ pub(in crate::runtime) fn log_status(
         dropped_index: dropped.index.0,
         dropped_hash: dropped.running_hash,
         attributes_from: status.attributes_from.0,
-        ..Default::default()
     }
 }
 

@@ -1,0 +1,158 @@
+//! The files of the index in the data directory. Everything here blocks its thread.
+
+use std::fs::{self, File};
+use std::io::{self, BufWriter, IntoInnerError};
+use std::os::unix::fs::FileExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use raftlog_raft::ids::OperationIndex;
+use tokio_util::sync::CancellationToken;
+
+use super::format::{Coverage, Damaged, Reader, Source, Writer};
+use super::table::Table;
+
+/// The name of a file continues with its first and last index. Like all files next to the log, it is moved aside with it.
+const NAME_PREFIX: &str = "subjects-";
+/// The extension of a file that is being written.
+const INCOMPLETE: &str = "new";
+/// The index leaves this much of the volume to the log.
+const FREE_BYTES_MIN: u64 = 8 << 20;
+const BUFFER_BYTES: usize = 256 << 10;
+
+/// An open file. It can still be read after it was removed.
+#[derive(Debug)]
+pub(super) struct IndexFile {
+    pub(super) path: PathBuf,
+    pub(super) reader: Reader<File>,
+}
+
+/// Why a file was not written.
+#[derive(Debug)]
+pub(super) enum NotWritten {
+    Output(io::Error),
+    /// A file that was to be merged.
+    Input(Arc<IndexFile>, Damaged),
+    Stopping,
+}
+
+impl From<io::Error> for NotWritten {
+    fn from(error: io::Error) -> Self {
+        Self::Output(error)
+    }
+}
+
+impl Source for File {
+    fn read(&self, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.read_exact_at(buffer, offset)
+    }
+}
+
+/// The paths of all complete files. Removes the others.
+pub(super) fn list(directory: &Path) -> io::Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(directory)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with(NAME_PREFIX) && entry.file_type()?.is_file() {
+            match entry.path() {
+                path if path.extension().is_some_and(|extension| extension == INCOMPLETE) => remove(&path),
+                path => paths.push(path),
+            }
+        }
+    }
+    Ok(paths)
+}
+
+/// If this fails, the next start finds the file, and tries again.
+pub(super) fn remove(path: &Path) {
+    let _ = fs::remove_file(path);
+}
+
+impl IndexFile {
+    pub(super) fn open(path: &Path) -> Result<Self, Damaged> {
+        let file = File::open(path)?;
+        let bytes = file.metadata()?.len();
+        Ok(Self {
+            path: path.to_owned(),
+            reader: Reader::open(file, bytes)?,
+        })
+    }
+
+    /// Writes a table, without an fsync: if a crash damages the file, it is soon rebuilt.
+    pub(super) fn of_table(directory: &Path, table: &Table) -> Result<Self, NotWritten> {
+        let (first, last) = (table.first, table.last);
+        let coverage = Coverage { first, last };
+        create(directory, coverage, table.bytes() as u64, |out| {
+            let mut writer = Writer::new(out, coverage, table.subjects().len() as u64);
+            for (subject, indexes) in table.subjects() {
+                for index in indexes {
+                    writer.add(subject, *index)?;
+                }
+            }
+            Ok(written(writer)?)
+        })
+    }
+
+    /// Merges consecutive files, and leaves out the operations before `first`.
+    pub(super) fn merged(
+        directory: &Path,
+        files: &[Arc<Self>],
+        first: OperationIndex,
+        stopping: &CancellationToken,
+    ) -> Result<Self, NotWritten> {
+        let last = files.last().expect("there is a file").reader.coverage().last;
+        let coverage = Coverage { first, last };
+        let bytes = files.iter().map(|file| file.reader.bytes()).sum();
+        let subjects = files.iter().map(|file| file.reader.subjects());
+        let subjects = subjects.fold(0, u64::saturating_add);
+        let damaged = |at: usize| move |why| NotWritten::Input(Arc::clone(&files[at]), why);
+        create(directory, coverage, bytes, |out| {
+            let mut writer = Writer::new(out, coverage, subjects);
+            let mut inputs = Vec::new();
+            for (at, file) in files.iter().enumerate() {
+                inputs.push(file.reader.entries().map_err(damaged(at))?);
+            }
+            for count in 0_u64.. {
+                let heads = inputs.iter().enumerate();
+                let next = heads.filter_map(|(at, input)| Some((input.current()?, at))).min();
+                let Some(((subject, index), at)) = next else { break };
+                if index >= first {
+                    writer.add(subject, index)?;
+                }
+                inputs[at].advance().map_err(damaged(at))?;
+                if count.is_multiple_of(4_096) && stopping.is_cancelled() {
+                    return Err(NotWritten::Stopping);
+                }
+            }
+            // The files that it replaces are removed next, and may describe a long history.
+            let file = written(writer)?;
+            file.sync_all()?;
+            Ok(file)
+        })
+    }
+}
+
+/// Creates a file of up to about `bytes`. It gets its name when it is complete.
+fn create(
+    directory: &Path,
+    Coverage { first, last }: Coverage,
+    bytes: u64,
+    write: impl FnOnce(BufWriter<File>) -> Result<File, NotWritten>,
+) -> Result<IndexFile, NotWritten> {
+    let volume = rustix::fs::statvfs(directory).map_err(io::Error::from)?;
+    if volume.f_bavail.saturating_mul(volume.f_frsize) < bytes.saturating_add(FREE_BYTES_MIN) {
+        return Err(io::Error::new(io::ErrorKind::StorageFull, "the volume is almost full").into());
+    }
+    let path = directory.join(format!("{NAME_PREFIX}{:016x}-{:016x}", first.0, last.index.0));
+    let incomplete = path.with_extension(INCOMPLETE);
+    let complete = || {
+        write(BufWriter::with_capacity(BUFFER_BYTES, File::create(&incomplete)?))?;
+        fs::rename(&incomplete, &path)?;
+        IndexFile::open(&path).map_err(|damaged| io::Error::other(damaged).into())
+    };
+    complete().inspect_err(|_| remove(&incomplete))
+}
+
+fn written(writer: Writer<BufWriter<File>>) -> io::Result<File> {
+    writer.finish()?.into_inner().map_err(IntoInnerError::into_error)
+}

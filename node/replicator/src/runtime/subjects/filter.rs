@@ -1,0 +1,82 @@
+//! The subjects and prefixes that a client asks for.
+
+use std::sync::Arc;
+
+use raftlog_proto::FILTERS_MAX;
+use raftlog_raft::attributes::{InvalidEnvelope, check_subject};
+use thiserror::Error;
+
+/// Why a filter is refused. The texts leave out what the client sent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
+pub(in crate::runtime) enum InvalidFilter {
+    #[error("{0} subjects and prefixes are too many: give at most {FILTERS_MAX} in all, or a common prefix")]
+    TooMany(usize),
+    #[error("a subject or prefix is empty: to get all operations, give neither subjects nor prefixes")]
+    Empty,
+    #[error("a subject or prefix is invalid: {0}")]
+    Text(#[from] InvalidEnvelope),
+}
+
+/// A subject, or a prefix of subjects.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Term {
+    pub(super) text: Arc<[u8]>,
+    pub(super) is_prefix: bool,
+}
+
+impl Term {
+    pub(super) fn new(text: &str, is_prefix: bool) -> Self {
+        let text = text.as_bytes().into();
+        Self { text, is_prefix }
+    }
+
+    /// In ascending order, the subjects that match follow each other from `text` on.
+    pub(super) fn matches(&self, subject: &[u8]) -> bool {
+        if self.is_prefix {
+            subject.starts_with(&self.text)
+        } else {
+            *subject == *self.text
+        }
+    }
+}
+
+/// At least one term. They ascend, and no subject matches two of them.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::runtime) struct Filter(Arc<[Term]>);
+
+impl Filter {
+    /// `None` if there are neither subjects nor prefixes.
+    pub(in crate::runtime) fn new(
+        subjects: &[String],
+        prefixes: &[String],
+    ) -> Result<Option<Self>, InvalidFilter> {
+        match subjects.len() + prefixes.len() {
+            0 => return Ok(None),
+            1..=FILTERS_MAX => {}
+            count => return Err(InvalidFilter::TooMany(count)),
+        }
+        let mut terms = Vec::new();
+        for (texts, is_prefix) in [(prefixes, true), (subjects, false)] {
+            for text in texts {
+                if text.is_empty() {
+                    return Err(InvalidFilter::Empty);
+                }
+                check_subject(text)?;
+                terms.push(Term::new(text, is_prefix));
+            }
+        }
+        // A prefix stays before the subject with the same text.
+        terms.sort_by(|one, other| one.text.cmp(&other.text));
+        terms.dedup_by(|later, kept| kept.matches(&later.text));
+        Ok(Some(Self(terms.into())))
+    }
+
+    pub(in crate::runtime) fn matches(&self, subject: &[u8]) -> bool {
+        let after = self.0.partition_point(|term| *term.text <= *subject);
+        self.0[..after].last().is_some_and(|term| term.matches(subject))
+    }
+
+    pub(super) fn terms(&self) -> &[Term] {
+        &self.0
+    }
+}

@@ -1,0 +1,47 @@
+//! A Bloom filter in blocks, so that one small read shows that a file lacks a subject.
+
+use xxhash_rust::xxh3::xxh3_128;
+
+pub(super) const BLOCK_BYTES: usize = 64;
+/// With 12 bits for each, fewer than 1% of the absent subjects pass.
+const SUBJECTS_PER_BLOCK: u64 = 42;
+/// A filter is in memory while its file is written: at most 16 MiB. Beyond 11 million subjects, more of the absent subjects pass.
+const BLOCKS_MAX: u64 = 1 << 18;
+/// The bits of each subject.
+const BITS: usize = 7;
+
+/// The number of blocks for a number of subjects.
+pub(super) fn blocks(subjects: u64) -> u64 {
+    subjects.div_ceil(SUBJECTS_PER_BLOCK).clamp(1, BLOCKS_MAX)
+}
+
+/// The place of a subject in a filter.
+pub(super) struct Probe {
+    pub(super) block: u64,
+    bits: u128,
+}
+
+impl Probe {
+    pub(super) fn new(subject: &[u8], blocks: u64) -> Self {
+        let hash = xxh3_128(subject);
+        let block = u64::try_from(hash >> 64).expect("half of 128 bits") % blocks;
+        Self { block, bits: hash }
+    }
+
+    pub(super) fn set(&self, block: &mut [u8; BLOCK_BYTES]) {
+        for (byte, mask) in self.bits() {
+            block[byte] |= mask;
+        }
+    }
+
+    pub(super) fn is_set(&self, block: &[u8; BLOCK_BYTES]) -> bool {
+        self.bits().all(|(byte, mask)| block[byte] & mask != 0)
+    }
+
+    fn bits(&self) -> impl Iterator<Item = (usize, u8)> {
+        (0..BITS).map(|number| {
+            let bit = usize::try_from((self.bits >> (9 * number)) & 511).expect("9 bits");
+            (bit / 8, 1 << (bit % 8))
+        })
+    }
+}

@@ -1,0 +1,122 @@
+//! The nodes of the tree.
+
+use prost::encoding::{decode_varint, encode_varint};
+use raftlog_raft::attributes::SUBJECT_BYTES_MAX;
+use raftlog_raft::ids::OperationIndex;
+
+use super::{Damaged, Extent};
+
+/// A node is full with the entry that reaches this size.
+const FULL_BYTES: usize = 4 << 10;
+/// No node is longer.
+pub(super) const NODE_BYTES_MAX: u64 = 2 * FULL_BYTES as u64;
+
+const INVALID: Damaged = Damaged::Invalid("node");
+
+/// A node, as its parent describes it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Child {
+    pub(super) lowest: OperationIndex,
+    pub(super) highest: OperationIndex,
+    pub(super) at: Extent,
+}
+
+/// A node that is being written.
+#[derive(Debug, Default)]
+pub(super) struct Draft {
+    pub(super) bytes: Vec<u8>,
+    /// Of the last entry.
+    pub(super) subject: Vec<u8>,
+    /// The lowest and the highest index; `None` while there is no entry.
+    pub(super) indexes: Option<(OperationIndex, OperationIndex)>,
+}
+
+impl Draft {
+    pub(super) fn add_operation(&mut self, subject: &[u8], index: OperationIndex) {
+        self.add(subject, (index, index), &[index.0]);
+    }
+
+    pub(super) fn add_child(&mut self, subject: &[u8], Child { lowest, highest, at }: Child) {
+        let numbers = [lowest.0, highest.0, at.offset, at.length];
+        self.add(subject, (lowest, highest), &numbers);
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes.len() >= FULL_BYTES
+    }
+
+    fn add(&mut self, subject: &[u8], (lowest, highest): (OperationIndex, OperationIndex), numbers: &[u64]) {
+        let pairs = self.subject.iter().zip(subject);
+        let shared = pairs.take_while(|(before, now)| before == now).count();
+        let rest = &subject[shared..];
+        encode_varint(shared as u64, &mut self.bytes);
+        encode_varint(rest.len() as u64, &mut self.bytes);
+        self.bytes.extend_from_slice(rest);
+        for number in numbers {
+            encode_varint(*number, &mut self.bytes);
+        }
+        self.subject.truncate(shared);
+        self.subject.extend_from_slice(rest);
+        let before = self.indexes.unwrap_or((lowest, highest));
+        self.indexes = Some((before.0.min(lowest), before.1.max(highest)));
+    }
+}
+
+/// A node that is being read.
+#[derive(Debug)]
+pub(super) struct Node {
+    bytes: Vec<u8>,
+    /// The number of bytes that were read.
+    taken: usize,
+    /// Of the entry that was read last.
+    pub(super) subject: Vec<u8>,
+}
+
+impl Node {
+    pub(super) fn new(bytes: Vec<u8>) -> Self {
+        Self {
+            bytes,
+            taken: 0,
+            subject: Vec::new(),
+        }
+    }
+
+    /// The next entry of a leaf.
+    pub(super) fn next_operation(&mut self) -> Result<Option<OperationIndex>, Damaged> {
+        Ok(self.next_entry()?.map(|[index]| OperationIndex(index)))
+    }
+
+    /// The next entry of any other node.
+    pub(super) fn next_child(&mut self) -> Result<Option<Child>, Damaged> {
+        Ok(self.next_entry()?.map(|[lowest, highest, offset, length]| Child {
+            lowest: OperationIndex(lowest),
+            highest: OperationIndex(highest),
+            at: Extent { offset, length },
+        }))
+    }
+
+    fn next_entry<const N: usize>(&mut self) -> Result<Option<[u64; N]>, Damaged> {
+        let mut rest = &self.bytes[self.taken..];
+        if rest.is_empty() {
+            return Ok(None);
+        }
+        let (shared, further) = (length(&mut rest)?, length(&mut rest)?);
+        if shared > self.subject.len() || shared + further > SUBJECT_BYTES_MAX {
+            return Err(INVALID);
+        }
+        let (text, mut rest) = rest.split_at_checked(further).ok_or(INVALID)?;
+        self.subject.truncate(shared);
+        self.subject.extend_from_slice(text);
+        let mut numbers = [0; N];
+        for number in &mut numbers {
+            *number = decode_varint(&mut rest).map_err(|_| INVALID)?;
+        }
+        self.taken = self.bytes.len() - rest.len();
+        Ok(Some(numbers))
+    }
+}
+
+fn length(from: &mut &[u8]) -> Result<usize, Damaged> {
+    let length = decode_varint(from).map_err(|_| INVALID)?;
+    u16::try_from(length).map(usize::from).map_err(|_| INVALID)
+}

@@ -1,0 +1,104 @@
+//! Writes a file. Apart from the filter, only one node of each level is in memory.
+
+use std::io::{self, Write};
+
+use raftlog_raft::ids::OperationIndex;
+
+use super::bloom::{self, BLOCK_BYTES, Probe};
+use super::node::{Child, Draft};
+use super::{CHECKSUM_BYTES, Coverage, Extent, Footer, checksum};
+
+/// A file that is being written.
+pub(in crate::runtime::subjects) struct Writer<W> {
+    out: W,
+    coverage: Coverage,
+    offset: u64,
+    /// The leaf first.
+    levels: Vec<Draft>,
+    filter: Vec<[u8; BLOCK_BYTES]>,
+    subjects: u64,
+    /// The subject of the last entry.
+    subject: Vec<u8>,
+}
+
+impl<W: Write> Writer<W> {
+    /// `subjects` is an estimate of their number, for the size of the filter.
+    pub(in crate::runtime::subjects) fn new(out: W, coverage: Coverage, subjects: u64) -> Self {
+        Self {
+            out,
+            coverage,
+            offset: 0,
+            levels: vec![Draft::default()],
+            filter: (0..bloom::blocks(subjects)).map(|_| [0; BLOCK_BYTES]).collect(),
+            subjects: 0,
+            subject: Vec::new(),
+        }
+    }
+
+    /// Adds an operation. They come in ascending order of their subjects, and then of their indexes.
+    pub(in crate::runtime::subjects) fn add(
+        &mut self,
+        subject: &[u8],
+        index: OperationIndex,
+    ) -> io::Result<()> {
+        if subject != self.subject {
+            let probe = Probe::new(subject, self.filter.len() as u64);
+            probe.set(&mut self.filter[usize::try_from(probe.block).expect("the filter is in memory")]);
+            self.subjects += 1;
+            subject.clone_into(&mut self.subject);
+        }
+        self.levels[0].add_operation(subject, index);
+        let mut level = 0;
+        while self.levels[level].is_full() {
+            self.close(level)?;
+            level += 1;
+        }
+        Ok(())
+    }
+
+    pub(in crate::runtime::subjects) fn finish(mut self) -> io::Result<W> {
+        let mut height = 0;
+        while height + 1 < self.levels.len() {
+            self.close(height)?;
+            height += 1;
+        }
+        let root = std::mem::take(&mut self.levels[height].bytes);
+        let footer = Footer {
+            coverage: self.coverage,
+            subjects: self.subjects,
+            height: height as u64,
+            root: self.block(&root)?,
+            filter_blocks: self.filter.len() as u64,
+        };
+        for block in std::mem::take(&mut self.filter) {
+            self.block(&block)?;
+        }
+        let footer = footer.encode();
+        self.out.write_all(&footer)?;
+        self.out.write_all(&checksum(&footer, 0))?;
+        Ok(self.out)
+    }
+
+    /// Writes the node of a level, unless it is empty, and adds it to its parent.
+    fn close(&mut self, level: usize) -> io::Result<()> {
+        let node = std::mem::take(&mut self.levels[level]);
+        let Some((lowest, highest)) = node.indexes else {
+            return Ok(());
+        };
+        let at = self.block(&node.bytes)?;
+        if level + 1 == self.levels.len() {
+            self.levels.push(Draft::default());
+        }
+        self.levels[level + 1].add_child(&node.subject, Child { lowest, highest, at });
+        Ok(())
+    }
+
+    fn block(&mut self, content: &[u8]) -> io::Result<Extent> {
+        let (offset, length) = (self.offset, content.len() as u64);
+        self.out.write_all(content)?;
+        self.out
+            .write_all(&checksum(content, self.coverage.seed(offset)))?;
+        self.offset += length + CHECKSUM_BYTES;
+        Ok(Extent { offset, length })
+    }
+}

@@ -1,0 +1,361 @@
+//! The index of subjects: which committed operations have a subject, or a subject with a prefix.
+//!
+//! It is a log-structured merge tree. New operations go into a [table](table) in memory. A full table becomes an immutable
+//! [file](format) that is sorted by subject, and consecutive files are merged, so that their number grows with the logarithm of the
+//! history. Nothing of a file stays in memory.
+//!
+//! The index is derived from the log, and each of its [parts](parts) says which operations it describes. Whatever no part describes is a
+//! gap: after a start, because a file was damaged or belonged to another history, or because the disk was full. A search reports a gap as
+//! such, and never as the absence of a subject. Reads then go through the log itself, lookups wait, and [`upkeep`] fills the gap.
+//!
+//! The index does nothing until there is a file, an operation with a subject, or a search.
+
+mod files;
+mod filter;
+mod format;
+#[cfg(feature = "fuzzing")]
+pub(super) mod fuzzing;
+mod parts;
+mod subscriptions;
+mod table;
+#[cfg(test)]
+mod tests;
+mod upkeep;
+mod window;
+
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
+use std::time::Duration;
+
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::gauge::Gauge;
+use prometheus_client::registry::Registry;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use tokio::sync::{Semaphore, watch};
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::handle::{Handle, Stopping};
+use files::IndexFile;
+use filter::Term;
+use format::Damaged;
+use parts::{Located, Part, Parts};
+use subscriptions::Subscriptions;
+use table::Limits;
+use window::Nearest;
+
+pub(super) use filter::Filter;
+pub(super) use subscriptions::{News, Subscription};
+pub(super) use window::{Direction, Found, Window};
+
+const LIMITS: Limits = Limits {
+    bytes: 8 << 20,
+    log_bytes: 32 << 20,
+};
+/// Maximum number of searches at a time, and likewise of lookups. Each has a thread.
+const SEARCHES_MAX: usize = 4;
+/// A search reports at most this many operations of a gap, because the gap may be filled while they are read.
+const GAP_OPERATIONS_MAX: u64 = 16_384;
+/// Maximum time that a lookup waits for commits, and for gaps to be filled.
+const LOOKUP_MAX: Duration = Duration::from_secs(2);
+
+raftlog_metrics::declare! {
+    struct Metrics {
+        /// Files of the index of subjects
+        files: Gauge = "raftlog_replicator_subject_index_files",
+        /// Size of these files
+        bytes: Gauge = "raftlog_replicator_subject_index_bytes",
+        /// Full tables of the index that wait in memory to be written, of at most 4
+        unwritten: Gauge = "raftlog_replicator_subject_index_unwritten_tables",
+        /// Operations that have to be indexed again. Meanwhile reads by subject are slower, and conditions may have to wait
+        missing: Gauge = "raftlog_replicator_subject_index_missing_operations",
+        /// Files of the index that were removed because they were damaged, or did not match the log
+        discarded: Counter = "raftlog_replicator_subject_index_discarded_files",
+        /// Failed attempts to write a file of the index, as on a full disk
+        write_failures: Counter = "raftlog_replicator_subject_index_write_failures",
+        /// Subjects of conditions that the leader has asked for
+        lookups: Counter = "raftlog_replicator_subject_lookups",
+        /// Those of them that got no answer in time
+        lookups_late: Counter = "raftlog_replicator_subject_lookups_late",
+    }
+}
+
+/// Clones share the index.
+#[derive(Debug, Clone)]
+pub(super) struct SubjectIndex(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    node: NodeNumber,
+    directory: PathBuf,
+    limits: Limits,
+    handle: Handle,
+    parts: RwLock<Parts>,
+    /// False until the files of earlier processes are open. From then on, it announces every change of the sealed parts.
+    loaded: watch::Sender<bool>,
+    /// The last operation of the head.
+    indexed: watch::Sender<OperationIndex>,
+    /// Cancelled when the index is first needed.
+    needed: CancellationToken,
+    subscriptions: Subscriptions,
+    searches: Arc<Semaphore>,
+    /// Apart from `searches`, so that reads do not delay appends.
+    lookups: Arc<Semaphore>,
+    metrics: Metrics,
+}
+
+/// The answer to a lookup.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct LookedUp {
+    /// For each subject, its last operation among those that were searched, if that is above the given index.
+    pub(super) last_indexes: Vec<Option<OperationIndex>>,
+    /// All operations from here to `through` were searched. Earlier operations were dropped.
+    pub(super) first: OperationIndex,
+    pub(super) through: OperationIndex,
+}
+
+/// Why a lookup has no answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum NotLookedUp {
+    /// The operations were not committed, or not indexed, in time.
+    Late,
+    Stopping,
+}
+
+impl SubjectIndex {
+    /// The index of the log behind `handle`, whose core must not have run yet, and the work that keeps it up to date.
+    pub(super) fn open(directory: &Path, handle: Handle) -> (Self, impl Future<Output = ()> + use<>) {
+        Self::with_limits(directory, handle, LIMITS)
+    }
+
+    fn with_limits(
+        directory: &Path,
+        handle: Handle,
+        limits: Limits,
+    ) -> (Self, impl Future<Output = ()> + use<>) {
+        let status = handle.status();
+        let shared = Arc::new(Shared {
+            node: status.node,
+            directory: directory.to_owned(),
+            limits,
+            handle,
+            parts: RwLock::new(Parts::after(status.commit)),
+            loaded: watch::Sender::new(false),
+            indexed: watch::Sender::new(status.commit.index),
+            needed: CancellationToken::new(),
+            subscriptions: Subscriptions::after(status.commit.index),
+            searches: Arc::new(Semaphore::new(SEARCHES_MAX)),
+            lookups: Arc::new(Semaphore::new(SEARCHES_MAX)),
+            metrics: Metrics::default(),
+        });
+        (Self(Arc::clone(&shared)), shared.keep_up(status.last.index))
+    }
+
+    pub(super) fn register(&self, registry: &mut Registry) {
+        self.0.metrics.register(registry);
+    }
+
+    /// Finds up to `count` matches at the start of a window of committed operations. It may include dropped operations.
+    pub(super) async fn search(
+        &self,
+        filter: &Filter,
+        window: Window,
+        count: usize,
+    ) -> Result<Found, Stopping> {
+        self.0.loaded().await?;
+        let (shared, filter) = (Arc::clone(&self.0), filter.clone());
+        in_turn(&self.0.searches, move || {
+            shared.search(filter.terms(), window, count)
+        })
+        .await
+    }
+
+    /// Finds the last operation of each subject above its index. The search reaches at least `through`.
+    pub(super) async fn look_up(
+        &self,
+        subjects: &[(&str, OperationIndex)],
+        through: OperationIndex,
+    ) -> Result<LookedUp, NotLookedUp> {
+        let terms = subjects.iter();
+        let terms: Arc<[_]> = terms
+            .map(|(subject, since)| (Term::new(subject, false), *since))
+            .collect();
+        self.0.metrics.lookups.inc_by(terms.len() as u64);
+        let answer = async {
+            let mut changes = self.0.loaded().await?;
+            let mut indexed = self.0.indexed.subscribe();
+            indexed
+                .wait_for(|last| *last >= through)
+                .await
+                .map_err(|_| Stopping)?;
+            loop {
+                let (shared, terms) = (Arc::clone(&self.0), Arc::clone(&terms));
+                if let Some(answer) = in_turn(&self.0.lookups, move || shared.look_up(&terms)).await? {
+                    return Ok(answer);
+                }
+                changes.changed().await.map_err(|_| Stopping)?;
+            }
+        };
+        let Ok(answer) = timeout(LOOKUP_MAX, answer).await else {
+            self.0.metrics.lookups_late.inc_by(terms.len() as u64);
+            return Err(NotLookedUp::Late);
+        };
+        answer.map_err(|Stopping| NotLookedUp::Stopping)
+    }
+
+    /// Tells about the matches among the operations that are indexed from now on.
+    pub(super) fn subscribe(&self, filter: Filter) -> Subscription {
+        self.0.needed.cancel();
+        self.0.subscriptions.subscribe(filter)
+    }
+}
+
+impl Shared {
+    /// Waits until searches can begin, and returns the changes of the parts from then on.
+    async fn loaded(&self) -> Result<watch::Receiver<bool>, Stopping> {
+        self.needed.cancel();
+        let mut loaded = self.loaded.subscribe();
+        loaded.wait_for(|loaded| *loaded).await.map_err(|_| Stopping)?;
+        Ok(loaded)
+    }
+
+    /// `None` if an answer depends on a gap.
+    fn look_up(&self, terms: &[(Term, OperationIndex)]) -> Option<LookedUp> {
+        let (through, dropped) = (*self.indexed.borrow(), self.dropped());
+        let last_of = |(term, since): &(Term, OperationIndex)| {
+            let first = dropped.max(*since).checked_add(1);
+            let Some(window) = first.and_then(|first| Window::new(first, through, Direction::Backward))
+            else {
+                return Some(None);
+            };
+            let found = self.search(std::slice::from_ref(term), window, 1);
+            let last = found.indexes?.pop();
+            (last.is_some() || found.reached == window.first).then_some(last)
+        };
+        Some(LookedUp {
+            last_indexes: terms.iter().map(last_of).collect::<Option<_>>()?,
+            first: dropped + 1,
+            through: through.max(dropped),
+        })
+    }
+
+    /// Goes from part to part, as long as they tell the matches.
+    fn search(&self, terms: &[Term], window: Window, count: usize) -> Found {
+        let mut all = self.search_part(terms, window, count);
+        while let Some(indexes) = all.indexes.as_mut().filter(|indexes| indexes.len() < count)
+            && let Some(rest) = window.beyond(all.reached)
+            && let Found {
+                reached,
+                indexes: Some(more),
+            } = self.search_part(terms, rest, count - indexes.len())
+        {
+            indexes.extend(more);
+            all.reached = reached;
+        }
+        all
+    }
+
+    /// Searches the part at the start of the window.
+    fn search_part(&self, terms: &[Term], window: Window, count: usize) -> Found {
+        let within = |first, last| window.within(first, last).expect("the part is in the window");
+        let in_table = |table: &table::Table| {
+            let mut nearest = Nearest::new(within(table.first, table.last.index), count);
+            for term in terms {
+                table.search(term, &mut nearest);
+            }
+            nearest.found()
+        };
+        let unknown = |first, last| Found {
+            reached: within(first, last).at(GAP_OPERATIONS_MAX - 1),
+            indexes: None,
+        };
+        let part = match self.parts().locate(window.at(0)) {
+            Located::Head(table) => return in_table(table),
+            Located::Gap(first, last) => return unknown(first, last),
+            Located::Sealed(part) => part,
+        };
+        let file = match &part {
+            Part::Table(table) => return in_table(table),
+            Part::File(file) => file,
+        };
+        let mut nearest = Nearest::new(within(part.first(), part.last()), count);
+        match terms
+            .iter()
+            .try_for_each(|term| file.reader.search(term, &mut nearest))
+        {
+            Ok(()) => nearest.found(),
+            Err(damaged) => {
+                self.damaged(file, &damaged);
+                unknown(part.first(), part.last())
+            }
+        }
+    }
+
+    /// Leaves a gap in the place of a file.
+    fn damaged(&self, file: &Arc<IndexFile>, why: &Damaged) {
+        // Before the gap is announced, because its new file may get the same name.
+        if self.parts_mut().remove(&[Part::File(Arc::clone(file))]) {
+            self.discard(&file.path, why);
+            self.announce();
+        }
+    }
+
+    fn discard(&self, path: &Path, why: &dyn std::fmt::Display) {
+        warn!(
+            file = %path.display(),
+            "Node {}: its replicator rebuilds a part of the index of subjects from its log, and removes {}: {why}",
+            self.node,
+            path.display()
+        );
+        files::remove(path);
+        self.metrics.discarded.inc();
+    }
+
+    /// Publishes a change of the sealed parts.
+    fn announce(&self) {
+        let (dropped, number) = (self.dropped(), |value| i64::try_from(value).unwrap_or(i64::MAX));
+        let (parts, metrics) = (self.parts(), &self.metrics);
+        metrics.files.set(number(parts.files().count() as u64));
+        metrics
+            .bytes
+            .set(number(parts.files().map(|file| file.reader.bytes()).sum()));
+        metrics.unwritten.set(number(parts.unwritten() as u64));
+        let gaps = parts.gaps(dropped).map(|(first, last)| last - first + 1);
+        metrics.missing.set(number(gaps.sum()));
+        self.loaded.send_replace(true);
+    }
+
+    fn dropped(&self) -> OperationIndex {
+        self.handle.dropped().borrow().index
+    }
+
+    fn parts(&self) -> RwLockReadGuard<'_, Parts> {
+        self.parts.read().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn parts_mut(&self) -> RwLockWriteGuard<'_, Parts> {
+        self.parts.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Runs work on a thread, once it has a turn. It keeps the turn even if its caller gives up.
+async fn in_turn<T: Send + 'static>(
+    turns: &Arc<Semaphore>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Stopping> {
+    let turn = Arc::clone(turns).acquire_owned().await.map_err(|_| Stopping)?;
+    blocking(move || {
+        let _turn = turn;
+        work()
+    })
+    .await
+}
+
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Stopping> {
+    let done = tokio::task::spawn_blocking(work).await;
+    done.map_err(|error| match error.try_into_panic() {
+        Ok(panic) => std::panic::resume_unwind(panic),
+        Err(_) => Stopping,
+    })
+}

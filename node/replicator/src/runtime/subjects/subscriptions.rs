@@ -1,0 +1,191 @@
+//! Tells watches at the end of the log about their operations, so that other operations do not wake them.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use raftlog_raft::ids::OperationIndex;
+use replicate_log::Operation;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+use super::filter::Filter;
+
+/// Clones share the subscriptions.
+#[derive(Debug, Clone)]
+pub(super) struct Subscriptions(Arc<Mutex<Registry>>);
+
+#[derive(Debug, Default)]
+struct Registry {
+    /// The subscribers were told about all operations up to here.
+    through: OperationIndex,
+    last_id: u64,
+    subscribers: HashMap<u64, Subscriber>,
+    /// The IDs of the subscribers of each subject, and of each prefix.
+    by_text: [HashMap<Arc<[u8]>, BTreeSet<u64>>; 2],
+    /// The number of subscribed prefixes of each length.
+    prefix_lengths: BTreeMap<usize, usize>,
+}
+
+#[derive(Debug)]
+struct Subscriber {
+    /// `matches` covers the operations after this.
+    since: OperationIndex,
+    matches: Option<NewMatches>,
+    wake: Arc<Notify>,
+}
+
+/// The operations between which all new matches lie.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) struct NewMatches {
+    pub(in crate::runtime) first: OperationIndex,
+    pub(in crate::runtime) last: OperationIndex,
+    /// When the first was committed.
+    pub(in crate::runtime) at: Instant,
+}
+
+/// What a subscription knows about the operations from an index up to `through`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) struct News {
+    pub(in crate::runtime) matches: Option<NewMatches>,
+    pub(in crate::runtime) through: OperationIndex,
+}
+
+/// Lasts until it is dropped.
+#[derive(Debug)]
+pub(in crate::runtime) struct Subscription {
+    all: Subscriptions,
+    id: u64,
+    filter: Filter,
+    wake: Arc<Notify>,
+}
+
+impl Subscriptions {
+    pub(super) fn after(through: OperationIndex) -> Self {
+        Self(Arc::new(Mutex::new(Registry {
+            through,
+            ..Registry::default()
+        })))
+    }
+
+    pub(super) fn subscribe(&self, filter: Filter) -> Subscription {
+        let mut registry = self.registry();
+        registry.last_id += 1;
+        let (id, wake) = (registry.last_id, Arc::new(Notify::new()));
+        let subscriber = Subscriber {
+            since: registry.through,
+            matches: None,
+            wake: Arc::clone(&wake),
+        };
+        registry.subscribers.insert(id, subscriber);
+        for term in filter.terms() {
+            let ids = registry.by_text[usize::from(term.is_prefix)].entry(Arc::clone(&term.text));
+            ids.or_default().insert(id);
+            if term.is_prefix {
+                *registry.prefix_lengths.entry(term.text.len()).or_default() += 1;
+            }
+        }
+        Subscription {
+            all: self.clone(),
+            id,
+            filter,
+            wake,
+        }
+    }
+
+    /// Takes the next operations. Those that it skips must have no subject.
+    pub(super) fn committed(&self, operations: &[Operation]) {
+        let registry = &mut *self.registry();
+        registry.through = operations.last().map_or(registry.through, |last| last.index);
+        if registry.subscribers.is_empty() {
+            return;
+        }
+        // Each term once, however many operations match it. In the order of the log, so that the first watch reads it for all.
+        let (mut hits, mut places) = (Vec::new(), HashMap::new());
+        for operation in operations {
+            let (subject, index) = (operation.subject().as_bytes(), operation.index);
+            let prefixes = registry.prefix_lengths.keys();
+            let prefixes = prefixes.map_while(|length| Some((1, subject.get(..*length)?)));
+            for (kind, text) in prefixes.chain([(0, subject)]) {
+                if let Some(ids) = registry.by_text[kind].get(text) {
+                    let place = *places.entry((kind, text)).or_insert_with(|| {
+                        hits.push((ids, index, index));
+                        hits.len() - 1
+                    });
+                    hits[place].2 = index;
+                }
+            }
+        }
+        let at = Instant::now();
+        for (ids, first, last) in hits {
+            for id in ids {
+                let subscriber = registry.subscribers.get_mut(id);
+                subscriber
+                    .expect("terms go with their subscriber")
+                    .tell(NewMatches { first, last, at });
+            }
+        }
+    }
+
+    /// The next operations were dropped before they were seen, so any of them may have matched.
+    pub(super) fn missed(&self, last: OperationIndex) {
+        let mut registry = self.registry();
+        let (first, at) = (std::mem::replace(&mut registry.through, last) + 1, Instant::now());
+        for subscriber in registry.subscribers.values_mut() {
+            subscriber.tell(NewMatches { first, last, at });
+        }
+    }
+
+    fn registry(&self) -> MutexGuard<'_, Registry> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Subscriber {
+    fn tell(&mut self, new: NewMatches) {
+        let matches = self.matches.get_or_insert(new);
+        (matches.first, matches.last) = (matches.first.min(new.first), matches.last.max(new.last));
+        self.wake.notify_one();
+    }
+}
+
+impl Subscription {
+    /// Takes the news from `next` on, which are not told again. `None` if they do not reach back so far.
+    pub(in crate::runtime) fn take(&self, next: OperationIndex) -> Option<News> {
+        let mut registry = self.all.registry();
+        let through = registry.through;
+        let subscriber = registry.subscribers.get_mut(&self.id);
+        let subscriber = subscriber.filter(|subscriber| next > subscriber.since)?;
+        subscriber.since = through;
+        let matches = subscriber.matches.take().filter(|matches| matches.last >= next);
+        Some(News { matches, through })
+    }
+
+    /// Resolves when there may be new matches.
+    pub(in crate::runtime) async fn woken(&self) {
+        self.wake.notified().await;
+    }
+}
+
+impl Drop for Subscription {
+    fn drop(&mut self) {
+        let mut registry = self.all.registry();
+        registry.subscribers.remove(&self.id);
+        for term in self.filter.terms() {
+            let by_text = &mut registry.by_text[usize::from(term.is_prefix)];
+            if by_text
+                .get_mut(&term.text)
+                .is_some_and(|ids| ids.remove(&self.id) && ids.is_empty())
+            {
+                by_text.remove(&term.text);
+            }
+            if term.is_prefix
+                && let Some(count) = registry.prefix_lengths.get_mut(&term.text.len())
+            {
+                *count -= 1;
+                if *count == 0 {
+                    registry.prefix_lengths.remove(&term.text.len());
+                }
+            }
+        }
+    }
+}

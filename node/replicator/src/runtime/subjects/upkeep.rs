@@ -1,0 +1,316 @@
+//! Keeps the index up to date in the background. Four loops run side by side, so that a long merge delays neither new operations nor
+//! the writing of their tables.
+
+use std::cmp::Reverse;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use replicate_log::{Operation, OperationPosition};
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::files::{self, IndexFile, NotWritten};
+use super::format::Coverage;
+use super::parts::Part;
+use super::table::Table;
+use super::{Shared, blocking};
+use crate::core::FetchError;
+use crate::runtime::handle::Stopping;
+
+/// Operations are read from the log in pieces of this size.
+const FETCH_BYTES: usize = 1 << 20;
+/// Gaps are not filled while this many tables wait to be written.
+const UNWRITTEN_TO_FILL_MAX: usize = 2;
+/// While this many wait, a further table of new operations is given up, and leaves a gap.
+const UNWRITTEN_MAX: usize = 3;
+/// Time until the next attempt to read the log, if too many others read it.
+const BUSY_DELAY: Duration = Duration::from_millis(10);
+/// Time until the next attempt to write a file.
+const WRITE_DELAY: Duration = Duration::from_secs(2);
+/// Filling a gap of this many operations takes long enough to be worth a log line.
+const LARGE_GAP: u64 = 1_000_000;
+
+impl Shared {
+    /// Runs until the process stops. `last` is the last operation that was in the log at its start.
+    pub(super) async fn keep_up(self: Arc<Self>, last: OperationIndex) {
+        let run = async {
+            self.load().await?;
+            tokio::try_join!(self.follow(last), self.fill(), self.write(), self.merge())
+        };
+        self.handle.stopping.run_until_cancelled(run).await;
+    }
+
+    /// Waits until the index is needed, and takes over the files that describe this log.
+    async fn load(&self) -> Result<(), Stopping> {
+        let directory = self.directory.clone();
+        let opened = blocking(move || {
+            // Without the list, everything is a gap.
+            let paths = files::list(&directory).unwrap_or_default().into_iter();
+            paths
+                .map(|path| (IndexFile::open(&path), path))
+                .collect::<Vec<_>>()
+        });
+        let opened = opened.await?;
+        if opened.is_empty() {
+            let mut first_subject = self.handle.first_subject();
+            tokio::select! {
+                () = self.needed.cancelled() => {}
+                _ = first_subject.wait_for(Option::is_some) => {}
+            }
+        }
+        let mut found = Vec::new();
+        for (file, path) in opened {
+            match file {
+                Ok(file) => found.push(file),
+                Err(damaged) => self.discard(&path, &damaged),
+            }
+        }
+        // The result of a merge comes before the files that it was to replace.
+        found.sort_by_key(|file| {
+            (
+                Reverse(file.reader.coverage().last.index),
+                file.reader.coverage().first,
+            )
+        });
+        let mut described_from = self.parts().head.first;
+        for file in found {
+            let Coverage { first, last } = file.reader.coverage();
+            // The log is written later than the index, so a crash can leave a file ahead of it.
+            if last.index >= described_from {
+                files::remove(&file.path);
+                continue;
+            }
+            match self
+                .fetch(last.index, last.index)
+                .await?
+                .first()
+                .map(Operation::place)
+            {
+                Some(place) if place == last => {
+                    described_from = first;
+                    self.parts_mut().insert(Part::File(Arc::new(file)));
+                }
+                Some(_) => self.discard(&file.path, &"it belongs to another history"),
+                None => files::remove(&file.path),
+            }
+        }
+        self.announce();
+        Ok(())
+    }
+
+    /// Adds operations to the head as they are committed. Those after `known` have passed the driver, which has looked for subjects.
+    async fn follow(&self, known: OperationIndex) -> Result<Infallible, Stopping> {
+        let mut commits = self.handle.commit();
+        loop {
+            let last = self.parts().head.last.index;
+            let commit = *commits
+                .wait_for(|commit| *commit > last)
+                .await
+                .map_err(|_| Stopping)?;
+            let first_subject = self.handle.first_subject().borrow().unwrap_or(commit);
+            let from = if last >= known {
+                first_subject.clamp(last + 1, commit)
+            } else {
+                last + 1
+            };
+            let operations = self.fetch(from, commit).await?;
+            // Only now, because the operations of a snapshot never pass the driver.
+            let dropped = *self.handle.dropped().borrow();
+            if dropped.index > last {
+                self.parts_mut().head = Table::after(dropped);
+                self.subscriptions.missed(dropped.index);
+                self.announce();
+            } else {
+                self.add(&operations);
+                self.subscriptions.committed(&operations);
+            }
+            let indexed = self.parts().head.last.index;
+            self.indexed.send_replace(indexed);
+        }
+    }
+
+    fn add(&self, operations: &[Operation]) {
+        let mut parts = self.parts_mut();
+        for operation in operations {
+            parts.head.add(operation);
+        }
+        if parts.head.is_full(self.limits) {
+            let next = Table::after(parts.head.last);
+            let full = std::mem::replace(&mut parts.head, next);
+            if parts.unwritten() < UNWRITTEN_MAX {
+                parts.insert(Part::Table(Arc::new(full)));
+            }
+            drop(parts);
+            self.announce();
+        }
+    }
+
+    /// Fills gaps from the log, the latest first: most conditions need only that.
+    async fn fill(&self) -> Result<Infallible, Stopping> {
+        let (mut changes, mut is_reported) = (self.loaded.subscribe(), false);
+        loop {
+            let gap = self.parts().gaps(self.dropped()).last();
+            if gap.is_none() && std::mem::take(&mut is_reported) {
+                info!(
+                    "Node {}: the index of subjects of its replicator is complete",
+                    self.node
+                );
+            }
+            let Some((first, last)) = gap.filter(|_| self.parts().unwritten() < UNWRITTEN_TO_FILL_MAX) else {
+                changed(&mut changes).await?;
+                continue;
+            };
+            if last - first >= LARGE_GAP && !std::mem::replace(&mut is_reported, true) {
+                info!(
+                    "Node {}: its replicator indexes the subjects of the operations {first} to {last}; meanwhile reads by subject are \
+                     slower, and conditions may have to wait",
+                    self.node
+                );
+            }
+            if let Some(table) = self.table_from(first, last).await? {
+                self.parts_mut().insert(Part::Table(Arc::new(table)));
+            }
+            self.announce();
+        }
+    }
+
+    /// A table from `first` to `last`, or until it is full. `None` if operations were dropped meanwhile.
+    async fn table_from(
+        &self,
+        first: OperationIndex,
+        last: OperationIndex,
+    ) -> Result<Option<Table>, Stopping> {
+        let mut table = Table::after(OperationPosition {
+            index: first - 1,
+            ..OperationPosition::default()
+        });
+        let mut next = self.handle.first_with_attributes().clamp(first, last);
+        while next <= last && !table.is_full(self.limits) {
+            let operations = self.fetch(next, last).await?;
+            if operations.is_empty() {
+                return Ok(None);
+            }
+            for operation in &operations {
+                table.add(operation);
+            }
+            next = table.last.index + 1;
+        }
+        Ok(Some(table))
+    }
+
+    /// Replaces tables by files.
+    async fn write(self: &Arc<Self>) -> Result<Infallible, Stopping> {
+        let (mut changes, mut is_failing) = (self.loaded.subscribe(), false);
+        loop {
+            let Some(table) = self.parts().to_write() else {
+                changed(&mut changes).await?;
+                continue;
+            };
+            let old = vec![Part::Table(Arc::clone(&table))];
+            let write = move |shared: &Self| IndexFile::of_table(&shared.directory, &table);
+            self.replace(old, write, &mut is_failing).await?;
+        }
+    }
+
+    /// Merges files, and removes those of dropped operations.
+    async fn merge(self: &Arc<Self>) -> Result<Infallible, Stopping> {
+        let (mut changes, mut drops, mut is_failing) =
+            (self.loaded.subscribe(), self.handle.dropped(), false);
+        loop {
+            let (dropped, shared) = (drops.borrow_and_update().index, Arc::clone(self));
+            let needless = self.parts().through(dropped);
+            if !needless.is_empty() {
+                blocking(move || shared.exchange(&needless, None)).await?;
+            }
+            let Some(files) = self.parts().to_merge(dropped) else {
+                tokio::select! {
+                    changed = changed(&mut changes) => changed?,
+                    changed = changed(&mut drops) => changed.map(|()| self.announce())?,
+                }
+                continue;
+            };
+            let old: Vec<_> = files.iter().cloned().map(Part::File).collect();
+            let first = old[0].first().max(dropped + 1);
+            let write = move |shared: &Self| {
+                IndexFile::merged(&shared.directory, &files, first, &shared.handle.stopping)
+            };
+            self.replace(old, write, &mut is_failing).await?;
+        }
+    }
+
+    /// Writes a file in the place of parts. After a failure, it waits before it returns.
+    async fn replace(
+        self: &Arc<Self>,
+        old: Vec<Part>,
+        write: impl FnOnce(&Self) -> Result<IndexFile, NotWritten> + Send + 'static,
+        is_failing: &mut bool,
+    ) -> Result<(), Stopping> {
+        let shared = Arc::clone(self);
+        let written = blocking(move || write(&shared).map(|file| shared.exchange(&old, Some(file))));
+        match written.await? {
+            Ok(()) => *is_failing = false,
+            Err(NotWritten::Stopping) => return Err(Stopping),
+            Err(NotWritten::Input(file, why)) => self.damaged(&file, &why),
+            Err(NotWritten::Output(error)) => {
+                self.metrics.write_failures.inc();
+                if !std::mem::replace(is_failing, true) {
+                    warn!(
+                        %error,
+                        "Node {}: its replicator cannot write the index of subjects in {}: {error}; it keeps trying, and meanwhile reads \
+                         by subject may be slower; free some space, or enlarge the volume",
+                        self.node,
+                        self.directory.display()
+                    );
+                }
+                sleep(WRITE_DELAY).await;
+            }
+        }
+        Ok(())
+    }
+
+    /// Puts a file in the place of parts, unless one of them has gone meanwhile. Removes the files that are left over.
+    fn exchange(&self, old: &[Part], new: Option<IndexFile>) {
+        let new = new.map(|file| Part::File(Arc::new(file)));
+        let mut parts = self.parts_mut();
+        let left_over = if parts.remove(old) {
+            if let Some(file) = new {
+                parts.insert(file);
+            }
+            old.to_vec()
+        } else {
+            Vec::from_iter(new)
+        };
+        drop(parts);
+        for part in left_over {
+            if let Part::File(file) = part {
+                files::remove(&file.path);
+            }
+        }
+        self.announce();
+    }
+
+    /// Committed operations from `first` on. There are none if `first` was dropped, which is then published.
+    async fn fetch(&self, first: OperationIndex, last: OperationIndex) -> Result<Vec<Operation>, Stopping> {
+        loop {
+            match self.handle.fetch(first, last, FETCH_BYTES).await? {
+                Ok((operations, _)) => return Ok(operations),
+                Err(FetchError::Busy(_)) => sleep(BUSY_DELAY).await,
+                Err(FetchError::Compacted { .. }) => {
+                    let mut dropped = self.handle.dropped();
+                    dropped
+                        .wait_for(|last| last.index >= first)
+                        .await
+                        .map_err(|_| Stopping)?;
+                    return Ok(Vec::new());
+                }
+            }
+        }
+    }
+}
+
+async fn changed<T>(changes: &mut watch::Receiver<T>) -> Result<(), Stopping> {
+    changes.changed().await.map_err(|_| Stopping)
+}

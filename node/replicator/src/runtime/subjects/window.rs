@@ -1,0 +1,158 @@
+//! The range of a search, and the matches that are nearest to its start.
+
+use std::collections::BinaryHeap;
+
+use raftlog_raft::ids::OperationIndex;
+
+/// A search looks at this many matches before it considers giving up.
+const EXAMINED_MIN: u64 = 4_096;
+/// Reading an operation from the log takes about as long as looking at this many matches in the index.
+const MATCHES_PER_OPERATION: u64 = 8;
+
+/// The order in which a search goes through the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) enum Direction {
+    Forward,
+    Backward,
+}
+
+/// The operations from `first` to `last`, at least one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) struct Window {
+    pub(super) first: OperationIndex,
+    pub(super) last: OperationIndex,
+    pub(super) direction: Direction,
+}
+
+/// The result of a search, which may end before its window does.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::runtime) struct Found {
+    /// The result describes the operations from the start of the window up to and including this.
+    pub(in crate::runtime) reached: OperationIndex,
+    /// All that match, in the direction of the search. `None`: only the log can tell, or it can tell sooner.
+    pub(in crate::runtime) indexes: Option<Vec<OperationIndex>>,
+}
+
+impl Window {
+    /// `None` if `first` is after `last`.
+    pub(in crate::runtime) fn new(
+        first: OperationIndex,
+        last: OperationIndex,
+        direction: Direction,
+    ) -> Option<Self> {
+        (first <= last).then_some(Self {
+            first,
+            last,
+            direction,
+        })
+    }
+
+    /// The operation at a distance from the start, or at the end.
+    pub(super) fn at(self, distance: u64) -> OperationIndex {
+        let distance = distance.min(self.last - self.first);
+        match self.direction {
+            Direction::Forward => self.first + distance,
+            Direction::Backward => self.last - distance,
+        }
+    }
+
+    /// The part within `first..=last`, if any.
+    pub(super) fn within(self, first: OperationIndex, last: OperationIndex) -> Option<Self> {
+        Self::new(self.first.max(first), self.last.min(last), self.direction)
+    }
+
+    /// The part that a search has left when it has reached this operation, if any.
+    pub(super) fn beyond(self, reached: OperationIndex) -> Option<Self> {
+        match self.direction {
+            Direction::Forward => self.within(reached.checked_add(1)?, self.last),
+            Direction::Backward => self.within(self.first, reached.checked_sub(1)?),
+        }
+    }
+
+    fn distance(self, index: OperationIndex) -> u64 {
+        index.0.abs_diff(self.at(0).0)
+    }
+}
+
+/// Collects the matches that are nearest to the start of a window, whatever the order in which they come.
+#[derive(Debug)]
+pub(super) struct Nearest {
+    window: Window,
+    count: usize,
+    /// From the start of the window; at most `count`.
+    distances: BinaryHeap<u64>,
+    examined: u64,
+    has_given_up: bool,
+}
+
+impl Nearest {
+    pub(super) fn new(window: Window, count: usize) -> Self {
+        assert!(count > 0, "a search looks for something");
+        Self {
+            window,
+            count,
+            distances: BinaryHeap::new(),
+            examined: 0,
+            has_given_up: false,
+        }
+    }
+
+    pub(super) fn direction(&self) -> Direction {
+        self.window.direction
+    }
+
+    /// Whether to look at matches between `first` and `last`. A prefix can have millions, in no order of their indexes. So the search
+    /// gives up once it has taken as long as reading the operations that are still in question.
+    pub(super) fn wants(&mut self, first: OperationIndex, last: OperationIndex) -> bool {
+        let (window, reach) = (self.window, self.reach());
+        let part = window.within(first, last);
+        if part.is_none_or(|part| window.distance(part.at(0)) > reach) {
+            return false;
+        }
+        self.has_given_up |= self.examined > EXAMINED_MIN && self.examined / MATCHES_PER_OPERATION > reach;
+        !self.has_given_up
+    }
+
+    /// Takes a match, which was not offered before.
+    pub(super) fn offer(&mut self, index: OperationIndex) {
+        self.examined += 1;
+        let distance = self.window.distance(index);
+        if (self.window.first..=self.window.last).contains(&index) && distance <= self.reach() {
+            self.distances.push(distance);
+            if self.distances.len() > self.count {
+                self.distances.pop();
+            }
+        }
+    }
+
+    /// Takes those of the ascending matches that may be among the nearest.
+    pub(super) fn offer_all(&mut self, ascending: &[OperationIndex]) {
+        let from = ascending.partition_point(|index| *index < self.window.first);
+        let to = ascending.partition_point(|index| *index <= self.window.last);
+        let count = self.count.min(to - from);
+        let nearest = match self.window.direction {
+            Direction::Forward => &ascending[from..from + count],
+            Direction::Backward => &ascending[to - count..to],
+        };
+        for index in nearest {
+            self.offer(*index);
+        }
+    }
+
+    pub(super) fn found(self) -> Found {
+        let (window, reach) = (self.window, self.reach());
+        let distances = self.distances.into_sorted_vec().into_iter();
+        Found {
+            reached: window.at(reach),
+            indexes: (!self.has_given_up).then(|| distances.map(|distance| window.at(distance)).collect()),
+        }
+    }
+
+    /// Matches beyond this distance are not among the nearest.
+    fn reach(&self) -> u64 {
+        match self.distances.peek() {
+            Some(furthest) if self.distances.len() == self.count => *furthest,
+            _ => self.window.last - self.window.first,
+        }
+    }
+}
