@@ -97,7 +97,7 @@ fn deletable(cluster: u64, names: &[(String, u64)], contents: &Contents, base: S
         .map_or(0, |listed| listed.first);
     let is_unneeded = |name: LogName| match name.format {
         _ if contents.retains_all => false,
-        Format::Plain => name.first < first && !needed.contains(&name),
+        Format::Plain => name.first <= base.index && !needed.contains(&name),
         Format::Attributes => name.first < first_other,
     };
     let kept = beginnings(contents);
