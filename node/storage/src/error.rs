@@ -117,6 +117,9 @@ pub enum Fatal {
         /// The problem at that offset.
         problem: String,
     },
+    /// The same in a log whose next start may skip that place, and so would not say what to do.
+    #[error(transparent)]
+    CorruptHistory(OpenError),
 }
 
 impl From<DiskError> for Fatal {
@@ -141,6 +144,7 @@ impl From<Fatal> for OpenError {
                 offset,
                 problem,
             },
+            Fatal::CorruptHistory(error) => error,
         }
     }
 }

@@ -79,6 +79,21 @@
 //! | | | the state |
 //! | | 4 | CRC-32 of all fields above |
 //!
+//! | `checkpoint`, if the log keeps all records | bytes | |
+//! | --- | --- | --- |
+//! | | 8 + 4 + 8 | `raftlogc`; format version; owner |
+//! | | 8 + 8 | index and first segment in `log-start`: 0 and 1 without that file |
+//! | | 8 + 8 | indexes of the first record, and of the last record that is skipped |
+//! | | 8 | sequence of a batch by which these records were on disk |
+//! | | 8 | offset, in the last of the segments below, of the batch at which reading begins |
+//! | | 8 + 4 + 8 | sequence and CRC of the batch before it; length of the last state before it plus 1, or 0; then the state |
+//! | | 8 | number of segments |
+//! | each segment | 8 + 8 | size of its header and batches; highest index in it |
+//! | | 8 + 4 + 8 | the batch and the state before it, as above |
+//! | | 8 | interval of the sparse index |
+//! | each entry of the index | 8 + 8 + 8 + 8 + 1 | first record; segment, offset and sequence of its batch; 1 if it must not be joined |
+//! | | 4 | CRC-32 of all fields above |
+//!
 //! A batch that does not fit into the rest of its segment starts the next segment, and the chain continues across
 //! segments. An [`Append`] is only spread over several batches if it is longer than the maximum length of a batch.
 //!
@@ -179,6 +194,16 @@
 //! A suspect tail may have been acknowledged. The file `suspect-tail` is created before the batch is dropped, and every
 //! [`Recovery`] reports it until the caller has received the lost entries from other members and calls
 //! [`Wal::repaired`].
+//!
+//! # Checkpoints
+//!
+//! A log that is never compacted would take ever longer to open. [`Wal::checkpoint`] gives the index up to which the
+//! caller needs no records for that. From time to time, `checkpoint` is replaced with everything that reading these
+//! records would find out, and opening begins at a batch shortly before the next record. The skipped records can be read
+//! as usual. [`Wal::verify_skipped`] checks their batches while the log is in use.
+//!
+//! The file only saves time. It is ignored if it is corrupt, or if the log was compacted since. Versions that do not
+//! know it read the whole log.
 //!
 //! # Reading
 //!

@@ -4,7 +4,7 @@
 //! [`Snapshots::begin`], then [`Snapshots::receive`] in order, then [`Snapshots::finish`]. Its chunks are written to a
 //! temporary file, and each is fsynced. When the snapshot is complete, its header is written and fsynced, the file is
 //! renamed, and the directory is fsynced. Only then is the snapshot valid ([`SnapshotEvent::Saved`]). At most
-//! [`SNAPSHOTS_MAX`] snapshots are kept, so the oldest may be removed then.
+//! [`SNAPSHOTS_MAX`] snapshots are kept, so the oldest may be removed then. [`Snapshots::keep_first`] keeps one more.
 //!
 //! If the length and CRC of a snapshot are announced at its beginning, as for a received snapshot, an incomplete
 //! snapshot survives a restart. Only its last visible chunk is written again, because it may not have been fsynced.
@@ -100,6 +100,8 @@ enum Purpose {
 pub struct Snapshots {
     directory: String,
     kept: BTreeMap<LogIndex, Manifest>,
+    /// See [`Snapshots::keep_first`].
+    first_from: Option<LogIndex>,
     corrupt: BTreeSet<LogIndex>,
     incoming: Option<Incoming>,
     /// Number of snapshots begun since the start. It identifies operations that belong to an earlier snapshot.
@@ -120,10 +122,19 @@ impl Snapshots {
     /// snapshot is valid, because only the caller knows whether it needs them. Other corruption is found when the data are
     /// read.
     pub fn open(disk: &mut dyn Disk) -> Result<(Self, Vec<Corruption>), OpenError> {
-        let opened = opening::open(disk)?;
+        Self::open_keeping_first(disk, None)
+    }
+
+    /// Like [`Snapshots::open`], with [`Snapshots::keep_first`] in effect.
+    pub fn open_keeping_first(
+        disk: &mut dyn Disk,
+        first_from: Option<LogIndex>,
+    ) -> Result<(Self, Vec<Corruption>), OpenError> {
+        let opened = opening::open(disk, first_from)?;
         let snapshots = Self {
             directory: disk.directory(),
             kept: opened.kept,
+            first_from,
             corrupt: opened
                 .corruptions
                 .iter()
@@ -157,9 +168,28 @@ impl Snapshots {
         self.kept.values().next_back()
     }
 
-    /// All complete snapshots, the oldest first.
+    /// The latest complete snapshots, at most [`SNAPSHOTS_MAX`], the oldest first.
     pub fn manifests(&self) -> impl DoubleEndedIterator<Item = &Manifest> {
-        self.kept.values()
+        let earlier = self.kept.len().saturating_sub(SNAPSHOTS_MAX);
+        self.kept.values().skip(earlier)
+    }
+
+    /// No later snapshot displaces the oldest snapshot at or after this index. A log that keeps all its entries begins there.
+    pub fn keep_first(&mut self, from: LogIndex) {
+        self.first_from = Some(from);
+    }
+
+    /// The snapshot that [`Snapshots::keep_first`] keeps.
+    pub fn first(&self) -> Option<&Manifest> {
+        let (_, manifest) = self.kept.range(self.first_from?..).next()?;
+        Some(manifest)
+    }
+
+    /// Removes the newest snapshot.
+    pub fn discard_newest(&mut self) {
+        let newest = self.kept.pop_last();
+        self.removals
+            .extend(newest.map(|(index, _)| FileName::snapshot(index)));
     }
 
     /// The index of the incoming snapshot, and the number of bytes received.
@@ -346,10 +376,12 @@ impl Snapshots {
         let corrupt = self.corrupt.split_off(&index);
         let old = std::mem::replace(&mut self.corrupt, corrupt);
         self.removals.extend(old.into_iter().map(FileName::snapshot));
-        while self.kept.len() > SNAPSHOTS_MAX {
-            let oldest = self.kept.pop_first();
-            self.removals
-                .extend(oldest.map(|(index, _)| FileName::snapshot(index)));
+        let first = self.first().map(|first| first.index);
+        let earlier = self.kept.keys().take(self.kept.len().saturating_sub(SNAPSHOTS_MAX));
+        let displaced: Vec<LogIndex> = earlier.copied().filter(|&index| Some(index) != first).collect();
+        for index in displaced {
+            self.kept.remove(&index);
+            self.removals.push_back(FileName::snapshot(index));
         }
     }
 

@@ -20,7 +20,8 @@ pub(super) struct Opened {
     pub(super) incoming: Option<Incoming>,
 }
 
-pub(super) fn open(disk: &mut dyn Disk) -> Result<Opened, OpenError> {
+/// Keeps the newest snapshots, and the oldest at or after `first_from`.
+pub(super) fn open(disk: &mut dyn Disk, first_from: Option<LogIndex>) -> Result<Opened, OpenError> {
     let mut files = Files {
         directory: disk.directory(),
         disk,
@@ -28,9 +29,10 @@ pub(super) fn open(disk: &mut dyn Disk) -> Result<Opened, OpenError> {
     let (found, incoming) = files.list()?;
     let mut kept = BTreeMap::new();
     let mut corruptions = Vec::new();
+    let first = first_from.and_then(|from| found.keys().find(|&&index| index >= from));
     for (&index, &bytes) in found.iter().rev() {
         // Snapshots older than those to keep are removed, corrupt or not.
-        if kept.len() == SNAPSHOTS_MAX {
+        if kept.len() >= SNAPSHOTS_MAX && Some(&index) != first {
             files.remove(FileName::snapshot(index))?;
             continue;
         }
@@ -39,7 +41,7 @@ pub(super) fn open(disk: &mut dyn Disk) -> Result<Opened, OpenError> {
                 files.make_durable(&manifest)?;
                 kept.insert(index, manifest);
             }
-            Err(_) if !kept.is_empty() => files.remove(FileName::snapshot(index))?,
+            Err(_) if !kept.is_empty() && Some(&index) != first => files.remove(FileName::snapshot(index))?,
             Err(corruption) => corruptions.push(corruption),
         }
     }

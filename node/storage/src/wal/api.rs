@@ -54,6 +54,8 @@ pub struct Recovery {
     pub last_index: u64,
     /// The index up to which [`Wal::compact`](super::Wal::compact) dropped records; 0 if none were dropped.
     pub compacted_through: u64,
+    /// Records up to this index were not passed on, because they were compacted or precede a checkpoint.
+    pub skipped_through: u64,
     /// The last state.
     pub state: Option<Bytes>,
     /// The number of batches in the log. 0: nothing was ever made durable.

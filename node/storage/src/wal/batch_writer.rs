@@ -2,7 +2,7 @@
 
 use super::api::{OpId, Ticket, WalEvent};
 use super::compaction::Synced;
-use super::format::{self, SegmentId, encoded_bytes, payload_capacity};
+use super::format::{self, Link, SegmentId, encoded_bytes, payload_capacity};
 use super::queue::{Change, Encoded};
 use super::sparse_index::Position;
 use super::{DiskSpace, Purpose, Wal};
@@ -68,14 +68,14 @@ impl<R: Record> Wal<R> {
             self.allocator.synced(slot.segment),
             &content.payload,
         );
-        self.link = encoded.link;
+        let previous = std::mem::replace(&mut self.link, encoded.link);
         self.allocator.take(slot, encoded.bytes.len() as u64);
         let at = Position {
             segment: slot.segment,
             offset: slot.offset,
             sequence: encoded.link.sequence,
         };
-        self.index_batch(at, encoded.bytes.len(), &content.items);
+        self.index_batch(at, previous, encoded.bytes.len(), &content.items);
         let records = content
             .items
             .iter()
@@ -97,7 +97,10 @@ impl<R: Record> Wal<R> {
         })
     }
 
-    fn index_batch(&mut self, at: Position, bytes: usize, items: &[Encoded]) {
+    fn index_batch(&mut self, at: Position, previous: Link, bytes: usize, items: &[Encoded]) {
+        if let Some(checkpoints) = &mut self.checkpoints {
+            checkpoints.batch(at, bytes, previous, &self.compaction.summaries);
+        }
         self.sparse_index.batch(bytes);
         for item in items {
             match item.change {

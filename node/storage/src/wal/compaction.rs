@@ -54,6 +54,11 @@ impl Compaction {
         }
     }
 
+    /// The start of the log on disk.
+    pub(crate) fn log_start(&self) -> &LogStart {
+        &self.log_start
+    }
+
     /// The index up to which records are dropped.
     pub(crate) fn through(&self) -> u64 {
         self.through

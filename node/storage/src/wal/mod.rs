@@ -2,6 +2,7 @@
 
 mod api;
 mod batch_writer;
+mod checkpoint;
 mod compaction;
 pub(crate) mod format;
 mod log_start;
@@ -23,6 +24,7 @@ use crate::error::{Fatal, OpenError};
 use crate::record::Record;
 pub use api::{Append, OpId, Recovery, Ticket, Visit, WalEvent};
 use batch_writer::{BatchWrite, WriteState};
+use checkpoint::{Checkpoints, Verification};
 use compaction::{Compaction, Synced};
 pub use format::FORMAT_VERSION;
 use format::{Link, SegmentHeader};
@@ -30,7 +32,7 @@ use log_start::LogStart;
 use options::Sizes;
 pub use options::{BATCH_BYTES_MAX, RECORD_BYTES_MAX, STATE_BYTES_MAX, WalOptions};
 use queue::Queue;
-use reads::{LogView, Progress, Reads};
+use reads::{Corruption, LogView, Progress, Reads};
 use recovery::{Recovered, SUSPECT_TAIL_FILE};
 use segment_allocator::{Method, Preallocation, SegmentAllocator};
 use sparse_index::SparseIndex;
@@ -43,6 +45,8 @@ enum Purpose {
     Read(u64),
     RemoveSuspect,
     StoreLogStart,
+    StoreCheckpoint,
+    Verify,
     Remove,
 }
 
@@ -68,6 +72,9 @@ pub struct Wal<R> {
     writing: Option<BatchWrite>,
     synced: Synced,
     compaction: Compaction,
+    /// `None` if the log is always read completely when it is opened.
+    checkpoints: Option<Checkpoints>,
+    verification: Option<Verification>,
     reads: Reads<R>,
     in_flight: BTreeMap<OpId, Purpose>,
     disk_space: DiskSpace,
@@ -82,7 +89,7 @@ pub struct Wal<R> {
 }
 
 impl<R: Record> Wal<R> {
-    /// Reads the whole log, passes its content to `visit`, and makes it durable again. Writes nothing to an empty
+    /// Reads the log, passes its content to `visit`, and makes it durable again. Writes nothing to an empty
     /// directory.
     ///
     /// `visit` may return an error. Like a record that cannot be decoded, it counts as corruption.
@@ -104,6 +111,8 @@ impl<R: Record> Wal<R> {
             current,
             sparse_index,
             compaction,
+            checkpoints,
+            verification,
             recovery,
         } = recovery::recover(disk, options, sizes.segment, visit)?;
         let mut allocator = SegmentAllocator::new(segments, spares, current, sizes.segment, sizes.fill_ahead);
@@ -122,6 +131,8 @@ impl<R: Record> Wal<R> {
                 sequence: link.sequence,
             },
             compaction,
+            checkpoints,
+            verification,
             reads: Reads::default(),
             in_flight: BTreeMap::new(),
             disk_space: DiskSpace::Available,
@@ -277,6 +288,8 @@ impl<R: Record> Wal<R> {
             .or_else(|| self.next_read())
             .or_else(|| self.next_repair())
             .or_else(|| self.next_compaction())
+            .or_else(|| self.next_checkpoint())
+            .or_else(|| self.next_verification())
     }
 
     fn start_op(&mut self, purpose: Purpose, op: Op) -> (OpId, Op) {
@@ -359,6 +372,8 @@ impl<R: Record> Wal<R> {
         self.compaction.remove(surplus);
         self.sparse_index.drop_before(first);
         self.reads.drop_before(first);
+        // The checkpoint is void now, so the next start reads all remaining segments.
+        self.verification.take_if(|verification| verification.segment() < first);
         self.disk_has_space().into_iter().collect()
     }
 
@@ -378,6 +393,12 @@ impl<R: Record> Wal<R> {
             (Purpose::Read(read), Ok(Outcome::Data(data))) => self.data_read(read, &data),
             (Purpose::Read(read), Err(_)) if self.reads.is_stale(read) => self.data_read(read, &Bytes::new()),
             (Purpose::StoreLogStart, Ok(_)) => Ok(self.log_start_stored()),
+            (Purpose::StoreCheckpoint, Ok(_) | Err(DiskError { kind: DiskErrorKind::Full, .. })) => {
+                self.checkpoints.iter_mut().for_each(Checkpoints::written);
+                Ok(Vec::new())
+            }
+            (Purpose::Verify, Ok(Outcome::Data(data))) => self.verify(&data).map(|()| Vec::new()),
+            (Purpose::Verify, Err(_)) if self.verification.is_none() => Ok(Vec::new()),
             (Purpose::Remove, Ok(_)) => {
                 self.compaction.removed();
                 Ok(Vec::new())
@@ -402,7 +423,7 @@ impl<R: Record> Wal<R> {
                 self.compaction.hold();
                 Ok(self.disk_is_full())
             }
-            (Purpose::Read(_), Ok(other)) => unreachable!("expected data, not {other:?}"),
+            (Purpose::Read(_) | Purpose::Verify, Ok(other)) => unreachable!("expected data, not {other:?}"),
             (_, Err(error)) => Err(error.into()),
         }
     }
@@ -423,11 +444,16 @@ impl<R: Record> Wal<R> {
         {
             Ok(Progress::More) => Ok(Vec::new()),
             Ok(Progress::Done(records)) => Ok(vec![WalEvent::Read { id, records }]),
-            Err(bad) => Err(Fatal::Corrupt {
-                file: format!("{}/{}", self.directory, bad.file),
-                offset: bad.offset,
-                problem: bad.problem,
-            }),
+            Err(corruption) => Err(self.corrupt(corruption)),
+        }
+    }
+
+    fn corrupt(&self, Corruption { file, offset, problem }: Corruption) -> Fatal {
+        let file = format!("{}/{file}", self.directory);
+        if self.checkpoints.is_some() {
+            Fatal::CorruptHistory(OpenError::Corrupt { file, offset, problem })
+        } else {
+            Fatal::Corrupt { file, offset, problem }
         }
     }
 

@@ -34,6 +34,9 @@ pub struct WalOptions {
     /// The sparse index has an entry for this many bytes of the log. The interval grows if the index reaches its
     /// maximum size.
     pub index_stride_bytes: u64,
+    /// For a log that keeps all its records: when it is opened, the caller needs none up to this index. They are skipped as far as
+    /// [`Wal::checkpoint`](super::Wal::checkpoint) has allowed it. `None`: the whole log is read, and no checkpoint is written.
+    pub skip_through: Option<u64>,
     /// A deliberate bug, for tests of the simulator.
     pub planted: Planted,
 }
@@ -46,6 +49,7 @@ impl WalOptions {
             segment_bytes: None,
             fill_ahead_bytes: FILL_AHEAD_BYTES,
             index_stride_bytes: 64 << 10,
+            skip_through: None,
             planted: Planted::default(),
         }
     }

@@ -56,6 +56,8 @@ pub(crate) struct SegmentAllocator {
     segments: BTreeMap<u64, Segment>,
     /// 0 before the first segment.
     current: u64,
+    /// The preallocated size of all segments.
+    filled_bytes: u64,
     segment_bytes: u64,
     fill_ahead_bytes: u64,
     /// The segment of the preallocation in progress.
@@ -77,6 +79,7 @@ impl SegmentAllocator {
         fill_ahead_bytes: u64,
     ) -> Self {
         Self {
+            filled_bytes: segments.values().map(|segment| segment.filled).sum(),
             segments,
             current,
             segment_bytes,
@@ -250,7 +253,9 @@ impl SegmentAllocator {
             filled: 0,
             capacity: self.capacity(preallocation),
         };
-        self.segments.entry(preallocation.segment).or_insert(fresh).filled = preallocation.to;
+        let segment = self.segments.entry(preallocation.segment).or_insert(fresh);
+        self.filled_bytes -= std::mem::replace(&mut segment.filled, preallocation.to);
+        self.filled_bytes += preallocation.to;
     }
 
     /// The maximum size of a new segment. A reused segment may be larger than new segments are today.
@@ -264,6 +269,7 @@ impl SegmentAllocator {
         let dropped = std::mem::replace(&mut self.segments, kept);
         let mut removed = Vec::new();
         for (sequence, segment) in dropped {
+            self.filled_bytes -= segment.filled;
             if self.not_reusable.remove(&sequence) {
                 removed.push(sequence);
             } else {
@@ -323,8 +329,7 @@ impl SegmentAllocator {
 
     /// The total size of all files.
     pub(crate) fn disk_bytes(&self) -> u64 {
-        let segments = self.segments.values().map(|segment| segment.filled);
-        segments.chain(self.spares.values().copied()).sum()
+        self.filled_bytes + self.spares.values().sum::<u64>()
     }
 }
 

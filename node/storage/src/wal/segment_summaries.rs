@@ -15,14 +15,14 @@ pub(crate) struct SegmentSummaries {
     pub(super) state: Option<Bytes>,
 }
 
-#[derive(Debug)]
-pub(super) struct SegmentSummary {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SegmentSummary {
     /// The last batch before the segment.
     pub(super) link: Link,
     /// The last state before the segment.
     pub(super) state: Option<Bytes>,
     /// The highest index of its records, including truncated records.
-    highest: u64,
+    pub(super) highest: u64,
 }
 
 impl SegmentSummaries {
@@ -55,6 +55,12 @@ impl SegmentSummaries {
     /// A state of the latest batch. It is copied, because it outlives the buffer that contains it.
     pub(crate) fn state(&mut self, state: &[u8]) {
         self.state = Some(Bytes::copy_from_slice(state));
+    }
+
+    /// The highest index in all segments, including truncated records.
+    pub(super) fn highest(&self) -> u64 {
+        let highest = self.by_segment.values().map(|summary| summary.highest);
+        highest.max().unwrap_or(0)
     }
 
     /// The first segment up to `last` with a record beyond `through`; `last` if there is none.

@@ -11,11 +11,11 @@ pub(crate) struct Position {
 
 /// The records from `first` up to the `first` of the next entry are found by reading from `at` on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct IndexEntry {
-    first: u64,
-    at: Position,
+pub(crate) struct IndexEntry {
+    pub(crate) first: u64,
+    pub(crate) at: Position,
     /// The entry follows a truncation, or is the first of a segment. It must not be joined with the previous entry.
-    is_separate: bool,
+    pub(crate) is_separate: bool,
 }
 
 /// The sparse index. Its entries ascend both in the log and in the files.
@@ -36,6 +36,20 @@ const ENTRIES_MAX: usize = 1 << 16;
 impl SparseIndex {
     pub(crate) fn new(stride_bytes: u64) -> Self {
         Self::bounded(stride_bytes, ENTRIES_MAX)
+    }
+
+    /// Continues the result of [`SparseIndex::through`].
+    pub(crate) fn resumed(stride_bytes: u64, entries: Vec<IndexEntry>) -> Self {
+        Self {
+            entries,
+            ..Self::new(stride_bytes)
+        }
+    }
+
+    /// The interval, and the entries for the records up to `index`.
+    pub(crate) fn through(&self, index: u64) -> (u64, &[IndexEntry]) {
+        let count = self.entries.partition_point(|entry| entry.first <= index);
+        (self.stride_bytes, self.entries.split_at(count).0)
     }
 
     fn bounded(stride_bytes: u64, entries_max: usize) -> Self {

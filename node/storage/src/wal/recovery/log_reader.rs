@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use super::segment_files::{FoundFiles, SegmentFiles};
-use crate::disk::{FileName, SECTOR_BYTES};
+use crate::disk::SECTOR_BYTES;
 use crate::error::OpenError;
 use crate::record::Record;
 use crate::wal::api::{Recovery, Visit};
+use crate::wal::checkpoint::{Checkpoint, Checkpoints, SealedSegment, Verification};
 use crate::wal::format::{
     self, BatchHeader, DecodedBatch, DecodedHeader, Item, Link, SegmentHeader, SyncedLengths,
 };
@@ -23,6 +24,7 @@ pub(super) struct LogReader<'a, R: Record> {
     pub(super) segments: BTreeMap<u64, Segment>,
     pub(super) sparse_index: SparseIndex,
     pub(super) summaries: SegmentSummaries,
+    pub(super) checkpoints: Option<Checkpoints>,
     pub(super) recovery: Recovery,
     /// The position and size of the last batch.
     pub(super) last: Option<(Position, usize)>,
@@ -37,10 +39,12 @@ impl<'a, R: Record> LogReader<'a, R> {
     pub(super) fn new(
         index_stride_bytes: u64,
         log_start: &LogStart,
+        checkpoints: Option<Checkpoints>,
         visit: &'a mut dyn FnMut(Visit<R>) -> Result<(), String>,
     ) -> Self {
         let recovery = Recovery {
             compacted_through: log_start.through,
+            skipped_through: log_start.through,
             last_index: log_start.through,
             state: log_start.state.clone(),
             ..Recovery::default()
@@ -50,6 +54,7 @@ impl<'a, R: Record> LogReader<'a, R> {
             segments: BTreeMap::new(),
             sparse_index: SparseIndex::new(index_stride_bytes),
             summaries: SegmentSummaries::new(log_start),
+            checkpoints,
             recovery,
             last: None,
             first: 0,
@@ -58,43 +63,85 @@ impl<'a, R: Record> LogReader<'a, R> {
         }
     }
 
-    /// Passes on the last state from before the first segment.
+    /// Takes over what reading the batches before a checkpoint would find out. Returns the verification of these batches.
+    pub(super) fn skip(
+        &mut self,
+        files: &SegmentFiles<'_>,
+        found: &FoundFiles,
+        log_start: &LogStart,
+        checkpoint: Checkpoint,
+    ) -> Result<Verification, OpenError> {
+        let resumption = checkpoint.resumption;
+        let mut skipped_bytes = resumption.offset;
+        for (sequence, SealedSegment { used, summary }) in (log_start.segment..).zip(checkpoint.segments) {
+            self.first = summary.link.sequence + 1;
+            self.summaries.by_segment.insert(sequence, summary);
+            if sequence == resumption.segment {
+                break;
+            }
+            let bytes = found.segments.get(&sequence).map(|&(bytes, _)| bytes);
+            let Some(bytes) = bytes.filter(|&bytes| bytes >= used) else {
+                let what = if bytes.is_some() { "ends here" } else { "is missing" };
+                let problem = format!("it {what}, but had {used} bytes on disk when the checkpoint was written");
+                return Err(files.corrupt(sequence, bytes.unwrap_or(0), problem));
+            };
+            let filled = bytes / SECTOR_BYTES * SECTOR_BYTES;
+            let capacity = filled;
+            self.segments.insert(sequence, Segment { used, filled, capacity });
+            skipped_bytes += used;
+        }
+        self.link = resumption.link;
+        self.sparse_index = SparseIndex::resumed(checkpoint.stride_bytes, checkpoint.entries);
+        self.summaries.state.clone_from(&resumption.state);
+        self.recovery.state.clone_from(&resumption.state);
+        self.recovery.first_index = checkpoint.first_index;
+        self.recovery.last_index = checkpoint.through;
+        self.recovery.skipped_through = checkpoint.through;
+        Ok(Verification::new(log_start, resumption, skipped_bytes))
+    }
+
+    /// Passes on the last state from before the first batch that is read.
     pub(super) fn visit_first_state(&mut self) -> Result<(), String> {
         let state = self.recovery.state.clone();
         state.map_or(Ok(()), |state| (self.visit)(Visit::State(state)))
     }
 
-    /// Returns an error if the log ends before the batch that was durable according to `log-start`.
-    pub(super) fn check_end(&self, files: &SegmentFiles<'_>, log_start: &LogStart) -> Result<(), OpenError> {
-        if self.link.sequence >= log_start.synced {
+    /// Returns an error if the log ends before the batch `synced`, which was durable `when` something happened. Reading has begun at the
+    /// segment and offset `begin`.
+    pub(super) fn check_end(
+        &self,
+        files: &SegmentFiles<'_>,
+        begin: (u64, u64),
+        synced: u64,
+        when: impl FnOnce() -> String,
+    ) -> Result<(), OpenError> {
+        if self.link.sequence >= synced {
             return Ok(());
         }
-        let last = self.segments.last_key_value();
-        let (segment, offset) = last.map_or((log_start.segment, SECTOR_BYTES), |(&last, segment)| {
-            (last, segment.used)
-        });
+        let end = |(at, bytes): (Position, usize)| (at.segment, at.offset + bytes as u64);
+        let (segment, offset) = self.last.map_or(begin, end);
         let problem = format!(
-            "batch {} is corrupt or missing, but batch {} was on disk when the segments before {} were dropped",
+            "batch {} is corrupt or missing, but batch {synced} was on disk when {}",
             self.link.sequence + 1,
-            log_start.synced,
-            FileName::segment(log_start.segment)
+            when()
         );
         Err(files.corrupt(segment, offset, problem))
     }
 
-    /// Whether the log continues in this segment.
+    /// Whether the log continues at this offset of the segment.
     pub(super) fn continues_in(
         &self,
         files: &mut SegmentFiles<'_>,
         found: &FoundFiles,
         segment: u64,
+        offset: u64,
     ) -> Result<bool, OpenError> {
-        match files.batch_header(segment, SECTOR_BYTES)? {
+        match files.batch_header(segment, offset)? {
             DecodedHeader::Good(head) if files.follows(&head, self.link) => {
                 files.check_synced_lengths(found, segment, &head)?;
                 // An incomplete batch is the end of the log. It belongs to the tail after the previous segment.
                 Ok(matches!(
-                    files.batch(segment, SECTOR_BYTES, &head)?,
+                    files.batch(segment, offset, &head)?,
                     DecodedBatch::Good(_)
                 ))
             }
@@ -102,17 +149,18 @@ impl<'a, R: Record> LogReader<'a, R> {
         }
     }
 
-    /// Reads a segment from its first to its last batch.
+    /// Reads a segment from the batch at this offset to its last batch.
     pub(super) fn read_segment(
         &mut self,
         files: &mut SegmentFiles<'_>,
         found: &FoundFiles,
         sequence: u64,
+        offset: u64,
         head: SegmentHeader,
     ) -> Result<(), OpenError> {
         let mut at = Position {
             segment: sequence,
-            offset: SECTOR_BYTES,
+            offset,
             sequence: 0,
         };
         while let DecodedHeader::Good(head) = files.batch_header(sequence, at.offset)? {
@@ -148,6 +196,9 @@ impl<'a, R: Record> LogReader<'a, R> {
 
     fn read_batch(&mut self, at: Position, head: &BatchHeader, payload: Bytes) -> Result<(), String> {
         self.summaries.batch(at.segment, self.link);
+        if let Some(checkpoints) = &mut self.checkpoints {
+            checkpoints.batch(at, head.encoded_bytes(), self.link, &self.summaries);
+        }
         self.sparse_index.batch(head.encoded_bytes());
         for item in format::items(payload) {
             self.read_item(at, item?)?;
@@ -173,8 +224,8 @@ impl<'a, R: Record> LogReader<'a, R> {
                         recovery.last_index
                     ));
                 }
-                // Records that were compacted are already dropped.
-                let from = from.max(recovery.compacted_through + 1);
+                // Records that were skipped are compacted, or known in their final form.
+                let from = from.max(recovery.skipped_through + 1);
                 if from > recovery.last_index {
                     return Ok(());
                 }
@@ -187,7 +238,7 @@ impl<'a, R: Record> LogReader<'a, R> {
             }
             Item::Record { index, body } => {
                 self.summaries.record(index);
-                if index <= recovery.compacted_through && index > 0 {
+                if index <= recovery.skipped_through && index > 0 {
                     return Ok(());
                 }
                 let first = recovery.first_index == 0;

@@ -11,17 +11,18 @@ use bytes::Bytes;
 use raftlog_raft::planted::Bug;
 
 use super::api::{Recovery, Visit};
+use super::checkpoint::{self, Checkpoint, Checkpoints, Verification};
 use super::compaction::Compaction;
 use super::format::Link;
 use super::log_start::{self, LogStart};
 use super::options::WalOptions;
 use super::segment_allocator::Segment;
 use super::sparse_index::SparseIndex;
-use crate::disk::{Disk, FileName, Op};
+use crate::disk::{Disk, FileName, Op, SECTOR_BYTES};
 use crate::error::OpenError;
 use crate::record::Record;
 use log_reader::LogReader;
-use segment_files::SegmentFiles;
+use segment_files::{FoundFiles, SegmentFiles};
 use tail::LogEnd;
 
 /// This file exists if a final batch was dropped that had been written; see [`Recovery::suspect_tail`].
@@ -40,6 +41,9 @@ pub(crate) struct Recovered {
     pub(crate) current: u64,
     pub(crate) sparse_index: SparseIndex,
     pub(crate) compaction: Compaction,
+    pub(crate) checkpoints: Option<Checkpoints>,
+    /// Present if batches were skipped.
+    pub(crate) verification: Option<Verification>,
     pub(crate) recovery: Recovery,
 }
 
@@ -60,28 +64,15 @@ pub(crate) fn recover<R: Record>(
         at: None,
     };
     let log_start = LogStart::load(files.disk, options.owner)?;
-    let found = files.list(log_start.segment)?;
-    let mut reader = LogReader::new(options.index_stride_bytes, &log_start, visit);
-    reader.visit_first_state().map_err(|problem| OpenError::Corrupt {
-        file: format!("{}/{}", files.directory, log_start::FILE),
-        offset: 0,
-        problem,
-    })?;
-    for (&sequence, &(_, head)) in &found.segments {
-        if !reader.continues_in(&mut files, &found, sequence)? {
-            break;
-        }
-        let Some(head) = head else {
-            return Err(files.corrupt(sequence, 0, "the segment's header is corrupt"));
-        };
-        reader.read_segment(&mut files, &found, sequence, head)?;
-    }
-    reader.check_end(&files, &log_start)?;
+    let checkpoints = options.skip_through.map(|_| Checkpoints::new(segment_bytes));
+    let mut reader = LogReader::new(options.index_stride_bytes, &log_start, checkpoints, visit);
+    let (found, verification) = read(&mut files, &mut reader, &log_start, options.skip_through)?;
     let LogReader {
         link,
         mut segments,
         sparse_index,
         summaries,
+        checkpoints,
         mut recovery,
         last,
         first,
@@ -156,6 +147,53 @@ pub(crate) fn recover<R: Record>(
         current: end.current,
         sparse_index,
         compaction: Compaction::new(log_start, summaries),
+        checkpoints,
+        verification,
         recovery,
     })
+}
+
+/// Reads the batches, from a checkpoint on if there is one that skips no record beyond `skip_through`. Returns the files, and the
+/// verification of what was skipped.
+fn read<R: Record>(
+    files: &mut SegmentFiles<'_>,
+    reader: &mut LogReader<'_, R>,
+    log_start: &LogStart,
+    skip_through: Option<u64>,
+) -> Result<(FoundFiles, Option<Verification>), OpenError> {
+    let checkpoint = match skip_through {
+        Some(through) => Checkpoint::load(files.disk, files.owner, log_start)?
+            .filter(|checkpoint| checkpoint.through <= through),
+        None => None,
+    };
+    let (first, mut offset, synced, source) = match &checkpoint {
+        Some(Checkpoint {
+            resumption, synced, ..
+        }) => (resumption.segment, resumption.offset, *synced, checkpoint::FILE),
+        None => (log_start.segment, SECTOR_BYTES, 0, log_start::FILE),
+    };
+    let found = files.list(log_start.segment, first)?;
+    let verification = checkpoint
+        .map(|checkpoint| reader.skip(files, &found, log_start, checkpoint))
+        .transpose()?;
+    reader.visit_first_state().map_err(|problem| OpenError::Corrupt {
+        file: format!("{}/{source}", files.directory),
+        offset: 0,
+        problem,
+    })?;
+    let begin = (first, offset);
+    for (&sequence, &(_, head)) in found.segments.range(first..) {
+        if !reader.continues_in(files, &found, sequence, offset)? {
+            break;
+        }
+        let Some(head) = head else {
+            return Err(files.corrupt(sequence, 0, "the segment's header is corrupt"));
+        };
+        reader.read_segment(files, &found, sequence, offset, head)?;
+        offset = SECTOR_BYTES;
+    }
+    let dropped = || format!("the segments before {} were dropped", FileName::segment(log_start.segment));
+    reader.check_end(files, begin, log_start.synced, dropped)?;
+    reader.check_end(files, begin, synced, || "the checkpoint was written".to_owned())?;
+    Ok((found, verification))
 }

@@ -53,8 +53,8 @@ impl SegmentFiles<'_> {
         }
     }
 
-    /// Lists the files of a log whose first segment is `first`.
-    pub(super) fn list(&mut self, first: u64) -> Result<FoundFiles, OpenError> {
+    /// Lists the files of a log whose first segment is `first`. Headers are read from the segment `first_read` on.
+    pub(super) fn list(&mut self, first: u64, first_read: u64) -> Result<FoundFiles, OpenError> {
         let files = match self.execute(&Op::List)? {
             Outcome::Files(files) => files,
             other => unreachable!("expected files, not {other:?}"),
@@ -73,7 +73,12 @@ impl SegmentFiles<'_> {
                 let problem = format!("it is missing, but {} is there", FileName::segment(sequence));
                 return Err(self.corrupt(expected, 0, problem));
             }
-            segments.insert(sequence, (bytes, self.segment_header(sequence)?));
+            let head = if sequence < first_read {
+                None
+            } else {
+                self.segment_header(sequence)?
+            };
+            segments.insert(sequence, (bytes, head));
         }
         Ok(FoundFiles {
             segments,

@@ -1,0 +1,155 @@
+//! Checkpoints, by which a log that keeps all its records is opened without reading them. This module decides when one is written.
+
+mod file;
+mod verification;
+
+use std::collections::VecDeque;
+
+use super::format::Link;
+use super::segment_summaries::SegmentSummaries;
+use super::sparse_index::Position;
+use super::{DiskSpace, OpId, Purpose, Wal};
+use crate::disk::Op;
+use crate::record::Record;
+pub(crate) use file::{Checkpoint, FILE, Resumption, SealedSegment};
+pub(crate) use verification::Verification;
+
+/// Candidates for a checkpoint in a segment.
+const CANDIDATES_PER_SEGMENT: u64 = 16;
+/// Between two checkpoints, the log grows by at least this multiple of their size.
+const LOG_BYTES_PER_FILE_BYTE: u64 = 8;
+
+/// The batches at which the next checkpoint may let reading begin.
+#[derive(Debug)]
+pub(crate) struct Checkpoints {
+    interval_bytes: u64,
+    /// The batches that were read or written since the log was opened.
+    log_bytes: u64,
+    /// The value of `log_bytes` from which a batch is a candidate.
+    next_candidate: u64,
+    /// The value of `log_bytes` from which a candidate is worth a checkpoint.
+    next_checkpoint: u64,
+    candidates: VecDeque<Candidate>,
+    requested: Option<Request>,
+    is_writing: bool,
+}
+
+#[derive(Debug)]
+struct Candidate {
+    resumption: Resumption,
+    /// The highest index before it, including truncated records.
+    highest: u64,
+    log_bytes: u64,
+}
+
+#[derive(Debug)]
+struct Request {
+    candidate: Candidate,
+    through: u64,
+    synced: u64,
+}
+
+impl Checkpoints {
+    pub(crate) fn new(segment_bytes: u64) -> Self {
+        let interval_bytes = segment_bytes / CANDIDATES_PER_SEGMENT;
+        Self {
+            interval_bytes,
+            log_bytes: 0,
+            next_candidate: interval_bytes,
+            next_checkpoint: 0,
+            candidates: VecDeque::new(),
+            requested: None,
+            is_writing: false,
+        }
+    }
+
+    /// A batch of this size follows `link`. Its items are not in `summaries` yet.
+    pub(crate) fn batch(&mut self, at: Position, bytes: usize, link: Link, summaries: &SegmentSummaries) {
+        if self.log_bytes >= self.next_candidate {
+            self.next_candidate = self.log_bytes + self.interval_bytes;
+            self.candidates.push_back(Candidate {
+                resumption: Resumption {
+                    segment: at.segment,
+                    offset: at.offset,
+                    link,
+                    state: summaries.state.clone(),
+                },
+                highest: summaries.highest(),
+                log_bytes: self.log_bytes,
+            });
+        }
+        self.log_bytes += bytes as u64;
+    }
+
+    /// Chooses the last candidate that follows no record beyond `through`, and is on disk by the batch `synced`.
+    fn request(&mut self, through: u64, synced: u64) {
+        if self.requested.is_some() || self.is_writing {
+            return;
+        }
+        let fits = |next: &mut Candidate| next.highest <= through && next.resumption.link.sequence < synced;
+        let last = std::iter::from_fn(|| self.candidates.pop_front_if(fits)).last();
+        self.requested = last
+            .filter(|candidate| candidate.log_bytes >= self.next_checkpoint)
+            .map(|candidate| Request {
+                candidate,
+                through,
+                synced,
+            });
+    }
+
+    /// The write has ended. After a failure, the previous checkpoint stays until the next is due.
+    pub(crate) fn written(&mut self) {
+        self.is_writing = false;
+    }
+}
+
+impl<R: Record> Wal<R> {
+    /// The records up to `through` are on disk and will never be truncated, and the caller does not need them when the log is opened.
+    /// Call this regularly. It has no effect without [`WalOptions::skip_through`](super::WalOptions::skip_through).
+    pub fn checkpoint(&mut self, through: R::Index) {
+        let through: u64 = through.into();
+        let is_on_disk = self.queue.first_pending().is_none_or(|pending| pending > through);
+        if let Some(checkpoints) = &mut self.checkpoints
+            && is_on_disk
+            && through <= self.last_index
+        {
+            checkpoints.request(through, self.synced.sequence);
+        }
+    }
+
+    pub(super) fn next_checkpoint(&mut self) -> Option<(OpId, Op)> {
+        let checkpoints = self.checkpoints.as_mut()?;
+        let may_write = self.disk_space == DiskSpace::Available && !self.compaction.is_waiting();
+        // A corrupt final batch is dropped when the log is opened, so a checkpoint must not depend on it.
+        let is_due = |request: &mut Request| may_write && request.synced < self.synced.sequence;
+        let Request {
+            candidate,
+            through,
+            synced,
+        } = checkpoints.requested.take_if(is_due)?;
+        let (log_start, resumption) = (self.compaction.log_start(), candidate.resumption);
+        if !(1..=through).contains(&self.first_index) || resumption.segment < log_start.segment {
+            // These records were compacted.
+            return None;
+        }
+        let summaries = self.compaction.summaries.by_segment.range(..=resumption.segment);
+        let segments = summaries.map(|(&segment, summary)| SealedSegment {
+            used: self.allocator.segment(segment).used,
+            summary: summary.clone(),
+        });
+        let (stride_bytes, entries) = self.sparse_index.through(through);
+        let checkpoint = Checkpoint {
+            first_index: self.first_index,
+            through,
+            synced,
+            segments: segments.collect(),
+            resumption,
+            stride_bytes,
+            entries: entries.to_vec(),
+        };
+        let data = checkpoint.encode(self.owner, log_start);
+        checkpoints.next_checkpoint = candidate.log_bytes + LOG_BYTES_PER_FILE_BYTE * data.len() as u64;
+        checkpoints.is_writing = true;
+        Some(self.start_op(Purpose::StoreCheckpoint, Op::Replace { file: FILE, data }))
+    }
+}
