@@ -38,6 +38,7 @@ impl Node {
         let settings = recovery::Settings {
             bounds: config.bounds,
             supports: config.supports,
+            retain_all: Some(config.retain_all),
             planted: config.planted,
         };
         let (store, recovered) = recovery::recover(disk, &identity, settings, &log_budget)?;
@@ -95,6 +96,7 @@ pub(super) fn start_member(
     let Recovered {
         log,
         hard_state,
+        history_start,
         was_listed,
         suspect,
         appends,
@@ -105,6 +107,7 @@ pub(super) fn start_member(
     let base = log.base().position.index;
     let raft_config = raft_config(config, log_budget, identity.member);
     let mut raft = Raft::new(raft_config, hard_state, log, random.clone(), now);
+    raft.set_history_start(history_start);
     if suspect {
         raft.set_suspect();
     }

@@ -4,8 +4,12 @@
 use std::time::Duration;
 
 use raftlog_raft::entry::Entry;
+use raftlog_raft::ids::LogIndex;
+use raftlog_raft::log::{Base, Log};
 use raftlog_storage::snapshots::{SnapshotEvent, Snapshots};
 use raftlog_storage::{Disk, DiskError, Fatal, Op, OpId, OpenError, Outcome, Wal, WalEvent};
+
+use crate::snapshot::contents;
 
 /// Between two attempts to write to a full disk.
 pub(super) const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -58,6 +62,27 @@ impl Store {
             )));
         }
         Ok(())
+    }
+
+    /// For a node that keeps its whole log: if the log begins after a snapshot, that snapshot stays, because new members and empty
+    /// replicators start from it.
+    pub(super) fn keep_first_snapshot(&mut self) {
+        let compacted = self.wal.compacted_through();
+        if compacted > LogIndex(0) {
+            self.snapshots.keep_first(compacted);
+        }
+    }
+
+    /// The entry after which such a node can pass on all entries.
+    pub(super) fn history_start(&self, log: &Log) -> Base {
+        if self.wal.compacted_through() == LogIndex(0) {
+            return Base::default();
+        }
+        let first = self
+            .snapshots
+            .first()
+            .and_then(|first| contents::base(first).ok());
+        first.unwrap_or(*log.base())
     }
 
     /// Whether the last write of either failed because the disk was full.

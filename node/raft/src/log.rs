@@ -37,6 +37,18 @@ pub struct Base {
 }
 
 impl Base {
+    /// The base of a log that begins after this entry.
+    pub fn after(entry: &Entry) -> Self {
+        Self {
+            position: LogPosition {
+                index: entry.log_index,
+                term: entry.term,
+            },
+            operation_index: entry.operation_index,
+            running_hash: entry.running_hash,
+        }
+    }
+
     /// The base at `position`, with the replicated state there.
     pub fn new(position: LogPosition, replicated_state: &ReplicatedState) -> Self {
         Self {

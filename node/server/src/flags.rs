@@ -82,8 +82,8 @@ pub(crate) struct Flags {
           value_parser = quantity::duration)]
     pub(crate) heartbeat_interval: Duration,
 
-    /// Take a snapshot after this many committed entries, and drop the entries before the previous snapshot; 0: take no
-    /// snapshots
+    /// Take a snapshot after this many committed entries or operations, and drop the entries before the previous snapshot unless
+    /// --retain-all is set; 0: take no snapshots
     #[arg(
         long,
         env = "RAFT_SNAPSHOT_EVERY_OPERATIONS",

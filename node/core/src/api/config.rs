@@ -37,7 +37,7 @@ pub struct NodeConfig {
     pub feature_level_delay: Duration,
     /// How long clients of a new cluster wait for its replicators, so that the first operation has the highest feature level.
     pub founding_wait: Duration,
-    /// The node keeps its whole log, and takes no snapshot instead of entries.
+    /// The node keeps its whole log on disk, and accepts no snapshot that would leave a gap in it.
     pub retain_all: bool,
     /// Limits on the data that the node keeps in memory and sends.
     pub bounds: Bounds,
@@ -50,7 +50,7 @@ pub struct NodeConfig {
 /// When a node takes a snapshot: as soon as one of the two limits is reached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SnapshotPolicy {
-    /// Committed entries since the last snapshot; 0 turns snapshots off.
+    /// Committed entries or operations since the last snapshot; 0 turns snapshots off.
     pub every_operations: u64,
     /// Approximate bytes of these entries on disk; `None` for a sixteenth of the volume, at most 1 GiB.
     pub every_bytes: Option<u64>,

@@ -179,10 +179,12 @@ pub struct RetainedLog {
     pub snapshot_index: OperationIndex,
     /// Bytes of snapshots on disk.
     pub snapshot_bytes: u64,
-    /// Approximate size of the log on disk, without compacted entries and preallocated space.
+    /// Approximate size of the log on disk, without preallocated space and entries that a snapshot replaces or could replace.
     pub log_bytes: u64,
     /// Submissions are refused: the log has reached its limit, and the replicator has to execute more before it can be compacted.
     pub log_full: bool,
+    /// The part of the log that the start has skipped, and that is not checked yet.
+    pub unverified_bytes: u64,
 }
 
 impl Default for RetainedLog {
@@ -195,6 +197,7 @@ impl Default for RetainedLog {
             snapshot_bytes: 0,
             log_bytes: 0,
             log_full: false,
+            unverified_bytes: 0,
         }
     }
 }

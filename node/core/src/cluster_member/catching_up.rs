@@ -135,6 +135,7 @@ fn absent_max(raft: &Raft) -> Duration {
 
 fn seen(now: Time, raft: &Raft, (id, progress): (MemberId, &Progress), sending: Option<Sending>) -> Seen {
     match sending {
+        _ if raft.sends_history_to(id) => Seen::Nothing,
         Some(Sending::Refused) => Seen::Nothing,
         Some(Sending::To { last, received }) => Seen::At(Reached {
             after: last.max(progress.match_index),

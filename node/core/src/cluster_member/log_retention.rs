@@ -1,5 +1,6 @@
 //! Keeps the log within its budget: compacts it up to a snapshot that members which catch up can do without, requests the leader's snapshot
-//! if the replicator does not execute, and refuses submissions when nothing more can be compacted.
+//! if the replicator does not execute, and refuses submissions when nothing more can be compacted. With `retain_all`, compacted
+//! entries stay on disk, and no longer count.
 
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_raft::log::Log;
@@ -131,7 +132,9 @@ impl ClusterMember {
         let Ok(base) = contents::base(target) else { return };
         self.raft.compact_to(base);
         let is_beyond = self.raft.config().planted.has(Bug::CompactedBeyondSnapshot);
-        store.wal.compact(if is_beyond { held } else { index });
+        if !self.raft.config().retain_all {
+            store.wal.compact(if is_beyond { held } else { index });
+        }
         self.log_retention.size.compact(index);
         if self.replicator.feed.executed().is_some() {
             self.report_compacted(outputs);

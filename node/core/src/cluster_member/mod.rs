@@ -4,6 +4,7 @@ mod catching_up;
 mod execution_health;
 mod execution_mark;
 mod feed_pace;
+mod history;
 mod log_io;
 mod log_retention;
 mod membership;
@@ -196,8 +197,8 @@ impl ClusterMember {
                 }
             }
             WalEvent::Read { id, records } => self.entries_read(now, id, records),
-            WalEvent::Full(is_full) => {
-                self.raft.set_disk_full(now, is_full);
+            WalEvent::Full(_) => {
+                self.report_disk_space(now, store);
                 self.schedule_disk_retry(now, store);
             }
             WalEvent::Repaired => {}
@@ -251,10 +252,12 @@ impl ClusterMember {
     ) -> Result<(), String> {
         self.raft
             .set_replicator_level(now, self.replicator.feed.replicator_level());
+        self.report_disk_space(now, store);
         while self.flush_once(now, store, outputs)? {}
         let execution_fails_since = self.replicator.execution_fails_since(now, &self.raft);
         self.raft.set_execution_failure(execution_fails_since);
         self.retain_log(now, store, outputs);
+        self.retain_history(store);
         self.membership.update(&self.raft);
         Ok(())
     }

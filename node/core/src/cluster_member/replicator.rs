@@ -7,6 +7,7 @@ use raftlog_raft::Raft;
 use raftlog_raft::effect::RequestId;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex};
 use raftlog_raft::planted::Bug;
+use raftlog_storage::snapshots::Manifest;
 use raftlog_time::Time;
 
 use super::ClusterMember;
@@ -174,6 +175,7 @@ impl ClusterMember {
     pub(super) fn poll_feed(&mut self, now: Time, store: &mut Store, outputs: &mut Vec<Output>) -> bool {
         let view = View {
             snapshot: newest_contents(store),
+            first_snapshot: store.snapshots.first().and_then(contents),
             may_wait: self.replicator.pace.may_wait(now) && !self.is_read_waiting(),
             ..view(&self.raft)
         };
@@ -235,6 +237,8 @@ pub(super) fn view(raft: &Raft) -> View<'_> {
             raft.persisted_index()
         },
         snapshot: None,
+        first_snapshot: None,
+        start: *raft.history_start(),
         may_wait: false,
         planted,
         executes_in: raft.executes_in(),
@@ -244,6 +248,9 @@ pub(super) fn view(raft: &Raft) -> View<'_> {
 
 /// The newest snapshot: the last entry that it covers, and its contents.
 pub(super) fn newest_contents(store: &Store) -> Option<(LogIndex, Contents)> {
-    let newest = store.snapshots.newest()?;
-    Some((newest.index, Contents::of(newest).ok()?))
+    contents(store.snapshots.newest()?)
+}
+
+fn contents(manifest: &Manifest) -> Option<(LogIndex, Contents)> {
+    Some((manifest.index, Contents::of(manifest).ok()?))
 }

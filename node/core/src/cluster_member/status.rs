@@ -91,12 +91,13 @@ impl ClusterMember {
         let snapshots = store.snapshots.manifests();
         RetainedLog {
             retain_all: self.raft.config().retain_all,
-            first_index: self.raft.log().base().operation_index + 1,
+            first_index: self.raft.history_start().operation_index + 1,
             snapshot_index: newest_contents(store)
                 .map_or(OperationIndex(0), |(_, contents)| contents.place.index),
             snapshot_bytes: snapshots.map(|manifest| manifest.whole.bytes).sum(),
             log_bytes: self.log_retention.size.total(),
             log_full: self.raft.log_full(),
+            unverified_bytes: store.wal.unverified_bytes(),
         }
     }
 
@@ -143,6 +144,9 @@ impl ClusterMember {
         if let Some(why) = self.replicator.feed.too_old(self.raft.feature_level()) {
             return Some(why);
         }
+        if let Some(why) = self.history_gap() {
+            return Some(why);
+        }
         if self.replicator.feed.waits_for_snapshot() {
             return Some(
                 "its replicator's executor needs a newer snapshot than this node has, and waits for the leader's snapshot"
@@ -169,7 +173,10 @@ impl ClusterMember {
             clock_offset_micros: self.raft.clock_offset(member_id),
             log_kept_entries: self.catching_up.held_back_for(member_id),
             retain_all: progress.history_after.is_some(),
-            waits_for_history_of: None,
+            waits_for_history_of: self
+                .raft
+                .history_holder(member_id)
+                .map(|holder| self.membership.node_of(holder)),
         };
         self.raft.progress().map(of).collect()
     }

@@ -2,7 +2,7 @@
 
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_raft::{Installed, RoleName};
+use raftlog_raft::{Installed, Progress, RoleName};
 use raftlog_storage::snapshots::{Manifest, SnapshotEvent};
 use raftlog_time::Time;
 
@@ -31,9 +31,15 @@ impl ClusterMember {
         store: &Store,
         outputs: &mut Vec<Output>,
     ) {
+        if self.raft.history_holder(member).is_some() {
+            return;
+        }
         let base = self.raft.log().base().position.index;
+        let lacks_entries = |(id, progress): (MemberId, &Progress)| id == member && progress.needs_snapshot();
+        let gets_first = self.raft.sends_history_to(member) && self.raft.progress().any(lacks_entries);
+        let first = store.snapshots.first().filter(|_| gets_first);
         let sender = &mut self.transfers.sender;
-        let Some((part, is_first)) = sender.request(now, member, base, &store.snapshots) else {
+        let Some((part, is_first)) = sender.request(now, member, base, first, &store.snapshots) else {
             return;
         };
         if let (SnapshotPart::Offer(manifest), true) = (&part, is_first) {
@@ -184,6 +190,9 @@ impl ClusterMember {
         if installed == Installed::LogReplaced {
             // Later appends reach the disk only together with this compaction.
             store.wal.compact(position.index);
+            if self.raft.config().retain_all {
+                store.keep_first_snapshot();
+            }
             // The replicator may have been fed uncommitted operations that the snapshot does not contain.
             self.replicator.feed.truncated(committed);
             self.log_retention.size.reset(position.index);
@@ -191,6 +200,12 @@ impl ClusterMember {
             outputs.push(self.notice(format!(
                 "starts from a snapshot {} of Leader {node}",
                 extent(manifest)
+            )));
+        }
+        if installed == Installed::LogReplaced && self.raft.config().retain_all {
+            let first = self.raft.log().base().operation_index + 1;
+            outputs.push(self.notice(format!(
+                "keeps all operations from index {first} on: no member could send earlier operations"
             )));
         }
         // The core no longer reports that it wanted the snapshot, so the size of the log decides.

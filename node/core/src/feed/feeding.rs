@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use raftlog_raft::entry::Entry;
-use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
 use replicate_log::Operation;
 
 use super::read_back::ReadBack;
@@ -17,6 +17,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 pub(super) struct Feeding {
     /// The next operation to send.
     next: OperationIndex,
+    /// No entry before this one has that operation. Before its base, the log does not know where operations are.
+    from: LogIndex,
     commit_sent: OperationIndex,
     /// The last operation and the size of each message that the replicator has not reported as received.
     in_flight: VecDeque<(OperationIndex, usize)>,
@@ -27,10 +29,12 @@ pub(super) struct Feeding {
 pub(super) struct Compacted;
 
 impl Feeding {
-    /// Continues after operation `agreed`, up to which both logs are equal. The replicator received `commit` at the start.
-    pub(super) fn after(agreed: OperationIndex, commit: OperationIndex) -> Self {
+    /// Continues after operation `agreed`, up to which both logs are equal. The replicator received `commit` at the start. No
+    /// entry before `from` has a later operation.
+    pub(super) fn after(agreed: OperationIndex, commit: OperationIndex, from: LogIndex) -> Self {
         Self {
             next: agreed + 1,
+            from,
             commit_sent: commit.min(agreed),
             in_flight: VecDeque::new(),
             in_flight_bytes: 0,
@@ -66,8 +70,16 @@ impl Feeding {
         let mut operations = Vec::new();
         let mut bytes = 0;
         if self.next <= view.committed() && self.in_flight_bytes < IN_FLIGHT_BYTES_MAX {
-            let first = view.log.log_index_of(self.next).ok_or(Compacted)?;
+            let first = match view.log.log_index_of(self.next) {
+                Some(first) => first,
+                None if self.next > view.start.operation_index => {
+                    self.from.max(view.start.position.index + 1)
+                }
+                None => return Err(Compacted),
+            };
+            self.from = first;
             (operations, bytes) = if let Some(entries) = read_back.take_from(first) {
+                self.from += entries.len() as u64;
                 replicated(entries.iter())
             } else if let Some(entries) = view.log.cached(first, view.persisted, BATCH_BYTES_MAX) {
                 replicated(entries)
@@ -80,9 +92,9 @@ impl Feeding {
             let held = operations.partition_point(|operation| operation.index < self.next);
             operations.drain(..held);
         }
-        let has_operations = !operations.is_empty();
         steps.extend(self.message(operations, bytes, view.committed()).map(Step::Send));
-        Ok(has_operations)
+        // Entries before the base may have had no new operation.
+        Ok(bytes > 0)
     }
 
     /// The message with these operations; `None` if it would contain nothing new for the replicator.

@@ -6,6 +6,8 @@
 //! A replicator that lacks operations which are only in a snapshot gets the state of the newest snapshot, chunk by chunk. The next chunk is
 //! read from disk once the stream has taken the previous chunk. If newer snapshots replace that snapshot meanwhile, the stream starts over.
 //!
+//! If node and replicator keep all operations, the replicator gets those before the base of the log from disk instead.
+//!
 //! A replicator that executes only on the leader also learns whether this node leads, and the execution mark.
 
 mod feeding;
@@ -23,7 +25,7 @@ use raftlog_proto::v1::ExecutorStatus;
 use raftlog_raft::entry::Entry;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex, OperationIndex, Term};
-use raftlog_raft::log::Log;
+use raftlog_raft::log::{Base, Log};
 use raftlog_raft::planted::Planted;
 
 use super::api::{Leading, Position, Progress, ReplicatorView, StreamEnd, ToReplicator};
@@ -45,6 +47,10 @@ pub(super) struct Feed {
     /// The highest feature level that the replicator supported on the last stream.
     level: Option<FeatureLevel>,
     retain_all: bool,
+    /// The executor needs a snapshot, which the replicator gets once its log has reached this operation.
+    restores_at: Option<OperationIndex>,
+    /// Why the last replicator, which keeps all operations, cannot be fed.
+    gap: Option<String>,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
     leading: Option<Leading>,
     /// The replicator on this stream knows that the parent cluster has executed the operations up to this index.
@@ -88,6 +94,10 @@ pub(super) struct View<'a> {
     pub(super) persisted: LogIndex,
     /// The newest snapshot: the last entry that it covers, and its contents.
     pub(super) snapshot: Option<(LogIndex, Contents)>,
+    /// The log on disk begins after this entry, which is at or before the base.
+    pub(super) start: Base,
+    /// The snapshot that ends there, if the node keeps its whole log.
+    pub(super) first_snapshot: Option<(LogIndex, Contents)>,
     /// Operations may wait for later operations and share a message with them.
     pub(super) may_wait: bool,
     pub(super) planted: Planted,
@@ -119,6 +129,8 @@ impl Feed {
             client_port: 0,
             level: None,
             retain_all: false,
+            restores_at: None,
+            gap: None,
             leading: None,
             executed_by_parent: OperationIndex(0),
             read_back: ReadBack::default(),
@@ -168,7 +180,7 @@ impl Feed {
             State::Feeding(feeding) => feeding.received(progress.last_index),
             State::Restoring(restoring) => {
                 if let Some(index) = restoring.restored_through(progress.executed_index) {
-                    self.state = State::Feeding(Feeding::after(index, index));
+                    self.state = State::Feeding(Feeding::after(index, index, restoring.last() + 1));
                 }
             }
             _ => {}
@@ -213,6 +225,16 @@ impl Feed {
             "the cluster is at feature level {level}, and this node's replicator supports only level {supported}, so it gets no \
              operations: upgrade the replicator"
         ))
+    }
+
+    /// Whether the replicator's disk is full, and it drops nothing to make room.
+    pub(super) fn has_no_room_for_history(&self) -> bool {
+        self.retain_all && self.progress.disk_full && self.is_connected()
+    }
+
+    /// Why the last replicator cannot be fed without a gap.
+    pub(super) fn gap(&self) -> Option<&str> {
+        self.gap.as_deref()
     }
 
     /// The last progress that the replicator reported.
@@ -267,7 +289,10 @@ impl Feed {
     }
 
     /// Returns everything that can be sent or has to be read now.
-    pub(super) fn poll(&mut self, view: View<'_>) -> Vec<Step> {
+    pub(super) fn poll(&mut self, mut view: View<'_>) -> Vec<Step> {
+        if !self.retain_all {
+            (view.start, view.first_snapshot) = (*view.log.base(), None);
+        }
         let mut steps = Vec::new();
         if self.replicator_level().is_some()
             && let Some(why) = self.too_old(view.log.replicated_state().feature_level)
@@ -281,6 +306,16 @@ impl Feed {
         }
         if let State::Restoring(_) = self.state {
             self.restore_next(&mut steps);
+        }
+        if self.is_fed()
+            && self
+                .restores_at
+                .is_some_and(|at| at <= self.progress.commit_index)
+        {
+            self.start_over(
+                "its log has reached the snapshot that its executor needs",
+                &mut steps,
+            );
         }
         if let State::Feeding(_) = self.state {
             while !view.may_wait && self.feed_next(view, &mut steps) {}

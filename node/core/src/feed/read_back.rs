@@ -1,7 +1,7 @@
 //! Entries that have left memory and are read back from disk for the feed.
 
 use raftlog_raft::entry::Entry;
-use raftlog_raft::ids::LogIndex;
+use raftlog_raft::ids::{LogIndex, OperationIndex};
 
 use super::{BATCH_BYTES_MAX, Step};
 
@@ -38,6 +38,26 @@ impl ReadBack {
 
     pub(super) fn entry(&self, index: LogIndex) -> Option<&Entry> {
         self.entries.iter().find(|entry| entry.log_index == index)
+    }
+
+    /// The entry with that operation, which is after the entry `after` and at most `through`. The error is the entry to read next: a
+    /// bisection by the entries that were read so far.
+    pub(super) fn search(
+        &self,
+        operation: OperationIndex,
+        mut after: LogIndex,
+        mut through: LogIndex,
+    ) -> Result<&Entry, LogIndex> {
+        for entry in &self.entries {
+            if entry.operation_index < operation {
+                after = after.max(entry.log_index);
+            } else if entry.operation_index - entry.operation_count() < operation {
+                return Ok(entry);
+            } else {
+                through = through.min(entry.log_index - 1);
+            }
+        }
+        Err(after + through.since(after).div_ceil(2))
     }
 
     /// Removes all entries, and returns them if they begin with this entry.

@@ -42,6 +42,10 @@ impl Restoring {
         }
     }
 
+    pub(super) fn last(&self) -> LogIndex {
+        self.last
+    }
+
     pub(super) fn is_snapshot_removed(&self) -> bool {
         matches!(self.chunk, Chunk::Removed)
     }

@@ -2,6 +2,7 @@
 
 use raftlog_raft::entry::Entry;
 use raftlog_raft::ids::{LogIndex, OperationIndex};
+use raftlog_raft::log::Base;
 use raftlog_raft::planted::Bug;
 use replicate_log::Operation;
 
@@ -19,6 +20,8 @@ enum Obstacle {
     Differs(OperationPosition),
     /// The replicator lacks compacted operations, and no usable snapshot covers them.
     NoSnapshot,
+    /// The replicator keeps all operations, and a snapshot would leave a gap in them.
+    Gap,
 }
 
 /// The result of comparing a place in the replicator's log with the node's.
@@ -33,7 +36,7 @@ enum Comparison {
 
 impl Feed {
     /// Tells the replicator where it continues, or closes the stream if it cannot.
-    pub(super) fn compare(&mut self, view: View<'_>, steps: &mut Vec<Step>) {
+    pub(super) fn compare(&mut self, mut view: View<'_>, steps: &mut Vec<Step>) {
         let State::Comparing {
             position,
             was_told_to_wait,
@@ -49,12 +52,37 @@ impl Feed {
             );
             return self.close(why, steps);
         }
-        match find_start(&position, view, &self.read_back) {
+        // A snapshot must not replace the log of a replicator that keeps all operations. If its executor needs one, the log gets there first.
+        let newest = view.snapshot.map(|(_, contents)| contents.place.index);
+        self.restores_at = newest
+            .filter(|&newest| position.needs_state && position.retain_all && newest > position.commit.index);
+        let needs_state = position.needs_state && self.restores_at.is_none();
+        if !needs_state {
+            view.snapshot = view.first_snapshot.or(view.snapshot);
+        }
+        match find_start(
+            &Position {
+                needs_state,
+                ..position
+            },
+            view,
+            &self.read_back,
+        ) {
             Ok(StartAction::WaitUntil(_)) if was_told_to_wait => {}
             Ok(action) => self.start(position, action, view, steps),
             Err(Obstacle::Unread(index)) => steps.extend(self.read_back.request(index, index)),
             Err(Obstacle::Differs(place)) => {
                 let why = difference(place, view, &self.read_back);
+                self.close(why, steps);
+            }
+            Err(Obstacle::Gap) => {
+                let why = format!(
+                    "its replicator keeps all operations and has those up to index {}, but this node's log begins with index {}: \
+                     start the replicator with an empty directory, or replace this member with 'raftctl member replace'",
+                    position.commit.index,
+                    view.start.operation_index + 1
+                );
+                self.gap = Some(why.clone());
                 self.close(why, steps);
             }
             Err(Obstacle::NoSnapshot) => {
@@ -77,6 +105,14 @@ impl Feed {
 
     fn start(&mut self, position: Position, action: StartAction, view: View<'_>, steps: &mut Vec<Step>) {
         let commit = view.committed();
+        let feeding = |agreed| {
+            State::Feeding(Feeding::after(
+                agreed,
+                commit,
+                entry_to_feed(agreed, view, &self.read_back),
+            ))
+        };
+        self.gap = None;
         self.state = match (action, view.snapshot) {
             (StartAction::WaitUntil(_), _) => State::Comparing {
                 position,
@@ -86,9 +122,12 @@ impl Feed {
                 State::Restoring(Restoring::new(last, contents))
             }
             (StartAction::Restore(_), None) => unreachable!("only an existing snapshot is restored"),
-            (StartAction::CutTo(index), _) => State::Feeding(Feeding::after(index, commit)),
-            (StartAction::ResumeFrom(next), _) => State::Feeding(Feeding::after(next - 1, commit)),
+            (StartAction::CutTo(index), _) => feeding(index),
+            (StartAction::ResumeFrom(next), _) => feeding(next - 1),
         };
+        if matches!(action, StartAction::Restore(_)) {
+            self.restores_at = None;
+        }
         if !matches!(action, StartAction::WaitUntil(_)) {
             // These entries were read to compare places, and need not be the next to feed.
             self.read_back.clear();
@@ -115,10 +154,16 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
             _ => restore(view),
         };
     }
+    let replace_log = || {
+        if position.retain_all && commit.index > position.log_begins_after() {
+            return Err(Obstacle::Gap);
+        }
+        restore(view)
+    };
     if last.index <= view.held() {
         match compare_place(last, view, read_back) {
             Comparison::Equal => return Ok(StartAction::ResumeFrom(last.index + 1)),
-            Comparison::Compacted => return restore(view),
+            Comparison::Compacted => return replace_log(),
             Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
             Comparison::Different => {}
         }
@@ -131,7 +176,7 @@ fn find_start(position: &Position, view: View<'_>, read_back: &ReadBack) -> Resu
     }
     match compare_place(commit, view, read_back) {
         Comparison::Equal => return Ok(StartAction::CutTo(commit.index)),
-        Comparison::Compacted => return restore(view),
+        Comparison::Compacted => return replace_log(),
         Comparison::Unread(index) => return Err(Obstacle::Unread(index)),
         Comparison::Different => {}
     }
@@ -151,26 +196,56 @@ fn restore(view: View<'_>) -> Result<StartAction, Obstacle> {
 }
 
 fn compare_place(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> Comparison {
-    let base = view.log.base();
-    if place.index < base.operation_index {
+    if place.index < view.start.operation_index {
         return Comparison::Compacted;
     }
-    if place.index == base.operation_index {
+    let is_equal = match known_end(place.index, view) {
         // The running hash includes the term.
-        return if place.running_hash == base.running_hash {
-            Comparison::Equal
-        } else {
-            Comparison::Different
-        };
-    }
-    let Some(index) = view.log.log_index_of(place.index) else {
-        return Comparison::Different;
+        Some(end) => place.running_hash == end.running_hash,
+        None => match entry_with(place.index, view, read_back) {
+            Ok(entry) => entry.and_then(|entry| place_in(entry, place.index)) == Some(place),
+            Err(index) => return Comparison::Unread(index),
+        },
     };
-    match view.log.entry(index).or_else(|| read_back.entry(index)) {
-        Some(entry) if place_in(entry, place.index) == Some(place) => Comparison::Equal,
-        Some(_) => Comparison::Different,
-        None => Comparison::Unread(index),
+    if is_equal {
+        Comparison::Equal
+    } else {
+        Comparison::Different
     }
+}
+
+/// The base or the start of the log, if that is the last operation before it.
+fn known_end(operation: OperationIndex, view: View<'_>) -> Option<Base> {
+    let ends = [*view.log.base(), view.start];
+    ends.into_iter().find(|end| end.operation_index == operation)
+}
+
+/// The entry with an operation after the start of the log; `None` beyond its end. The error is an entry to read back first.
+fn entry_with<'a>(
+    operation: OperationIndex,
+    view: View<'a>,
+    read_back: &'a ReadBack,
+) -> Result<Option<&'a Entry>, LogIndex> {
+    let base = view.log.base();
+    if operation <= base.operation_index {
+        let found = read_back.search(operation, view.start.position.index, base.position.index);
+        return found.map(Some);
+    }
+    let Some(index) = view.log.log_index_of(operation) else {
+        return Ok(None);
+    };
+    let entry = view.log.entry(index).or_else(|| read_back.entry(index));
+    entry.map(Some).ok_or(index)
+}
+
+/// An entry at or before that with the operation after `agreed`, which was compared.
+fn entry_to_feed(agreed: OperationIndex, view: View<'_>, read_back: &ReadBack) -> LogIndex {
+    let base = view.log.base();
+    if agreed >= base.operation_index {
+        return base.position.index + 1;
+    }
+    let found = read_back.search(agreed, view.start.position.index, base.position.index);
+    found.map_or(view.start.position.index + 1, |entry| entry.log_index)
 }
 
 /// The place of an operation of that entry.
@@ -186,16 +261,14 @@ fn place_in(entry: &Entry, index: OperationIndex) -> Option<OperationPosition> {
 /// The reason for closing the stream to a replicator that has committed another operation at this place than the cluster.
 fn difference(place: OperationPosition, view: View<'_>, read_back: &ReadBack) -> String {
     let index = place.index;
-    let entry = view
-        .log
-        .log_index_of(index)
-        .and_then(|at| read_back.entry(at).or(view.log.entry(at)));
+    let entry = entry_with(index, view, read_back).ok().flatten();
+    let end = known_end(index, view).unwrap_or(*view.log.base());
     let (name, theirs, own) = match entry.and_then(|entry| place_in(entry, index)) {
         Some(own) if own.running_hash == place.running_hash => {
             ("attributes", place.attributes_hash, own.attributes_hash)
         }
         Some(own) => ("running", place.running_hash, own.running_hash),
-        None => ("running", place.running_hash, view.log.base().running_hash),
+        None => ("running", place.running_hash, end.running_hash),
     };
     format!(
         "the replicator has executed or may execute other operations up to index {index} than the cluster committed: its \

@@ -8,7 +8,7 @@ mod replay;
 use raftlog_raft::entry::{Entry, HardState};
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::LogIndex;
-use raftlog_raft::log::Log;
+use raftlog_raft::log::{Base, Log};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::planted::{Bug, Planted};
@@ -34,6 +34,8 @@ pub(super) const REPLACE: &str = "check the disk, move the data directory away, 
 pub(super) struct Recovered {
     pub(super) log: Log,
     pub(super) hard_state: HardState,
+    /// See [`Store::history_start`].
+    pub(super) history_start: Base,
     /// Some configuration of this log lists this member.
     pub(super) was_listed: bool,
     /// Acknowledged entries may be missing at the end.
@@ -54,6 +56,7 @@ impl Recovered {
         Self {
             log: Log::new(replicated_state.clone(), bounds.recent_bytes_max),
             hard_state: HardState::default(),
+            history_start: Base::default(),
             was_listed: false,
             suspect: false,
             appends: 1,
@@ -70,6 +73,8 @@ pub(super) struct Settings {
     pub(super) bounds: Bounds,
     /// A directory of any other feature level is refused and left unchanged.
     pub(super) supports: Supports,
+    /// Whether the node keeps its whole log. `None` for tools, which do not know, and read and keep everything that is there.
+    pub(super) retain_all: Option<bool>,
     /// A bug, in tests.
     pub(super) planted: Planted,
 }
@@ -105,11 +110,14 @@ pub(super) fn read(
     let Settings {
         bounds,
         supports,
+        retain_all,
         planted,
     } = settings;
     let (directory, owner) = (disk.directory(), identity.log_owner().get());
-    let (snapshots, corruptions) = Snapshots::open(disk)?;
     let compacted = Wal::<Entry>::compacted_through_of(disk, owner)?;
+    let first_from = (retain_all != Some(false) && compacted > LogIndex(0)).then_some(compacted);
+    let (mut snapshots, corruptions) = Snapshots::open_keeping_first(disk, first_from)?;
+    let retain_all = retain_all == Some(true);
     let (base, replicated_state) = base::find(disk, &snapshots, compacted, &corruptions, supports)?
         .unwrap_or_else(|| {
             let bootstrap = Configuration::new(LogIndex(0), identity.bootstrap.clone());
@@ -121,6 +129,7 @@ pub(super) fn read(
     let log = Log::after_snapshot(base, replicated_state.clone(), bounds.recent_bytes_max);
     let mut replay = Replay::new(identity.member, log, log_budget.log_size(base.index), compacted);
     let options = WalOptions {
+        skip_through: retain_all.then_some(base.index.0),
         planted,
         ..WalOptions::new(owner)
     };
@@ -141,6 +150,12 @@ pub(super) fn read(
             "{file} does not match the log that follows it: {problem}; {REPLACE}"
         )));
     }
+    if retain_all && recovery.suspect_tail && replay.ends_before_newest(&snapshots) {
+        // The log would begin after that snapshot. The leader sends the lost entries again instead.
+        snapshots.discard_newest();
+        snapshots.write_now(disk)?;
+        return read(disk, identity, settings, log_budget);
+    }
     let mut store = Store { wal, snapshots };
     let mut appends = if replay.has_base_entry {
         0
@@ -155,12 +170,16 @@ pub(super) fn read(
         base_replicated_state = replicated_state;
         log_size.reset(position.index);
     }
+    if retain_all {
+        store.keep_first_snapshot();
+    }
     let base = log.base().position.index;
     let entries = log.last().index - base;
     log_size.scale_to(store.wal.bytes_per_record_from(base + 1).saturating_mul(entries));
     let configuration = &log.replicated_state().configuration;
     let was_listed = replay.was_listed || configuration.member(identity.member).is_some();
     let recovered = Recovered {
+        history_start: store.history_start(&log),
         log,
         hard_state: replay.hard_state,
         was_listed,

@@ -8,6 +8,7 @@ use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_raft::log::Log;
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::Visit;
+use raftlog_storage::snapshots::Snapshots;
 
 use crate::log_size::LogSize;
 
@@ -66,6 +67,15 @@ impl Replay {
             .member(self.member)
             .is_some();
         Ok(())
+    }
+
+    /// Whether the log lacks the last entry of the newest snapshot, and can do without that snapshot.
+    pub(super) fn ends_before_newest(&self, snapshots: &Snapshots) -> bool {
+        let newest = snapshots
+            .newest()
+            .filter(|&newest| snapshots.first() != Some(newest));
+        newest
+            .is_some_and(|newest| !self.has_base_entry || self.log.term_at(newest.index) != Some(newest.term))
     }
 
     fn truncate(&mut self, from: LogIndex) -> Result<(), String> {

@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use raftlog_raft::durability::Ticket;
 use raftlog_raft::feature::Supports;
-use raftlog_raft::ids::MemberId;
+use raftlog_raft::ids::{LogIndex, MemberId};
 use raftlog_raft::replicated_state::{Decoder, ReplicatedState};
 use raftlog_raft::{Raft, RoleName};
 use raftlog_storage::snapshots::{Manifest, Refused, SnapshotEvent, Snapshots};
@@ -19,12 +19,15 @@ use crate::api::{InstallSnapshot, SnapshotAnswer, SnapshotId, SnapshotPart};
 
 /// Marks the IDs of the receiver's reads.
 const READ_ID_BIT: u64 = 1 << 61;
+const GAP: &str = "it keeps all operations, and the snapshot would leave a gap in them";
 
 /// The snapshot that is being received, if any.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotReceiver {
     incoming: Option<Incoming>,
     last_read: u64,
+    /// The commit index when the last offer was refused because it would leave a gap.
+    gap_after: Option<LogIndex>,
 }
 
 #[derive(Debug)]
@@ -82,6 +85,11 @@ impl SnapshotReceiver {
         self.incoming.is_some()
     }
 
+    /// Whether this member has refused a snapshot that would leave a gap, and has got no further since.
+    pub(crate) fn has_refused_gap(&self, raft: &Raft) -> bool {
+        self.gap_after == Some(raft.commit())
+    }
+
     /// Takes a message from a leader.
     pub(crate) fn message(
         &mut self,
@@ -137,6 +145,12 @@ impl SnapshotReceiver {
             incoming.from = from;
             return None;
         }
+        self.gap_after = raft
+            .leaves_gap(contents::position(&manifest))
+            .then(|| raft.commit());
+        if self.gap_after.is_some() {
+            return refused(GAP.to_owned());
+        }
         if let Err(why) = Contents::of(&manifest).and_then(|contents| check(&manifest, &contents, raft)) {
             return refused(why);
         }
@@ -186,7 +200,12 @@ impl SnapshotReceiver {
         if !matches!(incoming.stage, Stage::Receiving) || snapshots.incoming() != Some(all) {
             return None;
         }
-        match raft.prepare_snapshot(now, contents::position(&incoming.manifest)) {
+        let position = contents::position(&incoming.manifest);
+        if raft.leaves_gap(position) {
+            // Another leader has sent entries meanwhile.
+            return self.end(snapshots, SnapshotAnswer::Refused(GAP.to_owned()));
+        }
+        match raft.prepare_snapshot(now, position) {
             Some(ticket) => {
                 incoming.stage = Stage::TruncatingLog(ticket);
                 None
@@ -197,11 +216,15 @@ impl SnapshotReceiver {
 
     /// The log has received all entries that the snapshot covers.
     fn abandon(&mut self, snapshots: &mut Snapshots) -> Option<Step> {
+        self.end(snapshots, SnapshotAnswer::Installed)
+    }
+
+    fn end(&mut self, snapshots: &mut Snapshots, answer: SnapshotAnswer) -> Option<Step> {
         let incoming = self.incoming.take()?;
         if incoming.is_received_by(snapshots) {
             snapshots.abandon();
         }
-        Some(incoming.respond(SnapshotAnswer::Installed))
+        Some(incoming.respond(answer))
     }
 
     /// Continues once the disk or the core has made progress.

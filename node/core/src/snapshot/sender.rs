@@ -98,21 +98,28 @@ pub(crate) enum Outcome {
 
 impl SnapshotSender {
     /// The core reports that a follower needs a snapshot. Returns the message to send, and whether it begins a transfer. Snapshots that
-    /// end before `base`, where the leader's log begins, are too old.
+    /// end before `base`, where the leader's log begins, are too old, except for `first`: a follower that keeps its whole log gets
+    /// that one.
     pub(crate) fn request(
         &mut self,
         now: Time,
         member: MemberId,
         base: LogIndex,
+        first: Option<&Manifest>,
         snapshots: &Snapshots,
     ) -> Option<(SnapshotPart, bool)> {
-        let newest = snapshots.newest().filter(|newest| newest.index >= base)?;
+        let offered = first.or(snapshots.newest().filter(|newest| newest.index >= base))?;
         let under_way = self.transfers.get_mut(&member).filter(|transfer| {
             let mut stored = snapshots.manifests();
-            transfer.manifest.index >= base && stored.any(|manifest| *manifest == transfer.manifest)
+            match first {
+                Some(first) => *first == transfer.manifest,
+                None => {
+                    transfer.manifest.index >= base && stored.any(|manifest| *manifest == transfer.manifest)
+                }
+            }
         });
         let Some(transfer) = under_way else {
-            let manifest = newest.clone();
+            let manifest = offered.clone();
             self.transfers
                 .insert(member, Transfer::new(manifest.clone(), now));
             return Some((SnapshotPart::Offer(manifest), true));

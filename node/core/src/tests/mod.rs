@@ -8,6 +8,7 @@ mod feed;
 mod follower;
 mod force_new_cluster;
 mod formation;
+mod history;
 mod node;
 mod pair;
 mod pod;

@@ -38,6 +38,8 @@ pub(super) struct TestNode {
     pub(super) query_results: BTreeMap<RequestId, Result<QueryResult, QueryRefusal>>,
     pub(super) notices: Vec<String>,
     pub(super) stopped: Option<String>,
+    /// Messages for other members.
+    pub(super) sent: Vec<(MemberId, Input)>,
 }
 
 /// The settings of a node that forms a cluster by itself.
@@ -95,6 +97,7 @@ impl TestNode {
             query_results: BTreeMap::new(),
             notices: Vec::new(),
             stopped: None,
+            sent: Vec::new(),
         })
     }
 
@@ -168,6 +171,12 @@ impl TestNode {
             }
             Output::Notice(notice) => self.notices.push(notice.to_string()),
             Output::Stop(why) => self.stopped = Some(why),
+            Output::Send(message) => self.sent.push((message.to, Input::Message(message))),
+            Output::InstallSnapshot(part) => self.sent.push((part.to, Input::InstallSnapshot(part))),
+            Output::InstallSnapshotResponse(response) => {
+                self.sent
+                    .push((response.to, Input::InstallSnapshotResponse(response)));
+            }
             _ => {}
         }
     }

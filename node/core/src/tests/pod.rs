@@ -21,6 +21,7 @@ use crate::{
 
 /// A replicator that follows the protocol. Tests can make it misbehave.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub(super) struct TestReplicator {
     pub(super) last: OperationPosition,
     pub(super) executed: OperationPosition,
@@ -28,6 +29,10 @@ pub(super) struct TestReplicator {
     waiting: Vec<OperationPosition>,
     /// Executes nothing.
     pub(super) is_stuck: bool,
+    pub(super) retain_all: bool,
+    /// The last operation before its log.
+    pub(super) begins_after: u64,
+    pub(super) needs_state: bool,
     pub(super) state_bytes: usize,
     /// Does not respond to requests for a snapshot.
     pub(super) ignores_orders: bool,
@@ -64,15 +69,15 @@ impl TestReplicator {
         Position {
             cluster_id: None,
             member_id: None,
-            first_index: OperationIndex(0),
+            first_index: OperationIndex(if self.retain_all { self.begins_after + 1 } else { 0 }),
             last: self.last,
             commit: self.executed,
             executed: self.executed,
-            needs_state: false,
+            needs_state: self.needs_state,
             on_leader: false,
             client_port: 0,
             feature_level: FeatureLevel::LATEST,
-            retain_all: false,
+            retain_all: self.retain_all,
         }
     }
 
@@ -184,6 +189,9 @@ impl TestReplicator {
                 place.index
             );
             (self.last, self.executed) = (place, place);
+            if !std::mem::take(&mut self.needs_state) {
+                self.begins_after = place.index.0;
+            }
             self.restoring = None;
             self.restored += 1;
             messages.push(self.progress());

@@ -8,6 +8,7 @@ mod election;
 mod execution_mark;
 mod feature_level;
 mod follower;
+mod history;
 mod leader;
 mod lease;
 mod members;
@@ -47,6 +48,7 @@ use divergence::DivergenceCheck;
 use election::Votes;
 use feature_level::Founding;
 use follower::FollowerState;
+use history::History;
 use leader::LeaderState;
 pub use progress::Progress;
 pub use reads::ReadCounts;
@@ -73,6 +75,7 @@ pub struct Raft {
     log: Log,
     /// Equals the commit index of `log`. It may be ahead of the own disk, because other members can form the quorum.
     commit: LogIndex,
+    history: History,
     /// Never counts an entry as persisted that `log` does not have.
     durability: Durability,
     role: Role,
@@ -184,6 +187,7 @@ impl Raft {
             leader_timeout_write: 0,
             commit,
             durability,
+            history: History::new(*log.base()),
             role: Role::Follower(FollowerState::new(commit)),
             leader: None,
             leader_heard_at: (term > Term(0) && !config.planted.has(Bug::VoteAfterRestart)).then_some(now),
@@ -396,7 +400,11 @@ impl Raft {
         match body {
             Body::RequestVote(request) => self.handle_request_vote(now, from, term, request),
             Body::Vote { pre_vote, answer } => self.handle_vote(now, from, term, pre_vote, answer),
-            Body::AppendEntries(request) => self.handle_append_entries(now, from, term, request),
+            Body::AppendEntries(request) => {
+                // Versions that do not report their clock know nothing of whole logs either.
+                self.history.leader_hands_over = wall_clock.is_some();
+                self.handle_append_entries(now, from, term, request);
+            }
             Body::AppendEntriesResponse(response) => {
                 self.observe_term(now, term);
                 if term == self.term || self.has(Bug::StaleResponseCounted) {
@@ -521,7 +529,7 @@ impl Raft {
                 "proposals wait for entries of the log"
             );
             for progress in leader_state.peers.values() {
-                progress.assert_invariants(&self.log);
+                progress.assert_invariants(&self.log, self.history_start().position.index);
             }
         }
     }

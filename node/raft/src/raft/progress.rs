@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::feature::{FeatureLevel, Supports};
 use crate::ids::{LogIndex, OperationIndex};
-use crate::log::Log;
-use crate::message::{READS_MAX, ReadAnswer};
+use crate::log::{Base, Log};
+use crate::message::{LogPosition, READS_MAX, ReadAnswer};
 use raftlog_time::Time;
 
 use super::watchdog::EXECUTION_FAILS_MAX;
@@ -40,11 +40,13 @@ pub struct Progress {
     execution_failed_at: Option<Time>,
     /// Whether that was so short ago that its replicator may fail again soon.
     execution_failed_lately: bool,
-    /// Next index: the first entry to send next. `base < next_index <= last + 1`, because a message contains the term of the entry before
-    /// it.
+    /// Next index: the first entry to send next. `start < next_index <= last + 1`, where the log on disk begins after `start`, because a
+    /// message contains the term of the entry before it.
     ///
     /// While pipelining, it moves past each batch when that is sent. While probing, only a response moves it.
     pub(super) next_index: LogIndex,
+    /// The last entry that was sent, or read from disk because it precedes `next_index`. The log forgets the terms before its base.
+    pub(super) previous: Base,
     /// Whether the logs are known to match before `next_index`, so that batches can be sent without waiting for responses.
     pub(super) pipelining: bool,
     pub(super) acknowledged_round: u64,
@@ -128,6 +130,7 @@ impl Progress {
             execution_failed_at: None,
             execution_failed_lately: false,
             next_index: last + 1,
+            previous: Base::default(),
             pipelining: true,
             acknowledged_round: 0,
             commit_sent: LogIndex(0),
@@ -149,12 +152,12 @@ impl Progress {
     }
 
     /// Checks what the comments of the fields state.
-    pub(super) fn assert_invariants(&self, log: &Log) {
+    pub(super) fn assert_invariants(&self, log: &Log, start: LogIndex) {
         let (matched, next) = (self.match_index, self.next_index);
-        let (base, last) = (log.base().position.index, log.last().index);
+        let last = log.last().index;
         assert!(
-            base < next && next <= last + 1,
-            "next index {next} follows an entry from {base} to {last}"
+            start < next && next <= last + 1,
+            "next index {next} follows an entry from {start} to {last}"
         );
         assert!(
             matched <= last,
@@ -181,6 +184,23 @@ impl Progress {
         } else {
             assert_eq!(self.in_flight_bytes, 0, "bytes in flight belong to a batch");
         }
+    }
+
+    /// It gets entries only after this entry: the leader's `base`, or the `start` of the leader's log on disk.
+    pub(super) fn floor(&self, base: LogIndex, start: LogIndex) -> LogIndex {
+        if self.history_after.is_some() { start } else { base }
+    }
+
+    /// The entry before the next index, with its running hash if that is in memory. `None` if it has to be read from disk.
+    pub(super) fn before_next(&self, log: &Log, start: &Base) -> Option<(LogPosition, Option<u64>)> {
+        let index = self.next_index - 1;
+        if let Some(term) = log.term_at(index) {
+            return Some((LogPosition { index, term }, log.running_hash_at(index)));
+        }
+        let known = [&self.previous, start]
+            .into_iter()
+            .find(|known| known.position.index == index)?;
+        Some((known.position, Some(known.running_hash)))
     }
 
     /// Whether it responded to this leader within that time.

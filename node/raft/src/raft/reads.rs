@@ -80,7 +80,7 @@ impl Raft {
                     full: self.full,
                     supports: self.config.supports,
                     wants_snapshot: self.wants_snapshot,
-                    history_after: self.config.retain_all.then_some(self.log.base().position.index),
+                    history_after: self.history_after(),
                     execution_fails: self.execution_fails_since.is_some(),
                     replicator_level: self.replicator_level,
                 };

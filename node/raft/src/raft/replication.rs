@@ -9,7 +9,7 @@ use crate::effect::Effect;
 use crate::entry::Entry;
 use crate::ids::MemberId;
 use crate::log::Base;
-use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict, LogPosition};
+use crate::message::{AppendEntries, AppendEntriesResponse, Body, Conflict};
 use crate::planted::Bug;
 use raftlog_time::Time;
 
@@ -51,12 +51,25 @@ impl Raft {
 
     /// Sends one message to a follower if there is a reason to; without entries if `paused`.
     fn send_next(&mut self, now: Time, id: MemberId, round: u64, paused: bool) -> bool {
+        let start = *self.history_start();
         let Role::Leader(leader_state) = &mut self.role else {
             return false;
         };
         let Some(progress) = leader_state.peers.get_mut(&id) else {
             return false;
         };
+        let previous = progress.next_index - 1;
+        if previous < self.log.base().position.index
+            && progress.before_next(&self.log, &start).is_none()
+            && !mem::replace(&mut progress.reading, true)
+        {
+            self.effects.push(Effect::ReadEntries {
+                member: id,
+                first: previous,
+                last: previous,
+                bytes_max: 1,
+            });
+        }
         let due = progress.pending_send != PendingSend::Nothing;
         let last = self.log.last().index;
         let room = progress.in_flight_room(self.config.in_flight_bytes_max);
@@ -92,21 +105,22 @@ impl Raft {
 
     fn send_entries(&mut self, now: Time, id: MemberId, round: u64, entries: Vec<Entry>) {
         let (commit, minimum) = (self.commit, self.config.election_timeout_min);
+        let start = *self.history_start();
         let Role::Leader(leader_state) = &mut self.role else {
             return;
         };
         let Some(progress) = leader_state.peers.get_mut(&id) else {
             return;
         };
-        let before = progress.next_index - 1;
-        let previous = LogPosition {
-            index: before,
-            term: self
-                .log
-                .term_at(before)
-                .expect("the next index is within the leader's log"),
-        };
+        let (previous, previous_hash) = progress.before_next(&self.log, &start).unwrap_or_else(|| {
+            assert!(
+                entries.is_empty(),
+                "entries wait for the term of the entry before them"
+            );
+            (start.position, Some(start.running_hash))
+        });
         if let Some(last) = entries.last() {
+            progress.previous = Base::after(last);
             progress.record_sent(last.log_index, entries.iter().map(Entry::weight).sum());
             progress.next_entries = now + self.config.commit_notice_interval;
         }
@@ -118,7 +132,7 @@ impl Raft {
         let wants_answer = !entries.is_empty() || pending_send != PendingSend::Nothing;
         let request = AppendEntries {
             previous,
-            previous_hash: self.log.running_hash_at(before),
+            previous_hash,
             entries,
             commit,
             round: if wants_answer { round } else { 0 },
@@ -132,6 +146,7 @@ impl Raft {
     /// Takes entries that were read from disk for [`Effect::ReadEntries`].
     pub fn entries_read(&mut self, now: Time, member: MemberId, entries: Vec<Entry>) {
         self.expire(now);
+        let start = *self.history_start();
         let Role::Leader(leader_state) = &mut self.role else {
             return;
         };
@@ -140,6 +155,13 @@ impl Raft {
             return;
         };
         if !mem::take(&mut progress.reading) {
+            return;
+        }
+        if progress.before_next(&self.log, &start).is_none() {
+            if let Some(previous) = entries.first() {
+                progress.previous = Base::after(previous);
+                progress.request_round();
+            }
             return;
         }
         let is_next = entries
@@ -155,16 +177,10 @@ impl Raft {
     }
 
     /// Compacts the log: a snapshot on disk covers everything up to `base`. Followers that lack compacted entries need
-    /// the snapshot.
+    /// the snapshot, unless they and this leader keep their whole logs.
     pub fn compact_to(&mut self, base: Base) {
         self.log.compact_to(base);
-        let base = self.log.base().position.index;
-        if let Role::Leader(leader_state) = &mut self.role {
-            let peers = leader_state.peers.values_mut();
-            peers
-                .filter(|progress| progress.next_index <= base)
-                .for_each(|progress| progress.require_snapshot(base));
-        }
+        self.require_snapshots();
     }
 
     /// The stream to that member broke: messages may be lost.
@@ -200,7 +216,7 @@ impl Raft {
             execution_fails,
             replicator_level,
         } = response;
-        let last = self.log.last().index;
+        let (last, start) = (self.log.last().index, self.history_start().position.index);
         let from_receipt = self.has(Bug::LeaseFromReceipt);
         let Role::Leader(leader_state) = &mut self.role else {
             return;
@@ -224,24 +240,33 @@ impl Raft {
         } else {
             leader_state.full_members.remove(&from);
         }
+        let base = self.log.base().position.index;
+        let floor = progress.floor(base, start);
+        if progress.needs_snapshot() && progress.next_index > floor + 1 {
+            // The leader did not know that it keeps its whole log.
+            progress.probe_from(floor + 1);
+        }
         match conflict {
             Some(Conflict { previous, hint }) => {
                 if progress.is_current_conflict(previous) {
                     let hint = self.log.agreement_hint(hint.index, hint.term).index;
-                    let (agreed, base) = (hint.min(previous - 1), self.log.base().position.index);
-                    if agreed < base {
-                        progress.require_snapshot(base);
-                    } else {
+                    let agreed = hint.min(previous - 1);
+                    if agreed >= base {
                         progress.probe_from(agreed + 1);
+                    } else if floor < base && floor < previous {
+                        // Terms are unknown there, but the follower knows how far its log is committed.
+                        progress.probe_from(received.clamp(floor, previous - 1) + 1);
+                    } else {
+                        progress.require_snapshot(floor);
                     }
                 }
             }
             None => progress.acknowledge_entries(match_index, received),
         }
-        // A snapshot covers the entries up to the base.
-        let base = self.log.base().position.index;
-        let is_requested =
-            wants_snapshot.is_some_and(|after| after < base) && progress.claim_requested_snapshot();
+        // A snapshot covers the entries up to the base. A follower that keeps its whole log needs these entries first.
+        let is_requested = wants_snapshot.is_some_and(|after| after < base)
+            && (history_after.is_none() || progress.is_caught_up(now, self.config.election_timeout_min))
+            && progress.claim_requested_snapshot();
         if progress.claim_needed_snapshot() || is_requested {
             self.effects.push(Effect::SendSnapshot { member: from });
         }

@@ -145,6 +145,7 @@ impl Raft {
         log.plant(self.config.planted);
         log.continue_counts(&self.log);
         self.log = log;
+        self.history.start = *self.log.base();
         self.truncate_from = None;
         self.entries.clear();
         self.durability.cover_by_snapshot(position.index);

@@ -112,8 +112,9 @@ impl Raft {
         }
         if self.quorum_has_space(now) {
             let mut full = leader_state.full_members.iter();
-            let (_, full_follower) =
-                full.find(|(id, full)| full.log && !self.is_paused_while_full(now, **id))?;
+            let (_, full_follower) = full.find(|(id, full)| {
+                full.log && !self.retains_all(**id) && !self.is_paused_while_full(now, **id)
+            })?;
             return full_follower.refusal();
         }
         let disk = leader_state.full_members.values().find(|full| full.disk);
@@ -122,14 +123,18 @@ impl Raft {
 
     /// Whether to send a follower no entries because its log is full and a quorum commits without it. It gets a
     /// snapshot instead, or has space again once its replicator executes. A member that responds but does not keep up,
-    /// because its disk is slow or it has just restarted, does not count for that quorum.
+    /// because its disk is slow or it has just restarted, does not count for that quorum. A follower that keeps its
+    /// whole log needs all entries anyway, and can use a snapshot only once it has them.
     pub(super) fn is_paused_while_full(&self, now: Time, id: MemberId) -> bool {
         let is_full = self
             .leader_state()
             .and_then(|leader_state| leader_state.full_members.get(&id))
             .is_some_and(|full| full.log);
         let commits = |id| self.has_space(now, id) && (id == self.config.id || self.is_caught_up(now, id));
-        is_full && !self.is_transferring_to(id) && self.configuration().is_quorum(commits)
+        is_full
+            && !self.retains_all(id)
+            && !self.is_transferring_to(id)
+            && self.configuration().is_quorum(commits)
     }
 
     fn quorum_has_space(&self, now: Time) -> bool {
@@ -137,7 +142,7 @@ impl Raft {
     }
 
     /// Members that do not respond do not count.
-    fn has_space(&self, now: Time, id: MemberId) -> bool {
+    pub(super) fn has_space(&self, now: Time, id: MemberId) -> bool {
         if id == self.config.id {
             return self.full.refusal().is_none();
         }
@@ -157,7 +162,8 @@ impl Raft {
     }
 
     /// Hands leadership from a full member to a member with space, if that lets the cluster accept proposals, or from a
-    /// member whose replicator does not execute to a member whose replicator does. Repeated with every heartbeat.
+    /// member whose replicator does not execute to a member whose replicator does, or to a member with entries that a
+    /// follower needs. Repeated with every heartbeat.
     pub(super) fn hand_over_if_impaired(&mut self, now: Time) {
         if self.full.refusal().is_some() && self.quorum_has_space(now) {
             let why = if self.full.disk { DISK_FULL } else { LOG_FULL };
@@ -174,6 +180,7 @@ impl Raft {
             self.postpone_execution_handover(now + EXECUTION_HANDOVER_INTERVAL);
             self.start_transfer(now, None, target, Some(EXECUTION_FAILS));
         }
+        self.hand_over_for_history(now);
     }
 
     fn has_not_executed_for_long(&self, now: Time) -> bool {
@@ -182,7 +189,7 @@ impl Raft {
         self.execution_fails_since.is_some_and(fails) && self.leader_state().is_some_and(may_hand_over)
     }
 
-    fn can_execute(&self, id: MemberId) -> bool {
+    pub(super) fn can_execute(&self, id: MemberId) -> bool {
         let progress = self
             .leader_state()
             .and_then(|leader_state| leader_state.peers.get(&id));

@@ -243,6 +243,7 @@ impl Replicator {
             cached_bytes: self.log.cached_bytes(),
             wal_bytes: wal.disk_bytes(),
             wal_segments: wal.segments(),
+            unverified_bytes: wal.unverified_bytes(),
             disk_full: writing.is_disk_full(),
             readiness: self.readiness(),
         }

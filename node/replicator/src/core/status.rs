@@ -62,6 +62,8 @@ pub struct Status {
     pub wal_bytes: u64,
     /// Number of segments on disk.
     pub wal_segments: usize,
+    /// The part of the log that the start has skipped, and that is not checked yet, in bytes.
+    pub unverified_bytes: u64,
     /// The disk is full. New operations stay in memory, up to a limit.
     pub disk_full: bool,
     /// Whether clients should be sent here.

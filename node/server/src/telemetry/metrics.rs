@@ -113,6 +113,8 @@ raftlog_metrics::declare! {
         log_first_index: Level = "raftlog_node_log_first_index",
         /// 1 with `--retain-all`
         retain_all: Level = "raftlog_node_retain_all",
+        /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
+        unverified_bytes: Level = "raftlog_node_log_unverified_bytes",
         /// Last operation index in the newest snapshot
         snapshot_index: Level = "raftlog_node_snapshot_index",
         /// Bytes of snapshots on disk
@@ -291,6 +293,7 @@ impl Metrics {
         self.log_full.set(u64::from(now.kept.log_full));
         self.log_first_index.set(now.kept.first_index.0);
         self.retain_all.set(u64::from(now.kept.retain_all));
+        self.unverified_bytes.set(now.kept.unverified_bytes);
         self.snapshot_index.set(now.kept.snapshot_index.0);
         self.snapshot_bytes.set(now.kept.snapshot_bytes);
         self.sessions.set(now.sessions.count);

@@ -6,7 +6,7 @@
 //! `{node, member_id, peer_address, client_address, voter}`), `old_voters` (while a joint configuration is in force, a list of
 //! `{member_id, leaves}`; else empty), `configuration_version`, `progress` (on the leader, a list of `{node, member_id,
 //! match_log_index, last_contact_milliseconds, in_flight_bytes, caught_up, feature_level_min, feature_level_max, execution_fails,
-//! log_kept_entries, replicator_feature_level, clock_offset_micros}`, of which the levels and the offset are `null`
+//! log_kept_entries, retain_all, replicator_feature_level, clock_offset_micros}`, of which the levels and the offset are `null`
 //! until the member has reported them), `unreachable` (members that this node fails to reach, a list of
 //! `{node, member_id, peer_address, message}`), `replicator` (`{name, connected, last_index,
 //! commit_index, executed_index, first_index, retain_all, feature_level_max}`), `first_index` (in the log; earlier operations are in a snapshot), `snapshot_index`,
@@ -14,7 +14,7 @@
 //! `disk_full`, `disk_stalled`, `disk_bytes` and `disk_free_bytes` (of the volume with the data directory), `log_full`, `feature_level`
 //! (of the cluster, `null` while unformed), `feature_level_min` and `feature_level_max` (the range that this node supports), `version`,
 //! `feature_level_wait` (on a leader that supports a higher level, `{kind, node, remaining_milliseconds, message}`; else `null`),
-//! `attributes_from`, `attributes_hash` (16 hex digits), `idempotency_keys`,
+//! `attributes_from`, `attributes_hash` (16 hex digits), `idempotency_keys`, `retain_all`, `unverified_bytes` (of the log),
 //! `security` (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, access_sha256, problem}`).
 
 use std::sync::Arc;
@@ -97,6 +97,7 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer
             "feature_level_max": member.supports.map(|supports| supports.max().get()),
             "execution_fails": member.execution_fails,
             "log_kept_entries": member.log_kept_entries,
+            "retain_all": member.retain_all,
             "replicator_feature_level": member.replicator_level.map(FeatureLevel::get),
             "clock_offset_micros": member.clock_offset_micros,
         })
@@ -181,6 +182,8 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer
     value["attributes_from"] = status.attributes_from.0.into();
     value["attributes_hash"] = format!("{:016x}", status.attributes_hash).into();
     value["idempotency_keys"] = status.keys.count.into();
+    value["retain_all"] = status.kept.retain_all.into();
+    value["unverified_bytes"] = status.kept.unverified_bytes.into();
     value
 }
 

@@ -67,7 +67,9 @@ fn unreachable(status: &Status) -> String {
 /// Problems with disks, which do not affect readiness.
 fn disk_problems(status: &Status) -> String {
     let mut problems = String::new();
-    if status.disks.full {
+    if status.replicator.retain_all && status.replicator.connected && status.replicator.progress.disk_full {
+        problems.push_str("; its replicator's disk is full");
+    } else if status.disks.full {
         problems.push_str("; its disk is full");
     }
     if status.disks.stalled {
@@ -108,6 +110,15 @@ fn log_problems(status: &Status) -> String {
             problems,
             "; keeps {log_kept_entries} entries for Node {node}, which catches up"
         );
+    }
+    for member in &status.progress {
+        if let Some(holder) = member.waits_for_history_of {
+            let node = member.node;
+            let _ = write!(
+                problems,
+                "; Node {node} waits for older entries, which Node {holder} may have: make sure that Node {holder} works, or remove it"
+            );
+        }
     }
     problems
 }

@@ -377,7 +377,10 @@ impl Snapshots {
         let old = std::mem::replace(&mut self.corrupt, corrupt);
         self.removals.extend(old.into_iter().map(FileName::snapshot));
         let first = self.first().map(|first| first.index);
-        let earlier = self.kept.keys().take(self.kept.len().saturating_sub(SNAPSHOTS_MAX));
+        let earlier = self
+            .kept
+            .keys()
+            .take(self.kept.len().saturating_sub(SNAPSHOTS_MAX));
         let displaced: Vec<LogIndex> = earlier.copied().filter(|&index| Some(index) != first).collect();
         for index in displaced {
             self.kept.remove(&index);

@@ -373,7 +373,8 @@ impl<R: Record> Wal<R> {
         self.sparse_index.drop_before(first);
         self.reads.drop_before(first);
         // The checkpoint is void now, so the next start reads all remaining segments.
-        self.verification.take_if(|verification| verification.segment() < first);
+        self.verification
+            .take_if(|verification| verification.segment() < first);
         self.disk_has_space().into_iter().collect()
     }
 
@@ -393,7 +394,14 @@ impl<R: Record> Wal<R> {
             (Purpose::Read(read), Ok(Outcome::Data(data))) => self.data_read(read, &data),
             (Purpose::Read(read), Err(_)) if self.reads.is_stale(read) => self.data_read(read, &Bytes::new()),
             (Purpose::StoreLogStart, Ok(_)) => Ok(self.log_start_stored()),
-            (Purpose::StoreCheckpoint, Ok(_) | Err(DiskError { kind: DiskErrorKind::Full, .. })) => {
+            (
+                Purpose::StoreCheckpoint,
+                Ok(_)
+                | Err(DiskError {
+                    kind: DiskErrorKind::Full,
+                    ..
+                }),
+            ) => {
                 self.checkpoints.iter_mut().for_each(Checkpoints::written);
                 Ok(Vec::new())
             }
@@ -448,12 +456,27 @@ impl<R: Record> Wal<R> {
         }
     }
 
-    fn corrupt(&self, Corruption { file, offset, problem }: Corruption) -> Fatal {
+    fn corrupt(
+        &self,
+        Corruption {
+            file,
+            offset,
+            problem,
+        }: Corruption,
+    ) -> Fatal {
         let file = format!("{}/{file}", self.directory);
         if self.checkpoints.is_some() {
-            Fatal::CorruptHistory(OpenError::Corrupt { file, offset, problem })
+            Fatal::CorruptHistory(OpenError::Corrupt {
+                file,
+                offset,
+                problem,
+            })
         } else {
-            Fatal::Corrupt { file, offset, problem }
+            Fatal::Corrupt {
+                file,
+                offset,
+                problem,
+            }
         }
     }
 

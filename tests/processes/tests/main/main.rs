@@ -49,6 +49,7 @@ mod real_input;
 mod recover;
 mod replicators;
 mod restored_replicators;
+mod retain_all;
 mod reused_sequences;
 mod secrets;
 mod security;

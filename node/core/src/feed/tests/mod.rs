@@ -48,6 +48,8 @@ fn view(log: &Log, committed: OperationIndex) -> View<'_> {
         commit: LogIndex(commit),
         persisted: log.last().index,
         snapshot: None,
+        start: *log.base(),
+        first_snapshot: None,
         may_wait: false,
         planted: Planted::default(),
         executes_in: None,

@@ -213,8 +213,10 @@ impl SnapshotBuilder {
         let entries = last.since(newest);
         // Operations that were executed when a request arrived may not be durable yet.
         let is_requested = self.requests.wants(executed);
-        let is_due =
-            entries >= self.interval.entries || log_size.between(newest, last) >= self.interval.bytes;
+        // An entry may have many operations.
+        let since = newest.clamp(log.base().position.index, log.last().index);
+        let count = entries.max(executed.since(log.operation_index_at(since)));
+        let is_due = count >= self.interval.entries || log_size.between(newest, last) >= self.interval.bytes;
         entries > 0 && (is_requested || is_due && !progress.only_requested)
     }
 

@@ -195,11 +195,11 @@ impl Log {
         self.writing.unpersisted_bytes() < self.config.unpersisted_bytes_max && !self.is_installing()
     }
 
-    /// Whether the operations after `executed` exceed [`Config::unexecuted_bytes_max`].
+    /// Whether the operations after `executed` exceed [`Config::unexecuted_bytes_max`]. A log that keeps everything has no such limit.
     pub(super) fn has_too_much_after(&self, executed: OperationIndex) -> bool {
         let segment = self.wal.segment_bytes();
         let bytes_max = self.config.unexecuted_bytes_max.unwrap_or(3 * segment);
-        self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
+        !self.config.retain_all && self.wal.bytes_beyond(executed) >= bytes_max.saturating_add(segment)
     }
 
     pub(super) fn append(&mut self, operation: Operation) {
@@ -292,6 +292,10 @@ impl Log {
     }
 
     pub(super) fn start_disk_operations(&mut self, effects: &mut Vec<Effect>) {
+        if self.config.retain_all {
+            self.wal.checkpoint(self.writing.durable_commit());
+            self.wal.verify_skipped();
+        }
         while let Some((id, op)) = self.wal.next_op() {
             effects.push(Effect::Disk(id, op));
         }

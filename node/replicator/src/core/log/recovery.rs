@@ -19,7 +19,7 @@ use crate::core::log::tail::LogTail;
 ///
 /// A compacted log has only its later records, but every state that is on disk. One of those states has the
 /// place before the first record, and it may follow that record. Until then, the first record is not
-/// verified.
+/// verified. The same holds after a checkpoint, which ends at the commit index of a state.
 #[derive(Default)]
 struct Recovering {
     /// Consecutive places, from the commit index on. Before that is known, from the place before the first
@@ -46,6 +46,7 @@ pub(in crate::core) fn open(
         .map_or_else(|| MemberId::random(random), |identity| identity.member);
     let options = WalOptions {
         segment_bytes: config.segment_bytes,
+        skip_through: config.retain_all.then_some(u64::MAX),
         planted: config.planted,
         ..WalOptions::new(owner.get())
     };
@@ -64,7 +65,7 @@ pub(in crate::core) fn open(
     wal.repaired();
     let state = recovering.state.clone();
     let tail = recovering
-        .tail(wal.compacted_through())
+        .tail(wal.compacted_through(), recovery.skipped_through.into())
         .map_err(|problem| OpenError::Corrupt {
             file: format!("{directory}/log-start"),
             offset: 0,
@@ -209,8 +210,12 @@ impl Recovering {
         Ok(())
     }
 
-    /// The end of a log that begins after `compacted_through`.
-    fn tail(mut self, compacted_through: OperationIndex) -> Result<LogTail, String> {
+    /// The end of a log that begins after `compacted_through`, and was read after `skipped_through`.
+    fn tail(
+        mut self,
+        compacted_through: OperationIndex,
+        skipped_through: OperationIndex,
+    ) -> Result<LogTail, String> {
         let DurableState { base, commit, .. } = self.state;
         if let Some(first) = self.unverified_first {
             return Err(format!(
@@ -225,7 +230,12 @@ impl Recovering {
             ));
         }
         if self.places.is_empty() {
-            self.places.push_back(base.into());
+            let last = if commit.index == skipped_through {
+                commit
+            } else {
+                base
+            };
+            self.places.push_back(last.into());
         }
         let Some(first) = self.places.front_mut().filter(|first| first.place == commit) else {
             return Err(format!(
@@ -317,7 +327,8 @@ mod tests {
             recovering.visit(visit)?;
         }
         let commit = recovering.state.commit;
-        let tail = recovering.tail(OperationIndex(compacted_through))?;
+        let through = OperationIndex(compacted_through);
+        let tail = recovering.tail(through, through)?;
         assert_eq!(tail.place(commit.index), Some(commit));
         Ok((commit, tail.last().index.0))
     }

@@ -33,6 +33,8 @@ pub(in crate::core) struct Writing {
     durable_executed: OperationPosition,
     /// The base in the state on disk.
     durable_base: OperationPosition,
+    /// The commit index in the state on disk.
+    durable_commit: OperationIndex,
     /// Size of the operations above `appended`; at most `unpersisted_bytes`.
     unwritten_bytes: usize,
     /// Size of the operations above `persisted`; at most that of the operations in memory.
@@ -60,6 +62,7 @@ impl Writing {
             persisted: last,
             durable_executed: state.executed,
             durable_base: state.base,
+            durable_commit: state.commit.index,
             state_written: state,
             unwritten_bytes: 0,
             unpersisted_bytes: 0,
@@ -101,6 +104,10 @@ impl Writing {
 
     pub(in crate::core) fn durable_base(&self) -> OperationPosition {
         self.durable_base
+    }
+
+    pub(super) fn durable_commit(&self) -> OperationIndex {
+        self.durable_commit
     }
 
     pub(in crate::core) fn unpersisted_bytes(&self) -> usize {
@@ -253,6 +260,7 @@ impl Writing {
             }
             if let Some(state) = &written.state {
                 (self.durable_executed, self.durable_base) = (state.executed, state.base);
+                self.durable_commit = state.commit.index;
             }
             self.under_way.pop_front();
         }

@@ -32,6 +32,15 @@ pub(super) fn agree(
         // Every node that can lead has all committed operations, so a node that has caught up agrees up
         // to the commit index.
         StartAction::WaitUntil(_) => Ok((Some(commit), None)),
+        StartAction::Restore(StateSnapshot { place, .. })
+            if config.retain_all && place.index > commit && commit > log.base().index =>
+        {
+            Err(Rejected::Protocol(format!(
+                "it offers a snapshot at index {} instead of the operations after {commit}, which this replicator keeps \
+                 (--retain-all): replace this member, or start the replicator with an empty data directory",
+                place.index
+            )))
+        }
         StartAction::Restore(StateSnapshot { place, size }) => {
             let lacks_from = needs_state.then_some(log.base().index);
             check_place(place, commit, lacks_from)

@@ -4,6 +4,7 @@ mod attributes;
 mod crashes;
 mod execution;
 mod executor;
+mod history;
 mod identity;
 mod leadership;
 mod node_stream;

@@ -62,6 +62,8 @@ raftlog_metrics::declare! {
         history_cut_short: Gauge = "raft_replicator_history_cut_short",
         /// 1 with `--retain-all`
         retain_all: Gauge = "raftlog_replicator_retain_all",
+        /// With `--retain-all`: bytes of the log that the start has skipped, and that are not checked yet
+        unverified_bytes: Gauge = "raftlog_replicator_log_unverified_bytes",
         /// Size of the volume with the data directory
         disk_bytes: Gauge = "raft_replicator_disk_bytes",
         /// Bytes on the volume with the data directory that processes can still use
@@ -148,6 +150,7 @@ impl Metrics {
         self.history_room_bytes.set(number(status.history_room_bytes));
         self.history_cut_short.set(i64::from(status.history_cut_short));
         self.retain_all.set(i64::from(status.retain_all));
+        self.unverified_bytes.set(number(status.unverified_bytes));
         self.node_connected.set(i64::from(status.connected.is_some()));
         self.node_disconnected.set(disconnected.as_secs_f64());
         self.disk_bytes.set(number(space.bytes));

@@ -89,6 +89,8 @@ struct HistoryBody {
     cut_short: bool,
     /// `--retain-all`.
     retain_all: bool,
+    /// The part of the log that the start has skipped, and that is not checked yet.
+    unverified_bytes: u64,
 }
 
 /// See [`Probe`].
@@ -196,6 +198,7 @@ fn body(
             room_bytes: status.history_room_bytes,
             cut_short: status.history_cut_short,
             retain_all: status.retain_all,
+            unverified_bytes: status.unverified_bytes,
         },
         watches,
         slowest_watches,

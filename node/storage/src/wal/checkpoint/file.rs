@@ -62,7 +62,10 @@ impl Checkpoint {
             other => unreachable!("expected files, not {other:?}"),
         };
         let name = FILE.to_string();
-        let mut lengths = files.iter().filter(|file| file.name == name).map(|file| file.bytes);
+        let mut lengths = files
+            .iter()
+            .filter(|file| file.name == name)
+            .map(|file| file.bytes);
         let length = lengths.find(|&bytes| bytes <= FILE_BYTES_MAX);
         let Some(Ok(length)) = length.map(usize::try_from) else {
             return Ok(None);
@@ -200,7 +203,10 @@ mod tests {
     use super::*;
 
     fn checkpoint() -> Checkpoint {
-        let link = |sequence| Link { sequence, crc: 0xfeed };
+        let link = |sequence| Link {
+            sequence,
+            crc: 0xfeed,
+        };
         let segment = |sequence, state: Option<&'static str>| SealedSegment {
             used: 4096,
             summary: SegmentSummary {
@@ -248,7 +254,11 @@ mod tests {
             let mut corrupt = bytes.to_vec();
             corrupt[at] ^= 1;
             assert_eq!(Checkpoint::decode(&corrupt, 7, &log_start), None, "byte {at}");
-            assert_eq!(Checkpoint::decode(&bytes[..at], 7, &log_start), None, "cut at {at}");
+            assert_eq!(
+                Checkpoint::decode(&bytes[..at], 7, &log_start),
+                None,
+                "cut at {at}"
+            );
         }
     }
 }

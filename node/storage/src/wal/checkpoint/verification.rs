@@ -114,14 +114,21 @@ impl Verification {
         }
         let corrupt = || format!("batch {} is corrupt or missing", self.link.sequence + 1);
         let head = match format::decode_header(segment_id, data) {
-            DecodedHeader::Good(head) if head.follows(self.link) && head.encoded_bytes() <= self.left(used) => head,
+            DecodedHeader::Good(head)
+                if head.follows(self.link) && head.encoded_bytes() <= self.left(used) =>
+            {
+                head
+            }
             _ => return Err(corrupt()),
         };
         if data.len() < head.encoded_bytes() {
             self.needed = head.encoded_bytes();
             return Ok(None);
         }
-        if !matches!(format::decode_batch(segment_id, &head, data), DecodedBatch::Good(_)) {
+        if !matches!(
+            format::decode_batch(segment_id, &head, data),
+            DecodedBatch::Good(_)
+        ) {
             return Err(corrupt());
         }
         self.link = head.link;

@@ -81,13 +81,25 @@ impl<'a, R: Record> LogReader<'a, R> {
             }
             let bytes = found.segments.get(&sequence).map(|&(bytes, _)| bytes);
             let Some(bytes) = bytes.filter(|&bytes| bytes >= used) else {
-                let what = if bytes.is_some() { "ends here" } else { "is missing" };
-                let problem = format!("it {what}, but had {used} bytes on disk when the checkpoint was written");
+                let what = if bytes.is_some() {
+                    "ends here"
+                } else {
+                    "is missing"
+                };
+                let problem =
+                    format!("it {what}, but had {used} bytes on disk when the checkpoint was written");
                 return Err(files.corrupt(sequence, bytes.unwrap_or(0), problem));
             };
             let filled = bytes / SECTOR_BYTES * SECTOR_BYTES;
             let capacity = filled;
-            self.segments.insert(sequence, Segment { used, filled, capacity });
+            self.segments.insert(
+                sequence,
+                Segment {
+                    used,
+                    filled,
+                    capacity,
+                },
+            );
             skipped_bytes += used;
         }
         self.link = resumption.link;

@@ -192,7 +192,12 @@ fn read<R: Record>(
         reader.read_segment(files, &found, sequence, offset, head)?;
         offset = SECTOR_BYTES;
     }
-    let dropped = || format!("the segments before {} were dropped", FileName::segment(log_start.segment));
+    let dropped = || {
+        format!(
+            "the segments before {} were dropped",
+            FileName::segment(log_start.segment)
+        )
+    };
     reader.check_end(files, begin, log_start.synced, dropped)?;
     reader.check_end(files, begin, synced, || "the checkpoint was written".to_owned())?;
     Ok((found, verification))

@@ -1,6 +1,7 @@
 //! Logs on a simulated disk.
 
 mod appends;
+mod checkpoints;
 mod corruption;
 mod crashes;
 mod reads;

@@ -1,0 +1,47 @@
+//! A member with `retain_all`. It compacts only its log in memory, so that its memory and the time of its next start stay bounded.
+
+use raftlog_raft::ids::LogIndex;
+use raftlog_time::Time;
+
+use super::ClusterMember;
+use crate::store::Store;
+
+impl ClusterMember {
+    /// Lets the next start skip the entries that it does not need, and has those checked that this start has skipped.
+    pub(super) fn retain_history(&mut self, store: &mut Store) {
+        if !self.raft.config().retain_all {
+            return;
+        }
+        self.raft.set_history_start(store.history_start(self.raft.log()));
+        store.wal.verify_skipped();
+        // A start begins with the older snapshot, whose last entry it compares with the log.
+        let older = store
+            .snapshots
+            .manifests()
+            .next()
+            .map_or(LogIndex(0), |older| older.index);
+        store
+            .wal
+            .checkpoint(older.min(self.raft.commit()).saturating_sub(1));
+    }
+
+    /// Tells the core whether the disk is full. That of a replicator counts if the replicator can drop nothing to make room.
+    pub(super) fn report_disk_space(&mut self, now: Time, store: &Store) {
+        let is_full = store.wal.is_full_disk() || self.replicator.feed.has_no_room_for_history();
+        if is_full != self.raft.disk_full() {
+            self.raft.set_disk_full(now, is_full);
+        }
+    }
+
+    /// Why this member or its replicator gets no further, for people.
+    pub(super) fn history_gap(&self) -> Option<String> {
+        if self.transfers.receiver.has_refused_gap(&self.raft) {
+            let index = self.raft.log().operation_index_at(self.raft.commit());
+            return Some(format!(
+                "keeps all operations and has those up to index {index}, but its leader offers a snapshot instead of the next: upgrade \
+                 the leader if it is older; if no member has these operations, replace this member with 'raftctl member replace'"
+            ));
+        }
+        self.replicator.feed.gap().map(str::to_owned)
+    }
+}

@@ -1,0 +1,144 @@
+//! Members that keep their whole log. Snapshots still move the base of their [`Log`](crate::log::Log), but the entries before it stay
+//! on disk. A leader sends them to followers that keep their whole log as well, instead of its latest snapshot.
+//!
+//! A log that was compacted before its member began to keep everything follows a snapshot. Only a follower that has nothing to lose
+//! starts from such a snapshot, and only if no voter may have older entries: the leader hands over to that voter, or waits for it.
+
+use std::time::Duration;
+
+use super::progress::Progress;
+use super::{Raft, Role};
+use crate::ids::{LogIndex, MemberId, OperationIndex};
+use crate::log::Base;
+use crate::message::LogPosition;
+use crate::planted::Bug;
+use raftlog_time::Time;
+
+const LACKS_HISTORY: &str = "another member needs older entries than it has";
+/// Between two attempts to hand over, each of which holds up proposals.
+const HANDOVER_INTERVAL: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct History {
+    /// The log on disk begins after this entry, which is at or before the base. Only used with `retain_all`.
+    pub(super) start: Base,
+    /// The last leader was of a version that hands over to a member with older entries.
+    pub(super) leader_hands_over: bool,
+    next_handover: Time,
+}
+
+impl History {
+    pub(super) fn new(start: Base) -> Self {
+        Self {
+            start,
+            leader_hands_over: false,
+            next_handover: Time(0),
+        }
+    }
+}
+
+impl Raft {
+    /// The entry after which the log on disk begins.
+    pub fn history_start(&self) -> &Base {
+        if self.config.retain_all {
+            &self.history.start
+        } else {
+            self.log.base()
+        }
+    }
+
+    /// Reports after which entry a whole log begins: before the first, or at the end of a snapshot that stays.
+    pub fn set_history_start(&mut self, start: Base) {
+        let base = *self.log.base();
+        let start = std::cmp::min_by_key(start, base, |base| base.position.index);
+        if std::mem::replace(&mut self.history.start, start) != start {
+            self.require_snapshots();
+        }
+    }
+
+    /// What this member reports of its history.
+    pub(super) fn history_after(&self) -> Option<LogIndex> {
+        let retains_all = self.config.retain_all && !self.has(Bug::HistoryGapAccepted);
+        retains_all.then_some(self.history.start.position.index)
+    }
+
+    /// Whether that follower has reported that it keeps its whole log.
+    pub(super) fn retains_all(&self, member: MemberId) -> bool {
+        let progress = self.leader_state().and_then(|leader| leader.peers.get(&member));
+        progress.is_some_and(|progress| progress.history_after.is_some())
+    }
+
+    /// Whether this leader sends that follower the entries before its base.
+    pub fn sends_history_to(&self, member: MemberId) -> bool {
+        self.config.retain_all && self.retains_all(member)
+    }
+
+    /// Followers whose next entry this leader no longer sends need a snapshot.
+    pub(super) fn require_snapshots(&mut self) {
+        let (base, start) = (
+            self.log.base().position.index,
+            self.history_start().position.index,
+        );
+        let Role::Leader(leader_state) = &mut self.role else {
+            return;
+        };
+        for progress in leader_state.peers.values_mut() {
+            let floor = progress.floor(base, start);
+            if progress.next_index <= floor {
+                progress.require_snapshot(floor);
+            }
+        }
+    }
+
+    /// Whether this member keeps its whole log, and must refuse a snapshot that ends at `position`, because it would lose entries or
+    /// never get them.
+    pub fn leaves_gap(&self, position: LogPosition) -> bool {
+        let Some(start) = self.history_after() else {
+            return false;
+        };
+        let holds_it =
+            position.index <= self.commit || self.log.term_at(position.index) == Some(position.term);
+        let has_nothing =
+            self.commit == start || self.log.operation_index_at(self.commit) == OperationIndex(0);
+        !(holds_it || has_nothing && self.history.leader_hands_over)
+    }
+
+    /// If that follower keeps its whole log and needs older entries than this leader has: the voter that has the oldest, or that may
+    /// have some because it has not answered yet. A member that the follower replaces does not count.
+    pub fn history_holder(&self, member: MemberId) -> Option<MemberId> {
+        let peers = &self.leader_state()?.peers;
+        let needs_history =
+            |progress: &&Progress| progress.needs_snapshot() && progress.history_after.is_some();
+        peers.get(&member).filter(needs_history)?;
+        let (own, node) = (self.history_start().position.index, self.node_of(member));
+        let may_have_more = |progress: &Progress| match progress.history_after {
+            Some(after) => after < own && !progress.needs_snapshot(),
+            None => progress.supports.is_none(),
+        };
+        let voters = self.configuration().voters().filter(|voter| voter.node != node);
+        voters
+            .filter_map(|voter| peers.get_key_value(&voter.id))
+            .filter(|(_, progress)| may_have_more(progress))
+            .min_by_key(|(_, progress)| (progress.history_after.unwrap_or(own), !progress.can_execute()))
+            .map(|(&id, _)| id)
+    }
+
+    /// Hands over to a voter that has entries which a follower needs, unless that voter would have to hand over again.
+    pub(super) fn hand_over_for_history(&mut self, now: Time) {
+        if now < self.history.next_handover || self.is_transferring() {
+            return;
+        }
+        let can_lead = |&id: &MemberId| {
+            self.is_caught_up(now, id)
+                && self.has_space(now, id)
+                && (self.can_execute(id) || self.execution_fails_since.is_some())
+        };
+        let target = self
+            .progress()
+            .find_map(|(id, _)| self.history_holder(id).filter(can_lead));
+        if let Some(target) = target {
+            self.history.next_handover = now + HANDOVER_INTERVAL;
+            self.start_transfer(now, None, target, Some(LACKS_HISTORY));
+        }
+    }
+}
