@@ -50,18 +50,17 @@ pub(crate) fn holdback(situation: &Situation<'_>) -> Option<String> {
     {
         return None;
     }
-    Some(match situation.leading() {
-        None => {
-            "only the leader raises it and knows what it waits for, and no leader answers here".to_owned()
-        }
-        Some(leader) => match &leader.features.feature_level_wait {
-            Some(wait) => wait.message.clone(),
-            None if leader.feature_level_max <= level => {
-                format!("node {}, the leader, supports no higher level", leader.node)
-            }
-            None => "the leader gives no reason".to_owned(),
-        },
-    })
+    let Some(leader) = situation.leading() else {
+        return Some("only the leader knows what it waits for, and no leader answers here".to_owned());
+    };
+    if leader.feature_level_max <= level {
+        return Some(format!(
+            "node {}, the leader, supports no higher level",
+            leader.node
+        ));
+    }
+    let wait = leader.features.feature_level_wait.as_ref()?;
+    Some(wait.message.clone())
 }
 
 /// Nothing is said about a cluster that has all operations only because it has not dropped any yet.

@@ -253,7 +253,10 @@ impl Feed {
             progress: self.progress,
             executor: self.executor.clone(),
             client_port: self.client_port,
-            feature_level: self.replicator_level(),
+            // A replicator that is too old is disconnected for that reason, which the status has to show.
+            feature_level: self
+                .replicator_level()
+                .or(self.level.filter(|&level| level < FeatureLevel::LATEST)),
             retain_all: self.retain_all,
         }
     }
