@@ -212,6 +212,8 @@
 //! new index entry, and an entry is only valid for indexes below that of the next entry. The first record of a segment
 //! also has its own entry, so that earlier segments can be dropped. Compacted records cannot be read: the answer
 //! contains no records, even if the read had already started.
+//!
+//! A few records of a long batch are read without the rest, once a map in memory has CRCs for the parts of that batch.
 
 mod disk;
 mod error;

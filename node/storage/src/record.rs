@@ -19,6 +19,10 @@ pub trait Record: Clone {
     fn bytes_hint(&self) -> usize {
         0
     }
+    /// Whether it is likely to be read alone. From the first such record on, the log prepares for that when it writes.
+    fn is_read_alone(&self) -> bool {
+        false
+    }
     /// Decodes the output of [`Record::encode`], and may share the buffer. An error is a phrase such as `unknown entry
     /// kind 9`.
     fn decode(from: Bytes) -> Result<Self, String>;

@@ -1,6 +1,7 @@
 //! The log: takes appends and reads, returns disk operations, and turns their results into events.
 
 mod api;
+mod batch_maps;
 mod batch_writer;
 mod checkpoint;
 mod compaction;
@@ -178,6 +179,7 @@ impl<R: Record> Wal<R> {
             self.last_index = index;
         }
         self.last_ticket += 1;
+        self.reads.appended(&append.records);
         self.queue.push(self.last_ticket, &append);
         self.last_ticket
     }
@@ -276,7 +278,7 @@ impl<R: Record> Wal<R> {
                     .collect(),
             );
         }
-        self.reads.start(id, first, last, max_bytes);
+        self.reads.start(id, first, last, max_bytes, self.queue.first_pending());
         None
     }
 

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::batch_maps::{BatchMaps, Excerpt, MAPPED_BYTES_MIN};
 use super::format::{self, BatchHeader, DecodedBatch, DecodedHeader, Item, SegmentId};
+use super::queue::{Change, Encoded};
 use super::segment_allocator::SegmentAllocator;
 use super::sparse_index::{Position, SparseIndex};
 use crate::disk::{FileName, Op, SECTOR, SECTOR_BYTES};
@@ -12,6 +14,8 @@ use crate::record::Record;
 
 /// The number of bytes to read from a file at a time, unless a batch is longer.
 const READ_BYTES: usize = 256 << 10;
+/// A read of fewer records than this maps its batch, because others like it may follow.
+const FEW_RECORDS: u64 = 256;
 /// Maximum number of reads with an operation in flight. Other reads wait.
 const READS_IN_FLIGHT_MAX: usize = 4;
 
@@ -57,6 +61,12 @@ struct Reading<R> {
     requested: Option<usize>,
     /// The file of the operation in flight was dropped, so the result must be ignored.
     stale: bool,
+    /// It is for few records.
+    is_narrow: bool,
+    /// All its records were on disk when it started. Otherwise a map may still have the records that they replace.
+    may_use_maps: bool,
+    /// The operation in flight reads this, instead of whole batches.
+    excerpt: Option<Excerpt>,
 }
 
 impl<R> Reading<R> {
@@ -70,19 +80,36 @@ impl<R> Reading<R> {
 #[derive(Debug)]
 pub(crate) struct Reads<R> {
     readings: BTreeMap<u64, Reading<R>>,
+    maps: BatchMaps,
+    /// Batches are mapped when they are written.
+    maps_writes: bool,
 }
 
 impl<R> Default for Reads<R> {
     fn default() -> Self {
         Self {
             readings: BTreeMap::new(),
+            maps: BatchMaps::default(),
+            maps_writes: false,
         }
     }
 }
 
 impl<R: Record> Reads<R> {
+    pub(crate) fn appended(&mut self, records: &[R]) {
+        self.maps_writes = self.maps_writes || records.iter().any(R::is_read_alone);
+    }
+
+    /// A batch of these items is about to be written.
+    pub(crate) fn batch_built(&mut self, at: Position, batch: &[u8], items: &[Encoded]) {
+        self.maps.forget_replaced(items);
+        if self.maps_writes {
+            self.maps.add(at, batch, items);
+        }
+    }
+
     /// Starts to read records that exist. The first must be on disk.
-    pub(crate) fn start(&mut self, id: u64, first: u64, last: u64, max_bytes: usize) {
+    pub(crate) fn start(&mut self, id: u64, first: u64, last: u64, max_bytes: usize, first_pending: Option<u64>) {
         let reading = Reading {
             next: first,
             last,
@@ -94,6 +121,9 @@ impl<R: Record> Reads<R> {
             needed: SECTOR,
             requested: None,
             stale: false,
+            is_narrow: last - first < FEW_RECORDS,
+            may_use_maps: first_pending.is_none_or(|pending| last < pending),
+            excerpt: None,
         };
         let before = self.readings.insert(id, reading);
         assert!(before.is_none(), "read {id} is already in progress");
@@ -123,8 +153,11 @@ impl<R: Record> Reads<R> {
 
     /// All segments before this segment are dropped. Affected reads look up their next position again.
     pub(crate) fn drop_before(&mut self, segment: u64) {
+        self.maps.drop_before(segment);
         for reading in self.readings.values_mut() {
-            if reading.at.is_some_and(|at| at.segment < segment) {
+            let at = reading.excerpt.as_ref().map(|excerpt| excerpt.at).or(reading.at);
+            if at.is_some_and(|at| at.segment < segment) {
+                reading.excerpt = None;
                 reading.at = None;
                 reading.previous_crc = None;
                 reading.needed = SECTOR;
@@ -151,6 +184,18 @@ impl<R: Record> Reads<R> {
             .readings
             .iter_mut()
             .find(|(_, reading)| reading.requested.is_none())?;
+        if reading.may_use_maps
+            && reading.at.is_none()
+            && let Some(excerpt) = self.maps.excerpt(reading.next, reading.last, reading.max_bytes)
+        {
+            let op = Op::Read {
+                file: FileName::segment(excerpt.at.segment),
+                offset: excerpt.at.offset + excerpt.range.start as u64,
+                length: excerpt.range.len(),
+            };
+            (reading.requested, reading.excerpt) = (Some(excerpt.range.len()), Some(excerpt));
+            return Some((*id, op));
+        }
         // All records may have been dropped. Then any position will do, because an answer can only be returned with the
         // result of an operation.
         let at = reading.at.or_else(|| view.sparse_index.find(reading.next));
@@ -188,6 +233,19 @@ impl<R: Record> Reads<R> {
         if std::mem::take(&mut reading.stale) && !reading.is_done(first_pending) {
             return Ok(Progress::More);
         }
+        if let Some(excerpt) = reading.excerpt.take() {
+            let payload = excerpt.payload(data);
+            let payload = payload.ok_or_else(|| "a part of a batch does not match its CRC".to_owned());
+            let taken = payload.and_then(|payload| take_records(reading, payload, u64::MAX));
+            taken.map_err(|problem| Corruption {
+                file: FileName::segment(excerpt.at.segment),
+                offset: excerpt.at.offset,
+                problem,
+            })?;
+            if !reading.is_done(first_pending) {
+                return Ok(Progress::More);
+            }
+        }
         let mut data = data.as_ref();
         let mut begins = true;
         while !reading.is_done(first_pending) {
@@ -222,6 +280,12 @@ impl<R: Record> Reads<R> {
                 .sparse_index
                 .bound(reading.next)
                 .min(first_pending.unwrap_or(u64::MAX));
+            if reading.is_narrow
+                && bytes >= MAPPED_BYTES_MIN
+                && let Some(items) = items_below(payload.clone(), bound)
+            {
+                self.maps.add(at, &data[..bytes], &items);
+            }
             take_records(reading, payload, bound).map_err(corruption)?;
             data = data.get(bytes..).unwrap_or_default();
             begins = false;
@@ -288,6 +352,22 @@ fn decode_header(
             Err(format!("batch {} does not begin here", at.sequence))
         }
     }
+}
+
+/// The items of a batch; `None` unless all its records are below `bound`, and so have not been replaced.
+fn items_below(payload: Bytes, bound: u64) -> Option<Vec<Encoded>> {
+    let (mut items, mut all) = (format::items(payload), Vec::new());
+    while let (before, Some(item)) = (items.bytes(), items.next()) {
+        let change = match item.ok()? {
+            Item::State(state) => Change::State(state),
+            Item::Truncate(from) => Change::Truncate(from),
+            Item::Record { index, .. } if index < bound => Change::Record(index),
+            Item::Record { .. } => return None,
+        };
+        let bytes = before - items.bytes();
+        all.push(Encoded { change, bytes });
+    }
+    Some(all)
 }
 
 /// Takes the requested records below `bound` from a batch.

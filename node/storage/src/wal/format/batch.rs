@@ -264,6 +264,23 @@ pub(crate) fn payload(head: &BatchHeader, encoded: &[u8]) -> Option<Bytes> {
     Some(payload.into())
 }
 
+/// The offset in its batch of the byte at this offset of the payload.
+pub(crate) fn offset_in_batch(payload: usize) -> usize {
+    let unstamped = HEADER_BYTES + payload;
+    unstamped / SECTOR_PAYLOAD * SECTOR + STAMP_BYTES + unstamped % SECTOR_PAYLOAD
+}
+
+/// The payload in a part of a batch, which begins at an [`offset_in_batch`].
+pub(crate) fn without_stamps(offset: usize, part: &[u8]) -> Bytes {
+    let (first, sectors) = part.split_at(part.len().min(SECTOR - offset % SECTOR));
+    let mut payload = Vec::with_capacity(part.len());
+    payload.extend_from_slice(first);
+    for sector in sectors.chunks(SECTOR) {
+        payload.extend_from_slice(sector.get(STAMP_BYTES..).unwrap_or_default());
+    }
+    payload.into()
+}
+
 /// Covers all fields except the CRC itself.
 fn batch_crc(segment_id: SegmentId, head: &BatchHeader) -> crc32fast::Hasher {
     let mut crc = crc32fast::Hasher::new();

@@ -55,6 +55,13 @@ pub(crate) struct Items {
     rest: Bytes,
 }
 
+impl Items {
+    /// The length of the items that are left.
+    pub(crate) fn bytes(&self) -> usize {
+        self.rest.len()
+    }
+}
+
 impl Iterator for Items {
     type Item = Result<Item, String>;
 
