@@ -18,6 +18,7 @@ mod queries;
 mod runs;
 mod snapshots;
 mod state_machines;
+mod subjects;
 mod watchers;
 
 test_support::main!();

@@ -16,7 +16,7 @@ use crate::program::{Program, command};
 const MIB: u64 = 1 << 20;
 
 /// A client that takes only 4 KiB of a stream before it is read.
-async fn narrow(program: &Program) -> OperationLogClient<Channel> {
+pub(crate) async fn narrow(program: &Program) -> OperationLogClient<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{}", program.clients)).unwrap();
     let endpoint = endpoint
         .initial_stream_window_size(4 << 10)

@@ -102,14 +102,22 @@ impl BatchMaps {
             Change::State(_) => None,
         });
         let Some(from) = indexes.min() else { return };
-        while let Some(newest) = self.by_first.last_entry().filter(|newest| newest.get().last >= from) {
+        while let Some(newest) = self
+            .by_first
+            .last_entry()
+            .filter(|newest| newest.get().last >= from)
+        {
             self.memory -= newest.remove().memory();
         }
     }
 
     /// All segments before this segment are dropped.
     pub(crate) fn drop_before(&mut self, segment: u64) {
-        while let Some(oldest) = self.by_first.first_entry().filter(|oldest| oldest.get().at.segment < segment) {
+        while let Some(oldest) = self
+            .by_first
+            .first_entry()
+            .filter(|oldest| oldest.get().at.segment < segment)
+        {
             self.memory -= oldest.remove().memory();
         }
     }
@@ -120,9 +128,14 @@ impl BatchMaps {
         if !(first..=map.last).contains(&last) {
             return None;
         }
-        let part_of = |index: u64| map.parts.partition_point(|part| base + u64::from(part.records) <= index);
+        let part_of = |index: u64| {
+            map.parts
+                .partition_point(|part| base + u64::from(part.records) <= index)
+        };
         let from = part_of(first);
-        let start = from.checked_sub(1).map_or(offset_in_batch(0), |before| map.parts[before].end());
+        let start = from
+            .checked_sub(1)
+            .map_or(offset_in_batch(0), |before| map.parts[before].end());
         let enough = map.parts[from].end().saturating_add(max_bytes);
         let to = part_of(last).min(map.parts.partition_point(|part| part.end() < enough).max(from));
         Some(Excerpt {

@@ -278,7 +278,8 @@ impl<R: Record> Wal<R> {
                     .collect(),
             );
         }
-        self.reads.start(id, first, last, max_bytes, self.queue.first_pending());
+        self.reads
+            .start(id, first, last, max_bytes, self.queue.first_pending());
         None
     }
 

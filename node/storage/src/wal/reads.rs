@@ -109,7 +109,14 @@ impl<R: Record> Reads<R> {
     }
 
     /// Starts to read records that exist. The first must be on disk.
-    pub(crate) fn start(&mut self, id: u64, first: u64, last: u64, max_bytes: usize, first_pending: Option<u64>) {
+    pub(crate) fn start(
+        &mut self,
+        id: u64,
+        first: u64,
+        last: u64,
+        max_bytes: usize,
+        first_pending: Option<u64>,
+    ) {
         let reading = Reading {
             next: first,
             last,

@@ -59,9 +59,15 @@ fn a_record_is_read_and_checked_without_the_rest_of_its_batch() {
             assert_eq!(found, records(index..=index, 1));
             assert!(bytes < 9 << 10, "{bytes} bytes for record {index}");
         }
-        assert_eq!(read(&mut wal, &mut disk, 2..=2_999).unwrap().0, records(2..=2_999, 1));
+        assert_eq!(
+            read(&mut wal, &mut disk, 2..=2_999).unwrap().0,
+            records(2..=2_999, 1)
+        );
     }
-    let name = disk.names().into_iter().find(|name| name.to_string().starts_with("log-0"));
+    let name = disk
+        .names()
+        .into_iter()
+        .find(|name| name.to_string().starts_with("log-0"));
     assert!(disk.rot(name.unwrap(), 700));
     let fatal = read(&mut wal, &mut disk, 1..=1).unwrap_err().to_string();
     assert!(fatal.contains("is corrupt at offset 512"), "{fatal}");
@@ -80,14 +86,21 @@ fn a_map_never_returns_a_record_that_was_replaced() {
             drive(&mut wal, &mut disk);
             read(&mut wal, &mut disk, 7..=7).unwrap();
         }
-        append(&mut wal, Some(500).filter(|_| !is_truncated_first), records(500..=1_000, 2));
+        append(
+            &mut wal,
+            Some(500).filter(|_| !is_truncated_first),
+            records(500..=1_000, 2),
+        );
         let expected = [records(498..=499, 1), records(500..=501, 2)].concat();
         let (while_pending, _) = read(&mut wal, &mut disk, 498..=501).unwrap();
         assert!(expected.starts_with(&while_pending), "{while_pending:?}");
         drive(&mut wal, &mut disk);
         for _ in 0..2 {
             assert_eq!(read(&mut wal, &mut disk, 498..=501).unwrap().0, expected);
-            assert_eq!(read(&mut wal, &mut disk, 600..=600).unwrap().0, records(600..=600, 2));
+            assert_eq!(
+                read(&mut wal, &mut disk, 600..=600).unwrap().0,
+                records(600..=600, 2)
+            );
         }
     }
 }

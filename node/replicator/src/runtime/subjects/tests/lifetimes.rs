@@ -1,0 +1,320 @@
+//! The index in a real directory, over several processes. A list of operations stands for the core.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_storage::simulated::MemoryDisk;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use replicate_log::{Operation, OperationPosition};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::{Question, any_subject, append, filter};
+use crate::core::{Config, FetchError, Replicator};
+use crate::runtime::handle::{self, Inbox, Request};
+use crate::runtime::subjects::table::Limits;
+use crate::runtime::subjects::{Direction, NotLookedUp, SubjectIndex, Window, files};
+
+const LIMITS: Limits = Limits {
+    bytes: 16 << 10,
+    log_bytes: 32 << 10,
+};
+const LONG: Duration = Duration::from_secs(30);
+
+/// All operations are committed.
+#[derive(Default)]
+struct Log {
+    operations: Vec<Operation>,
+    dropped: usize,
+}
+
+impl Log {
+    fn place(&self, count: usize) -> OperationPosition {
+        self.operations[..count]
+            .last()
+            .map(Operation::place)
+            .unwrap_or_default()
+    }
+}
+
+struct Process {
+    log: Arc<Mutex<Log>>,
+    inbox: Inbox,
+    index: SubjectIndex,
+}
+
+/// Runs a process, and kills it when `test` returns.
+fn live(directory: &Path, log: &Arc<Mutex<Log>>, test: impl AsyncFnOnce(&Process)) {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_time()
+        .build();
+    runtime.unwrap().block_on(async {
+        let core = Replicator::open(
+            Config::new(1),
+            &mut MemoryDisk::new(1 << 30),
+            &mut ChaCha8Rng::seed_from_u64(0),
+        );
+        let mut status = core.unwrap().status();
+        {
+            let log = log.lock().unwrap();
+            (status.last, status.before_first) = (log.place(log.operations.len()), log.place(log.dropped));
+            status.commit = status.last;
+        }
+        let (handle, mut inbox, _) = handle::channels(status, CancellationToken::new());
+        let requests = std::mem::replace(&mut inbox.requests, mpsc::channel(1).1);
+        tokio::spawn(serve(requests, Arc::clone(log)));
+        let (index, upkeep) = SubjectIndex::with_limits(directory, handle, LIMITS);
+        let log = Arc::clone(log);
+        let process = Process { log, inbox, index };
+        tokio::select! {
+            () = upkeep => panic!("the upkeep has ended"),
+            done = timeout(LONG, test(&process)) => done.unwrap(),
+        }
+    });
+}
+
+async fn serve(mut requests: mpsc::Receiver<Request>, log: Arc<Mutex<Log>>) {
+    while let Some(Request::Fetch { from, to, answer, .. }) = requests.recv().await {
+        let log = log.lock().unwrap();
+        let [from, to] = [from, to].map(|index| usize::try_from(index.0).unwrap());
+        let first = OperationIndex(log.dropped as u64 + 1);
+        let operations = log.operations[from - 1..to.min(from + 40)].to_vec();
+        let fetched = (from > log.dropped).then_some((operations, OperationIndex(0)));
+        let _ = answer.send(fetched.ok_or(FetchError::Compacted { first }));
+    }
+}
+
+impl Process {
+    /// Commits operations. Those of a snapshot do not pass the driver, and are dropped with all before.
+    fn commit(&self, subjects: &[String], is_snapshot: bool, random: &mut ChaCha8Rng) {
+        let mut log = self.log.lock().unwrap();
+        let before = log.operations.len();
+        for subject in subjects {
+            append(&mut log.operations, subject, random);
+        }
+        if is_snapshot {
+            log.dropped = log.operations.len();
+        } else {
+            self.inbox.look_for_subjects(&log.operations[before..]);
+        }
+        self.publish(&log);
+    }
+
+    fn drop_through(&self, count: usize) {
+        let mut log = self.log.lock().unwrap();
+        log.dropped = count;
+        self.publish(&log);
+    }
+
+    fn publish(&self, log: &Log) {
+        let commit = log.place(log.operations.len());
+        self.inbox.status.lock().unwrap().commit = commit;
+        self.inbox.commit.send_replace(commit.index);
+        self.inbox.dropped.send_replace(log.place(log.dropped));
+    }
+
+    /// The numbers of dropped and of all operations.
+    fn counts(&self) -> (usize, usize) {
+        let log = self.log.lock().unwrap();
+        (log.dropped, log.operations.len())
+    }
+
+    /// Checks a search and a lookup. Returns whether the search has named its matches.
+    async fn check(&self, random: &mut ChaCha8Rng) -> bool {
+        let (dropped, last) = self.counts();
+        let asked: Vec<_> = (0..8)
+            .map(|_| {
+                (
+                    any_subject(random),
+                    random.random_range(0..=last as u64 / 2) * random.random_range(0..3),
+                )
+            })
+            .filter(|(subject, _)| !subject.is_empty())
+            .collect();
+        let question = (dropped < last).then(|| Question::any(dropped as u64 + 1, last as u64, random));
+        let mut is_exact = true;
+        if let Some(question) = question {
+            let found = self
+                .index
+                .search(&question.filter(), question.window, question.count)
+                .await;
+            is_exact = question.check(&found.unwrap(), &self.log.lock().unwrap().operations);
+        }
+        let asked: Vec<_> = asked
+            .iter()
+            .map(|(subject, since)| (&**subject, OperationIndex(*since)))
+            .collect();
+        let answer = loop {
+            match self.index.look_up(&asked, OperationIndex(last as u64)).await {
+                Err(NotLookedUp::Late) => {}
+                answer => break answer.unwrap(),
+            }
+        };
+        assert_eq!(
+            (answer.first.0, answer.through.0),
+            (dropped as u64 + 1, last as u64)
+        );
+        let log = self.log.lock().unwrap();
+        for ((subject, since), found) in asked.into_iter().zip(answer.last_indexes) {
+            let expected = log.operations[dropped..]
+                .iter()
+                .rfind(|it| it.subject() == subject);
+            assert_eq!(
+                found,
+                expected.map(|it| it.index).filter(|index| *index > since),
+                "{subject} since {since}"
+            );
+        }
+        is_exact
+    }
+
+    /// Waits until the upkeep has nothing to do.
+    async fn settled(&self) {
+        let (shared, (dropped, last)) = (&self.index.0, self.counts());
+        let (dropped, last) = (OperationIndex(dropped as u64), OperationIndex(last as u64));
+        let mut changes = shared.loaded().await.unwrap();
+        shared
+            .indexed
+            .subscribe()
+            .wait_for(|indexed| *indexed == last)
+            .await
+            .unwrap();
+        let is_settled = || {
+            let parts = shared.parts();
+            parts.gaps(dropped).count() + parts.through(dropped).len() == 0
+                && parts.to_write().is_none()
+                && parts.to_merge(dropped).is_none()
+        };
+        while !is_settled() {
+            changes.changed().await.unwrap();
+        }
+    }
+}
+
+fn subjects(count: usize, random: &mut ChaCha8Rng) -> Vec<String> {
+    (0..count).map(|_| any_subject(random)).collect()
+}
+
+fn paths(directory: &Path) -> Vec<PathBuf> {
+    let mut paths: Vec<_> = fs::read_dir(directory)
+        .unwrap()
+        .map(|entry| entry.unwrap().path())
+        .collect();
+    paths.sort();
+    paths
+}
+
+/// Damages or removes a file, or brings back one that was seen earlier.
+fn disturb(directory: &Path, seen: &mut Vec<(PathBuf, Vec<u8>)>, random: &mut ChaCha8Rng) {
+    for path in paths(directory) {
+        let mut bytes = fs::read(&path).unwrap();
+        seen.push((path.clone(), bytes.clone()));
+        let at = random.random_range(0..bytes.len().max(1));
+        match (random.random_range(0..12), bytes.get_mut(at)) {
+            (0, _) => fs::remove_file(path).unwrap(),
+            (1, _) => fs::write(path, &bytes[..at]).unwrap(),
+            (2 | 3, Some(byte)) => {
+                *byte ^= 4;
+                fs::write(path, bytes).unwrap();
+            }
+            _ => {}
+        }
+    }
+    for (path, bytes) in seen.iter().filter(|_| random.random_bool(0.1)) {
+        fs::write(path, bytes).unwrap();
+    }
+}
+
+#[test]
+fn answers_stay_right_through_crashes_damage_compaction_and_other_histories() {
+    let mut discarded = 0;
+    for seed in 0..6 {
+        let random = &mut ChaCha8Rng::seed_from_u64(seed);
+        let (directory, log, mut seen) = (tempfile::tempdir().unwrap(), Arc::default(), Vec::new());
+        for _ in 0..8 {
+            live(directory.path(), &log, async |process| {
+                for _ in 0..8 {
+                    let ((dropped, last), count) = (process.counts(), random.random_range(1..500));
+                    match random.random_range(0..30) {
+                        0 => process.commit(&subjects(count, random), true, random),
+                        1..=2 => process.drop_through(random.random_range(dropped..=last)),
+                        3..=8 => process.commit(&vec![String::new(); count], false, random),
+                        9..=12 => process.settled().await,
+                        _ => process.commit(&subjects(count, random), false, random),
+                    }
+                    if random.random() {
+                        process.check(random).await;
+                    }
+                }
+                discarded += process.index.0.metrics.discarded.get();
+            });
+            disturb(directory.path(), &mut seen, random);
+            // The log loses its end, and may get another before the index runs again.
+            let mut log = log.lock().unwrap();
+            let kept = log
+                .operations
+                .len()
+                .saturating_sub(random.random_range(0..600))
+                .max(log.dropped);
+            log.operations.truncate(kept);
+            for subject in subjects(random.random_range(0..2) * 600, random) {
+                append(&mut log.operations, &subject, random);
+            }
+        }
+    }
+    assert!(discarded > 20, "{discarded}");
+}
+
+#[test]
+fn files_are_merged_kept_over_a_restart_and_dropped_with_the_log() {
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
+    let (temporary, log) = (tempfile::tempdir().unwrap(), Arc::default());
+    let directory = temporary.path();
+    live(directory, &log, async |process| {
+        process.commit(&vec![String::new(); 5_000], false, random);
+        process.settled().await;
+        assert!(process.check(random).await);
+        assert!(paths(directory).is_empty());
+        // About 70 tables.
+        process.commit(&subjects(12_000, random), false, random);
+        process.settled().await;
+        assert!((1..=9).contains(&process.index.0.parts().files().count()));
+    });
+    let oldest = files::list(directory).unwrap().into_iter().min().unwrap();
+    live(directory, &log, async |process| {
+        let mut changes = process.index.0.loaded().await.unwrap();
+        assert!(process.index.0.metrics.missing.get() < 500);
+        assert!(process.index.0.parts().files().any(|file| file.path == oldest));
+        process.drop_through(17_000);
+        while !paths(directory).is_empty() {
+            changes.changed().await.unwrap();
+        }
+    });
+}
+
+#[test]
+fn without_a_disk_memory_is_bounded_and_nothing_counts_as_absent() {
+    let random = &mut ChaCha8Rng::seed_from_u64(1);
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path().join("later");
+    live(&directory, &Arc::default(), async |process| {
+        process.commit(&subjects(3_000, random), false, random);
+        let (index, last) = (&process.index, OperationIndex(3_000));
+        let unused = [("unused", OperationIndex(0))];
+        assert_eq!(index.look_up(&unused, last).await, Err(NotLookedUp::Late));
+        let window = Window::new(OperationIndex(2_000), last, Direction::Forward).unwrap();
+        let found = index
+            .search(&filter(&["hot"], &[]).unwrap().unwrap(), window, 1)
+            .await;
+        assert_eq!(found.unwrap().indexes, None);
+        assert!(index.0.metrics.unwritten.get() <= 4 && index.0.metrics.write_failures.get() > 0);
+        fs::create_dir(&directory).unwrap();
+        process.settled().await;
+        assert_eq!(index.look_up(&unused, last).await.unwrap().last_indexes, [None]);
+    });
+}
