@@ -334,8 +334,9 @@ async fn a_stalled_watch_reads_its_matches_again_and_dropped_history_is_never_hi
     // Operations from before level 3 have no subject, so it does not matter that they are gone.
     let dropped = drop_beyond(&mut node, &mut log, 0).await;
     let fed = log.0.len();
-    for subject in ["a", "b", "a", "b"] {
-        append(&mut log, subject, 60_000);
+    // The message for "a" is longer than the piece that a connection takes.
+    for (subject, bytes) in [("a", 100_000), ("b", 1), ("a", 100_000), ("b", 1)] {
+        append(&mut log, subject, bytes);
     }
     append(&mut log, "large", MIB - 100);
     feed(&mut node, &log, fed).await;
