@@ -44,7 +44,7 @@ impl Context<'_> {
             return state(false, "Complete", "every voter keeps all operations from index 1");
         }
         let message = format!(
-            "the history begins {}: earlier operations were dropped before all were retained, and only an archive may have them",
+            "the history begins {}: retention.all brings back no earlier operations; to get them, restore an archive that has them",
             late.join(", ")
         );
         state(true, "OperationsDropped", &message)
