@@ -228,7 +228,6 @@ impl Raft {
         }
         self.durability.committed(reached, now);
         self.log.commit_to(reached);
-        self.log.evict(own);
         self.persist_committed_configuration(before);
         while let Role::Leader(leader_state) = &mut self.role
             && let Some((at, id)) = leader_state
@@ -237,6 +236,8 @@ impl Raft {
         {
             self.answer_committed(at, id);
         }
+        // Only now, because the answers take their times from the entries.
+        self.log.evict(own);
         self.start_waiting_reads(now);
         self.advance_membership(now, before);
         self.settle_refusals();
