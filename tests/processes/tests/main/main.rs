@@ -60,6 +60,7 @@ mod skipped;
 mod snapshots;
 mod state_machines;
 mod streams;
+mod submission_ends;
 mod traces;
 mod unary_paths;
 mod upgrade_from_release;

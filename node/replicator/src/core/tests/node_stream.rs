@@ -5,6 +5,7 @@ use crate::core::{
     Effect, Event, Notice, Operation, OperationPosition, Parent, Position, Refusal, StartAction, Status,
     Story, StreamId, ToReplicator,
 };
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
 
 /// The replicator's reaction.
@@ -144,6 +145,10 @@ fn position_is_the_first_message() {
     let ours = log(&[1, 1, 2]);
     let (mut rig, _) = Rig::holding(&ours, 2);
     let stream = rig.opened();
+    let empty = Position {
+        feature_level: FeatureLevel::LATEST,
+        ..Position::default()
+    };
     let expected = Position {
         cluster_id: Some(cluster(1)),
         member_id: Some(member(11)),
@@ -151,7 +156,7 @@ fn position_is_the_first_message() {
         last: ours[2].place(),
         commit: ours[1].place(),
         executed: ours[1].place(),
-        ..Position::default()
+        ..empty
     };
     let effects = rig.take_others();
     assert!(
@@ -159,7 +164,7 @@ fn position_is_the_first_message() {
             Effect::Position(s, position)] if s == stream && position == expected),
         "{effects:?}"
     );
-    assert_eq!(Rig::new().core.position(), Position::default());
+    assert_eq!(Rig::new().core.position(), empty);
 }
 
 #[test]
