@@ -302,6 +302,8 @@ async fn committed_operation_that_is_not_executed_in_time_is_reported_with_its_i
     let channel = node.connect().await;
     leads(&channel).await;
     let mut client = OperationsClient::new(channel);
+    // The first request of a new cluster waits for the missing replicator.
+    client.open_session(OpenSessionRequest {}).await.unwrap();
     let mut request = tonic::Request::new(SubmitClientRequestRequest {
         wait_for: WaitFor::Executed.into(),
         ..operation(b"x")

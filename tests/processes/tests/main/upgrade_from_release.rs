@@ -119,7 +119,7 @@ async fn upgrade_rollback_and_raise_lose_nothing() {
     let mut watcher = Process::spawn(
         "watch",
         &released("raftctl"),
-        &cluster.with_addresses(&["watch", "--from", "1", "-o", "raw"]),
+        &cluster.with_addresses(&["watch", "--follow", "--from", "1", "-o", "raw"]),
     );
     let load = Load::start_with_commands(
         "upgrade",
