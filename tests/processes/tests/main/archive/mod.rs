@@ -45,8 +45,6 @@ async fn restore(cluster: &mut Cluster, at: &str) -> Value {
     }
     let directory = cluster.node(1).directory().display().to_string();
     let flags = ["restore", "--at", at, "--data-dir", &directory, "--id", "1"];
-    let undone = archive(cluster, &flags).await;
-    undone.expect(2, &["was not created", "--yes"]);
     let restored = archive(cluster, &[&flags[..], &["--yes", "-o", "json"]].concat()).await;
     cluster.node(1).start();
     cluster.replicator(1).start();
@@ -182,6 +180,8 @@ async fn archive_commands_refuse_unusable_input() {
             .contains("archived the operations up to 5\n")
     );
     let directory = cluster.directory().join("restored").display().to_string();
+    let undone = archive(&cluster, &["restore", "--data-dir", &directory, "--id", "1"]).await;
+    undone.expect(2, &["was not created", "--yes"]);
     let flags = ["--data-dir", &directory, "--id", "1", "--yes"];
     for (at, words) in [
         ("6", "cannot restore operation 6"),
