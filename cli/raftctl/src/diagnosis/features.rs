@@ -77,13 +77,18 @@ fn history_note(situation: &Situation<'_>) -> Option<String> {
     if *starts.keys().next_back()? == 1 && !is_kept {
         return None;
     }
+    let oldest = *starts.keys().next()?;
     let starts = starts
         .iter()
         .map(|(first, nodes)| format!("from index {first} on {}", words::nodes(nodes)));
-    let future = if is_kept {
-        "--retain-all keeps it"
+    // Only nodes pass operations on, and they may have dropped more than their replicators before the flag was set.
+    let passed_on = situation.members.iter().map(|view| view.first_index).min()?;
+    let future = if !is_kept {
+        "old operations are dropped".to_owned()
+    } else if passed_on > oldest {
+        format!("--retain-all keeps it, but new members get it only from index {passed_on}")
     } else {
-        "old operations are dropped"
+        "--retain-all keeps it".to_owned()
     };
     Some(format!(
         "History is complete {}; {future}",
@@ -281,6 +286,11 @@ mod tests {
             [
                 "History is complete from index 1 on nodes 1, 2, 3 and 4, from index 70 on node 5; --retain-all keeps it"
             ]
+        );
+        let set_later = notes_of(&|view| view.first_index = 40);
+        assert!(
+            set_later[0].ends_with("new members get it only from index 40"),
+            "{set_later:?}"
         );
         let with_old_leader = notes_of(&|view| {
             (view.feature_level, view.features.history_from) = (1, None);

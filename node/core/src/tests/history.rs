@@ -170,7 +170,10 @@ fn new_member_gets_every_entry() {
     assert!(on_disk == 1 && in_memory > 70, "{on_disk}, {in_memory}");
     cluster.add_voter(pod(2, true));
     cluster.assert_history(2, 1);
-    assert!(first_indexes(cluster.pod(2)).1 > 1, "it takes its own snapshots");
+    assert!(
+        cluster.pod(2).status().kept.snapshot_index.0 > 0,
+        "it takes its own snapshots"
+    );
     cluster.add_learner(pod(3, false));
     assert!(
         first_indexes(cluster.pod(3)).0 > 70,

@@ -14,6 +14,8 @@ pub(crate) const FILE: FileName = FileName::named("checkpoint");
 const MAGIC: [u8; 8] = *b"raftlogc";
 /// A longer file is ignored. This is enough for more than a million segments.
 const FILE_BYTES_MAX: u64 = 256 << 20;
+/// No segment is that long.
+const OFFSET_MAX: u64 = 1 << 40;
 
 /// A batch at which reading can begin.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -144,8 +146,12 @@ impl Checkpoint {
             state,
         };
         let is_consistent = log_start.through < first_index
-            && first_index <= through
+            && (first_index..u64::MAX).contains(&through)
+            && offset < OFFSET_MAX
             && link.sequence < synced
+            && segments
+                .iter()
+                .all(|segment| segment.summary.link.sequence <= link.sequence)
             && entries.is_sorted_by_key(|entry| entry.first);
         is_consistent.then_some(Self {
             first_index,
