@@ -6,6 +6,7 @@
 use std::collections::VecDeque;
 
 use raftlog_raft::ids::OperationIndex;
+use tokio::time::Instant;
 use tonic::Status;
 
 use crate::core::{Operation, OperationPosition};
@@ -194,6 +195,11 @@ impl Matches {
 
     pub(super) fn is_done(&self) -> bool {
         self.left == 0 || self.to.is_some_and(|to| self.next > to)
+    }
+
+    /// When a watch that follows the log last passed a new operation.
+    pub(super) fn committed_at(&self) -> Option<Instant> {
+        self.subscription.as_ref()?.committed_at()
     }
 
     /// Resolves when a watch that was [`Step::Idle`] may have new matches.

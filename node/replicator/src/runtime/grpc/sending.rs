@@ -190,7 +190,7 @@ impl Sending {
     async fn send_matches(&mut self, mut matches: Matches, end: &End) -> Result<(), Status> {
         let (commits, mut dropped) = (self.handle.commit(), self.handle.dropped());
         let keep_alive = matches!(end, End::WithoutContact { keep_alive: true, .. });
-        let (mut sent_at, mut received) = (Instant::now(), None);
+        let mut sent_at = Instant::now();
         // A keep-alive message may be on its way.
         self.outlet.flush().await?;
         loop {
@@ -201,17 +201,20 @@ impl Sending {
             }
             let is_due = matches.is_done() || (keep_alive && sent_at.elapsed() >= KEEP_ALIVE_INTERVAL);
             let operations = match (step, end) {
-                (Step::Send(selection, lane), _) => {
-                    received = (lane == Lane::Live).then(Instant::now).or(received);
-                    Some((selection, lane))
-                }
+                (Step::Send(selection, lane), _) => Some((selection, lane)),
                 (Step::Passed, _) if !is_due => continue,
                 (Step::Idle, End::WithoutContact { contact, began, .. }) if self.has_sent && !is_due => {
                     self.watch.iter().for_each(Watch::set_idle);
+                    let received = matches.committed_at();
                     tokio::select! {
                         biased;
                         () = matches.woken() => {}
-                        status = contact.lost(*began, received) => return Err(status),
+                        status = contact.lost(*began, received) => {
+                            // Operations that do not match prove contact too, but do not wake the watch.
+                            if matches.committed_at() == received {
+                                return Err(status);
+                            }
+                        }
                         () = sleep_until(sent_at + KEEP_ALIVE_INTERVAL), if keep_alive => {}
                     }
                     continue;

@@ -18,6 +18,8 @@ pub(super) struct Subscriptions(Arc<Mutex<Registry>>);
 struct Registry {
     /// The subscribers were told about all operations up to here.
     through: OperationIndex,
+    /// When operations were last committed, while there were subscribers.
+    committed_at: Option<Instant>,
     last_id: u64,
     subscribers: HashMap<u64, Subscriber>,
     /// The IDs of the subscribers of each subject, and of each prefix.
@@ -115,7 +117,7 @@ impl Subscriptions {
                 }
             }
         }
-        let at = Instant::now();
+        let at = *registry.committed_at.insert(Instant::now());
         for (ids, first, last) in hits {
             for id in ids {
                 let subscriber = registry.subscribers.get_mut(id);
@@ -158,6 +160,11 @@ impl Subscription {
         subscriber.since = through;
         let matches = subscriber.matches.take().filter(|matches| matches.last >= next);
         Some(News { matches, through })
+    }
+
+    /// When operations were last committed, whether they have matched or not.
+    pub(in crate::runtime) fn committed_at(&self) -> Option<Instant> {
+        self.all.registry().committed_at
     }
 
     /// Resolves when there may be new matches.
