@@ -243,10 +243,14 @@ mod tests {
     }
 
     #[test]
-    fn old_replicator_is_not_reported_as_disconnected() {
+    fn old_replicator_is_reported_once() {
         let nodes = cluster(|view| {
             if view.node == 3 {
                 (view.features.replicator_feature_level, view.executed_index) = (Some(1), None);
+                view.not_ready_reasons = vec![raftlog_proto::v1::NotReadyReason {
+                    kind: raftlog_proto::v1::NotReadyKind::Recovering.into(),
+                    message: "its replicator is too old".to_owned(),
+                }];
             }
         });
         assert_eq!(found(&nodes), [("old-replicator", vec![3])]);

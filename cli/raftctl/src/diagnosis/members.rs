@@ -152,7 +152,7 @@ fn not_ready(view: &View) -> Option<Finding> {
         view,
         &[NotReadyKind::NoLeader, NotReadyKind::ReplicatorDisconnected],
     );
-    if others.is_empty() {
+    if others.is_empty() || super::features::has_old_replicator(view) {
         return None;
     }
     let was_removed = view.has_reason(NotReadyKind::Removed);

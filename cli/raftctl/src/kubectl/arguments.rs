@@ -317,4 +317,22 @@ mod tests {
             assert!(error.contains(expected), "{line}: {error}");
         }
     }
+
+    #[test]
+    fn only_the_raise_of_the_feature_level_runs_in_a_pod() {
+        for (line, in_a_pod) in [
+            ("feature-level demo", false),
+            ("feature-level demo raise", true),
+            ("feature-level raise demo", true),
+        ] {
+            let parsed = Arguments::parse(line.split(' ').map(OsString::from))
+                .unwrap()
+                .unwrap();
+            assert_eq!(
+                (parsed.cluster.as_str(), parsed.runs_in_a_pod()),
+                ("demo", in_a_pod),
+                "{line}"
+            );
+        }
+    }
 }

@@ -3,6 +3,7 @@
 use bytes::{Buf, Bytes};
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
+use raftlog_raft::attributes::Envelope;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_replicator::core::OperationRecord;
@@ -12,20 +13,24 @@ use crate::forged;
 
 const OPERATIONS: u64 = 40;
 const FORGED: u64 = 17;
-/// Offset of the places in a replicator's state, the first of which is the commit place.
-const PLACES: usize = 17;
+/// Offset of the places in a replicator's state at feature level 3, the first of which is the commit place.
+const PLACES: usize = 34;
 
-/// Changes an operation in the log of a stopped replicator, and all later running hashes and checksums to match, so
+/// Changes an operation in the log of a stopped replicator, and all later hashes and checksums to match, so
 /// that the replicator itself cannot detect it.
-fn forge(directory: &Path, index: u64) {
+fn forge(directory: &Path, index: u64, change: fn(&mut OperationRecord)) {
     forged::rewrite(directory, |operations: &mut Vec<OperationRecord>, state| {
-        let mut hash = 0;
-        for OperationRecord(operation) in operations.iter_mut() {
-            if operation.index == OperationIndex(index) {
-                operation.data = "forged".into();
+        let (mut hash, mut attributes_hash) = (0, 0);
+        for record in operations.iter_mut() {
+            if record.0.index == OperationIndex(index) {
+                change(record);
             }
+            let operation = &mut record.0;
             hash = running_hash(hash, operation.index, operation.term, &operation.data);
             operation.running_hash = hash;
+            let attributes = operation.attributes.as_mut().expect("feature level 3");
+            attributes_hash = attributes.expected_hash(attributes_hash);
+            attributes.hash = attributes_hash;
         }
         let committed = state.slice(PLACES..).get_u64_le();
         assert!(committed >= index, "it is committed there");
@@ -33,20 +38,24 @@ fn forge(directory: &Path, index: u64) {
     });
 }
 
-/// The replicator's state ends with places, each an index, a term and a running hash.
+/// The replicator's state has three places, each an index, a term, a running hash and an attributes hash.
 fn with_hashes_of(operations: &[OperationRecord], state: &Bytes) -> Bytes {
-    let (head, mut places) = (state.slice(..PLACES), state.slice(PLACES..));
+    let (head, mut rest) = (state.slice(..PLACES), state.slice(PLACES..));
     let mut forged = head.to_vec();
-    while places.has_remaining() {
-        let (index, term, _) = (places.get_u64_le(), places.get_u64_le(), places.get_u64_le());
-        let hash = operations
+    for _ in 0..3 {
+        let [index, term, _, _] = [(); 4].map(|()| rest.get_u64_le());
+        let (hash, attributes_hash) = operations
             .iter()
             .find(|OperationRecord(operation)| operation.index == OperationIndex(index))
-            .map_or(0, |OperationRecord(operation)| operation.running_hash);
-        for number in [index, term, hash] {
+            .and_then(|OperationRecord(operation)| {
+                Some((operation.running_hash, operation.attributes.as_ref()?.hash))
+            })
+            .unwrap_or_default();
+        for number in [index, term, hash, attributes_hash] {
             forged.extend(number.to_le_bytes());
         }
     }
+    forged.extend(rest);
     forged.into()
 }
 
@@ -81,7 +90,9 @@ async fn verify_reports_the_first_different_operation() {
 
     // A graceful stop records the commit index. The node would replace operations that are not known to be committed.
     cluster.replicator(3).terminate().await;
-    forge(cluster.replicator(3).directory(), FORGED);
+    forge(cluster.replicator(3).directory(), FORGED, |record| {
+        record.0.data = "forged".into();
+    });
     cluster.replicator(3).start();
     cluster.wait_until_unready(3, &["q4node3 is not connected"]).await;
     cluster.wait_until_nodes_are_ready(&[1, 2]).await;
@@ -121,4 +132,21 @@ async fn verify_reports_the_first_different_operation() {
     cluster.wait_until_ready().await;
     cluster.settled_logs(&cluster.numbers()).await;
     cluster.raftctl(&["verify"]).await.expect(0, &[]);
+
+    // The running hash does not cover a subject.
+    cluster.replicator(3).terminate().await;
+    forge(cluster.replicator(3).directory(), 9, |record| {
+        record.0.attributes.as_mut().unwrap().envelope = Envelope::new("forged", []).unwrap();
+    });
+    cluster.replicator(3).start();
+    let different = eventually("the other subject to be found", async || {
+        let verified = cluster.raftctl(&["verify"]).await;
+        if verified.text().contains("subject forged") {
+            Ok(verified)
+        } else {
+            Err(format!("{verified:?}"))
+        }
+    })
+    .await;
+    different.expect(1, &["from index 9 on", "minority: 3"]);
 }
