@@ -6,13 +6,26 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftlog_core::{Proposed, RequestId};
+use raftlog_raft::attributes::Submitter;
 use raftlog_raft::entry::{Operation, SessionStamp};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::session::owner;
 use raftlog_time::Time;
 
+use crate::cluster::Attempt;
+
 /// Number of a client: 0, 1, 2, ...
 pub(crate) type ClientNumber = u32;
+
+/// The identity of a client or a writer. Every other is anonymous.
+pub(crate) fn submitter(number: u32) -> Submitter {
+    let identity = if number.is_multiple_of(2) {
+        format!("cn:client-{number}")
+    } else {
+        String::new()
+    };
+    Submitter::new(identity.into()).expect("it is short")
+}
 
 /// The session of a client, which ensures that its operations are appended once.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +68,8 @@ pub(crate) enum Request {
     },
     /// Appends an operation of a concurrent caller of the client library.
     Shared(Operation),
+    /// Appends a submission of a writer.
+    Append(Attempt),
     /// Opens a session.
     OpenSession { client: ClientNumber },
     /// Reads. `floor` is the highest index that any client knew to be committed before the request.
@@ -120,7 +135,14 @@ impl Client {
 }
 
 impl Request {
-    /// The proposal for a node; `None` for a read.
+    pub(crate) fn submitter(&self) -> Submitter {
+        match self {
+            Self::Operation { client, .. } => submitter(*client),
+            _ => Submitter::default(),
+        }
+    }
+
+    /// The proposal for a node; `None` for a read and for a writer's submission.
     pub(crate) fn proposed(&self) -> Option<Proposed> {
         match self {
             Self::Operation {
@@ -148,7 +170,7 @@ impl Request {
             })),
             Self::Shared(operation) => Some(Proposed::Operation(operation.clone())),
             Self::OpenSession { .. } => Some(Proposed::OpenSession),
-            Self::Read { .. } => None,
+            Self::Read { .. } | Self::Append(_) => None,
         }
     }
 }

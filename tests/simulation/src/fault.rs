@@ -23,6 +23,8 @@ pub enum Fault {
     ClockJump,
     /// A pod's clock changes its rate.
     ClockDrift,
+    /// A wall clock is set, by a second or by a year in either direction. In most runs it is always that of the same pod.
+    WallClock,
     /// A disk stalls temporarily.
     DiskStall,
     /// A disk is full temporarily.
@@ -45,7 +47,7 @@ pub enum Fault {
     LogLoss,
     /// The log of a node changes, with valid checksums. Affects only a minority of the nodes during a run.
     Forgery,
-    /// A node restarts with another version. With this fault, the cluster starts with two versions.
+    /// A node or a replicator restarts with another version. With this fault, the cluster starts with two versions.
     Upgrade,
     /// The leader loses its followers step by step and notices it late.
     Ambush,
@@ -68,6 +70,7 @@ impl Fault {
         Self::Suspension,
         Self::ClockJump,
         Self::ClockDrift,
+        Self::WallClock,
         Self::DiskStall,
         Self::DiskFull,
         Self::WriteError,
@@ -98,6 +101,7 @@ impl Fault {
             Self::Suspension => "suspension",
             Self::ClockJump => "clock-jump",
             Self::ClockDrift => "clock-drift",
+            Self::WallClock => "wall-clock",
             Self::DiskStall => "disk-stall",
             Self::DiskFull => "disk-full",
             Self::WriteError => "write-error",

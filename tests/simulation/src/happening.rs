@@ -5,7 +5,8 @@ use std::hash::{Hash as _, Hasher};
 use std::time::Duration;
 
 use raftlog_core::{
-    Committed, Input, InstallSnapshot, InstallSnapshotResponse, PeerReport, Refusal, RequestId, SnapshotPart,
+    Committed, Condition, Found, Input, InstallSnapshot, InstallSnapshotResponse, LookupId, PeerReport,
+    Refusal, RequestId, SnapshotPart,
 };
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
@@ -60,6 +61,12 @@ pub(crate) enum Happening {
     Connect,
     /// A client submits an operation.
     Submit(RequestId),
+    /// A writer's request arrives, with these submissions.
+    Append(Vec<RequestId>),
+    /// A node asks its replicator for subjects.
+    LookUp(Lookup),
+    /// A node learns the result of a lookup.
+    Found(LookupId, Option<Found>),
     /// A client reads.
     Read(RequestId),
     /// A process starts.
@@ -70,10 +77,12 @@ pub(crate) enum Happening {
     Resume,
     /// A full disk has free space again.
     FreeDiskSpace,
-    /// A node restarts with the later version.
+    /// Node and replicator restart with the later version.
     Upgrade,
     /// A client starts its next action.
     ClientTurn(ClientNumber),
+    /// A writer sends its next request.
+    WriterTurn(u32),
     /// The concurrent callers of the client library act.
     CallersTurn,
     /// A client receives a response.
@@ -98,6 +107,16 @@ pub(crate) enum Happening {
     EndLeaderPartition(Vec<(NodeNumber, NodeNumber)>),
     /// The phase with faults ends. The cluster must make progress from now on.
     EndFaults,
+}
+
+/// A lookup of subjects.
+#[derive(Debug)]
+pub(crate) struct Lookup {
+    pub(crate) id: LookupId,
+    pub(crate) through: OperationIndex,
+    pub(crate) conditions: Vec<Condition>,
+    /// The node gives up at this true time.
+    pub(crate) until: Time,
 }
 
 /// A step between a driver and its state machine.
@@ -227,7 +246,12 @@ impl Entry {
             Happening::Bootstrap(cluster, member, _) => (cluster, member).hash(trace),
             Happening::Removed(member, version) => (member, version).hash(trace),
             Happening::Executed(index) | Happening::ReadCompleted(index) => index.hash(trace),
-            Happening::Submit(id) | Happening::Read(id) | Happening::RequestTimeout(id) => id.hash(trace),
+            Happening::Append(ids) => ids.hash(trace),
+            Happening::LookUp(Lookup { id, .. })
+            | Happening::Found(id, _)
+            | Happening::Submit(id)
+            | Happening::Read(id)
+            | Happening::RequestTimeout(id) => id.hash(trace),
             Happening::Response(id, result) => {
                 id.hash(trace);
                 result
@@ -242,7 +266,7 @@ impl Entry {
             Happening::EndPartition(directions) | Happening::EndLeaderPartition(directions) => {
                 directions.hash(trace);
             }
-            Happening::ClientTurn(client) => client.hash(trace),
+            Happening::ClientTurn(client) | Happening::WriterTurn(client) => client.hash(trace),
             Happening::Tick
             | Happening::CallersTurn
             | Happening::Disk

@@ -9,13 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftlog_raft::entry::Submission;
 use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::LogPosition;
+use raftlog_time::UnixMicros;
 
 use crate::for_all::ForAll;
 use crate::machine::{State, register_of};
+use crate::submissions::Submissions;
 
 /// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,8 +60,10 @@ pub struct SeenEntry {
     pub operation_index: OperationIndex,
     /// Running hash up to the entry.
     pub running_hash: u64,
-    /// The operation in the entry, if any.
-    pub operation: Option<SeenOperation>,
+    /// The operations in the entry.
+    pub operations: Vec<SeenOperation>,
+    /// The entry's content from feature level 3 on.
+    pub submission: Option<Submission>,
     /// The last executed operation, if the entry is a mark of execution progress.
     pub executed_through: Option<OperationIndex>,
 }
@@ -68,7 +73,7 @@ pub struct SeenEntry {
 pub struct SeenOperation {
     /// Data of the operation, which are unique in the simulation.
     pub data: Bytes,
-    /// Client ID and sequence.
+    /// Client ID and sequence, for the first operation of a submission.
     pub session: Option<(Arc<str>, u64)>,
 }
 
@@ -85,6 +90,8 @@ struct SeenLog {
     applied_through: Option<(LogIndex, Term)>,
     /// The highest feature level that any version of this member has supported.
     supports: Option<FeatureLevel>,
+    /// Likewise for its replicators.
+    replicator_supports: Option<FeatureLevel>,
     /// The last entry that a snapshot replaces.
     base: LogIndex,
     /// Terms of the entries that were on disk before it became corrupt, until as many entries are on disk again. They still count as
@@ -130,8 +137,12 @@ fn term_at(terms: &[Term], index: LogIndex) -> Option<Term> {
 pub struct SeenState {
     /// The feature level in force.
     pub feature_level: FeatureLevel,
-    /// Number of entries under the rehearsed level.
-    pub rehearsed: u64,
+    /// The first operation with attributes, and the hash over all attributes.
+    pub attributes: (OperationIndex, u64),
+    /// Time of the last operation.
+    pub time: UnixMicros,
+    /// Number of idempotency keys, and the time of the oldest.
+    pub keys: (usize, Option<UnixMicros>),
     /// Number of operations.
     pub operation_index: OperationIndex,
     /// Running hash over the operations.
@@ -191,9 +202,18 @@ pub struct Invariants {
     for_all: ForAll,
     /// Expected state of the state machines after each operation, starting with the empty state.
     states: Vec<State>,
+    pub(crate) submissions: Submissions,
 }
 
 impl Invariants {
+    /// For a cluster that keeps this many idempotency keys.
+    pub fn new(keys_max: usize) -> Self {
+        Self {
+            submissions: Submissions::new(keys_max),
+            ..Self::default()
+        }
+    }
+
     /// The configuration in force is in the log, and is rewound when the log is truncated (Raft 6). `is_configuration` is `None` if its
     /// entry is only on disk.
     pub fn configuration_of_log(
@@ -215,10 +235,20 @@ impl Invariants {
         log.supports = log.supports.max(Some(supports.max()));
     }
 
-    /// A leader raises the feature level only after every member, including learners and leaving voters, has run a version that supports
-    /// it.
+    /// Records the highest feature level that the replicator of a member has reported.
+    pub fn runs_replicator(&mut self, member: MemberId, level: FeatureLevel) {
+        let log = self.logs.entry(member).or_default();
+        log.replicator_supports = log.replicator_supports.max(Some(level));
+    }
+
+    /// A leader raises the feature level only after every member, including learners and leaving voters, has run a node and a replicator
+    /// that support it.
     pub fn raised(&self, leader: MemberId, level: FeatureLevel, configuration: &Configuration) -> Verdict {
-        let supports = |member| self.logs.get(&member)?.supports;
+        let supports = |member| {
+            self.logs
+                .get(&member)
+                .and_then(|log| log.supports.min(log.replicator_supports))
+        };
         let mut members = configuration.members().iter().map(|member| member.id);
         let unsupporting = members.find(|&member| supports(member) < Some(level));
         demand(
@@ -626,7 +656,7 @@ impl Invariants {
     /// Operation indexes are 1, 2, 3, ..., regardless of other entries in the log.
     fn dense_operation_indexes(&mut self, entry: &SeenEntry) -> Verdict {
         let operations = self.operations.len() as u64;
-        let expected = OperationIndex(operations + u64::from(entry.operation.is_some()));
+        let expected = OperationIndex(operations + entry.operations.len() as u64);
         demand(
             entry.operation_index == expected,
             "dense operation indexes",
@@ -640,13 +670,19 @@ impl Invariants {
         if let Some(through) = entry.executed_through {
             self.for_all.committed(entry.term, through);
         }
-        match &entry.operation {
-            Some(operation) => {
-                self.operations.push(operation.clone());
-                self.exactly_once(operation, expected)
+        let first = self.operations() + 1;
+        self.operations.extend_from_slice(&entry.operations);
+        if let Some(submission) = &entry.submission {
+            self.submissions.commit(first, submission)?;
+            // It may be appended again once its key is forgotten.
+            if submission.key.is_some() {
+                return Ok(());
             }
-            None => Ok(()),
         }
+        entry
+            .operations
+            .first()
+            .map_or(Ok(()), |operation| self.exactly_once(operation, first))
     }
 
     /// Exactly once: an operation is appended once in its session, however often it is submitted.
@@ -900,6 +936,13 @@ impl Invariants {
     }
 }
 
+/// With `--retain-all`, the log of every replicator begins with the first operation.
+pub fn retains_all(node: NodeNumber, begins_after: OperationIndex) -> Verdict {
+    demand(begins_after == OperationIndex(0), "history is complete", || {
+        format!("replicator {node} lacks the operations through {begins_after}")
+    })
+}
+
 /// Bounded memory and disk: the value named `what` stays within its limit.
 pub fn bounded(what: &str, found: u64, limit: u64) -> Verdict {
     demand(found <= limit, "bounded memory and disk", || {
@@ -934,7 +977,8 @@ mod tests {
             previous_term: if at == 0 { Term(0) } else { terms[at - 1] },
             operation_index: OperationIndex(index.0 - 1),
             running_hash: terms[..=at].iter().fold(7, |hash, term| hash * 31 + term.0),
-            operation: (at > 0).then(|| operation(data, Some(index.0))),
+            operations: Vec::from_iter((at > 0).then(|| operation(data, Some(index.0)))),
+            submission: None,
             executed_through: None,
         }
     }
@@ -1174,7 +1218,7 @@ mod tests {
             Ok(())
         );
         let mut other = entry(&[Term(1), Term(1)], LogIndex(2));
-        other.operation = Some(operation("b", Some(2)));
+        other.operations = vec![operation("b", Some(2))];
         assert_eq!(violated(seen.recovered(member(2), &other)), "integrity");
         assert_eq!(
             violated(seen.recovered(member(2), &entry(&[Term(1), Term(1), Term(1)], LogIndex(3)))),
@@ -1205,7 +1249,7 @@ mod tests {
         for again in [operation("a", None), operation("other", Some(2))] {
             let mut seen = cluster(&[Term(1), Term(1)], LogIndex(2));
             let twice = SeenEntry {
-                operation: Some(again),
+                operations: vec![again],
                 ..entry(&[Term(1), Term(1), Term(1)], LogIndex(3))
             };
             for id in 1..=3 {
@@ -1380,27 +1424,32 @@ mod tests {
 
     #[test]
     fn early_raise_of_the_feature_level_is_detected() {
-        let mut seen = Invariants::default();
-        for (id, supports) in [
-            (1, Supports::REHEARSAL),
-            (2, Supports::REHEARSAL),
-            (3, Supports::default()),
-        ] {
-            seen.runs_version(member(id), supports);
+        let (earlier, later) = (Supports::UNSTATED, Supports::default());
+        for (node, replicator) in [(earlier, later), (later, earlier)] {
+            let mut seen = Invariants::default();
+            let run = |seen: &mut Invariants, id, node, replicator: Supports| {
+                seen.runs_version(member(id), node);
+                seen.runs_replicator(member(id), replicator.max());
+                violated(seen.raised(member(1), FeatureLevel::LATEST, &configuration()))
+            };
+            run(&mut seen, 1, later, later);
+            run(&mut seen, 2, later, later);
+            assert_eq!(
+                run(&mut seen, 3, node, replicator),
+                "all members support the feature level"
+            );
+            assert_eq!(run(&mut seen, 3, later, later), "nothing");
         }
-        let raised = |seen: &Invariants| seen.raised(member(1), FeatureLevel::REHEARSED, &configuration());
-        assert_eq!(violated(raised(&seen)), "all members support the feature level");
-        seen.runs_version(member(3), Supports::REHEARSAL);
-        seen.runs_version(member(3), Supports::default());
-        raised(&seen).unwrap();
     }
 
     #[test]
     fn different_states_of_equal_logs_are_detected() {
-        let replicated_state = |level, rehearsed| {
+        let replicated_state = |level, keys| {
             move || SeenState {
                 feature_level: level,
-                rehearsed,
+                attributes: (OperationIndex(1), 3),
+                time: UnixMicros(4),
+                keys: (keys, None),
                 operation_index: OperationIndex(1),
                 running_hash: 2,
                 configuration: LogIndex(0),
@@ -1408,40 +1457,40 @@ mod tests {
                 executed_through: OperationIndex(0),
             }
         };
-        let (first, later) = (FeatureLevel::FIRST, FeatureLevel::REHEARSED);
+        let (first, later) = (FeatureLevel::FIRST, FeatureLevel::LATEST);
         let mut seen = Invariants::default();
         seen.replicated_state(
             member(1),
             (LogIndex(5), Term(1)),
-            Supports::REHEARSAL,
+            Supports::default(),
             replicated_state(later, 3),
         )
         .unwrap();
         seen.replicated_state(
             member(2),
             (LogIndex(5), Term(1)),
-            Supports::REHEARSAL,
+            Supports::default(),
             replicated_state(later, 3),
         )
         .unwrap();
         seen.replicated_state(
             member(2),
             (LogIndex(5), Term(2)),
-            Supports::REHEARSAL,
+            Supports::default(),
             replicated_state(first, 0),
         )
         .unwrap();
         assert_eq!(seen.known_level(member(2)), Some(first));
         for other in [replicated_state(later, 2), replicated_state(first, 0)] {
             let verdict =
-                seen.replicated_state(member(3), (LogIndex(5), Term(1)), Supports::REHEARSAL, other);
+                seen.replicated_state(member(3), (LogIndex(5), Term(1)), Supports::default(), other);
             assert_eq!(violated(verdict), "equal logs give equal states");
             seen.restarted(member(3), LogIndex(0), true).unwrap();
         }
         let unknown = seen.replicated_state(
             member(3),
             (LogIndex(5), Term(1)),
-            Supports::default(),
+            Supports::UNSTATED,
             replicated_state(later, 3),
         );
         assert_eq!(violated(unknown), "the version supports the feature level");

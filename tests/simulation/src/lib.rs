@@ -30,11 +30,13 @@ mod network;
 mod options;
 mod pod;
 mod runner;
+mod submissions;
 mod variation;
+mod wall_clocks;
 
 pub use cluster::{Cluster, Commits, Outcome};
 pub use distances::Distances;
 pub use fault::Fault;
-pub use options::Options;
+pub use options::{History, Options};
 pub use runner::{Failure, Summary, run_seed, run_seeds};
 pub use variation::Variation;

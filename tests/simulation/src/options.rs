@@ -18,6 +18,20 @@ use crate::fault::Fault;
 /// Maximum drift of a clock. The difference between two clocks is then the maximum that leases allow.
 const DRIFT_MILLIONTHS_MAX: u64 = 52_000;
 
+/// Maximum size of an operation of a writer, with its subject and headers.
+const WRITTEN_BYTES_MAX: usize = 64;
+
+/// How much history nodes and replicators keep.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum History {
+    /// Replicators have small segments, and drop them as soon as they can.
+    Short,
+    /// Replicators keep a sixteenth of their volume.
+    Long,
+    /// As with `--retain-all`.
+    All,
+}
+
 /// The options of a run.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "independent options")]
@@ -42,6 +56,24 @@ pub struct Options {
     pub operation_bytes_max: usize,
     /// One in this many client actions is a read; 0 for none.
     pub read_of: u32,
+    /// Number of clients of `Append`.
+    pub writers: u32,
+    /// Number of subjects for which they compete.
+    pub subjects: u32,
+    /// Maximum number of operations in a large submission.
+    pub operations_max: usize,
+    /// One in this many lookups of subjects is answered late or never; 0 for none.
+    pub late_lookup_of: u32,
+    /// Whether [`Fault::WallClock`] affects any number of pods.
+    pub many_wrong_clocks: bool,
+    /// How long all members support a higher feature level before it is raised.
+    pub feature_level_delay: Duration,
+    /// How long clients of a new cluster wait for its feature level.
+    pub founding_wait: Duration,
+    /// How much history nodes and replicators keep.
+    pub history: History,
+    /// Maximum number of operations at an executor. A low limit splits submissions.
+    pub executing_max: usize,
     /// Maximum latency of a message.
     pub delay_max: Duration,
     /// One in this many messages is lost; 0 for none.
@@ -97,6 +129,7 @@ impl Options {
         "suspension",
         "clock-jump",
         "clock-drift",
+        "wall-clock",
         "disk-stall",
         "disk-full",
         "write-error",
@@ -134,6 +167,15 @@ impl Options {
             rest_max: Duration::from_millis(one_of(&[50, 500, 5_000])),
             operation_bytes_max: usize::try_from(one_of(&[16, 100, 100, 40_000])).expect("the value fits"),
             read_of: u32::try_from(one_of(&[0, 2, 5])).expect("the value fits"),
+            writers: u32::try_from(one_of(&[0, 1, 2, 3])).expect("the value fits"),
+            subjects: u32::try_from(one_of(&[2, 8, 40])).expect("the value fits"),
+            operations_max: bytes(one_of(&[8, 40, 40, 200])),
+            late_lookup_of: u32::try_from(one_of(&[0, 2, 8])).expect("the value fits"),
+            many_wrong_clocks: one_of(&[0, 0, 1]) == 1,
+            feature_level_delay: Duration::from_secs(one_of(&[0, 2, 20])),
+            founding_wait: Duration::from_secs(one_of(&[0, 3, 3])),
+            history: [History::Short, History::Long, History::All][bytes(one_of(&[0, 0, 1, 1, 2]))],
+            executing_max: bytes(one_of(&[8_192, 8])),
             delay_max: Duration::from_millis(one_of(&[1, 10, 50, 200])),
             lost_of: u32::try_from(one_of(&[0, 0, 20, 100])).expect("the value fits"),
             duplicated_of: u32::try_from(one_of(&[0, 10, 100])).expect("the value fits"),
@@ -153,7 +195,7 @@ impl Options {
                 in_flight_bytes_max: bytes(one_of(&[4 << 20, 4 << 20, 1_000])),
                 uncommitted_bytes_max: bytes(one_of(&[16 << 20, 16 << 20, 1_000])),
                 sessions_max: [SESSIONS_MAX, SESSIONS_MAX, SESSIONS_MAX, 2][bytes(one_of(&[0, 1, 2, 3]))],
-                subjects_max: 200_000,
+                subjects_max: bytes(one_of(&[200_000, 2, 2, 12])),
             },
             replicator_bytes_max: bytes(one_of(&[16 << 20, 16 << 20, 2_000])),
             state_machine: false,
@@ -179,7 +221,9 @@ impl Options {
             options.rest_max = options.rest_max.max(Duration::from_secs(2));
             options.clients = options.clients.min(2);
             options.window = options.window.min(4);
-            if options.snapshot_every > 0 {
+            if options.history == History::All {
+                options.volume_bytes = 96 << 20;
+            } else if options.snapshot_every > 0 {
                 // Small segments, so that some are recycled.
                 options.volume_bytes = 32 << 20;
             }
@@ -214,6 +258,16 @@ impl Options {
     /// Whether sessions may expire. Clients then let the cluster choose the ID, as the expiry of other sessions is not reported.
     pub fn expires_sessions(&self) -> bool {
         self.bounds.sessions_max < SESSIONS_MAX
+    }
+
+    /// Maximum size of the operations in an entry.
+    pub(crate) fn entry_bytes_max(&self) -> usize {
+        let written = if self.writers > 0 {
+            self.operations_max * WRITTEN_BYTES_MAX
+        } else {
+            0
+        };
+        self.operation_bytes_max.max(written)
     }
 
     /// The enabled faults among [`Options::PARTS`].
@@ -267,6 +321,9 @@ impl Options {
         Self {
             nodes,
             clients: 0,
+            writers: 0,
+            history: History::Long,
+            executing_max: 8_192,
             // Longer than any measurement, as some nodes stop after this phase.
             safety: Duration::from_hours(24),
             distances: Some(distances),
@@ -291,48 +348,75 @@ impl fmt::Display for Options {
             spares,
             safety,
             election_timeout,
+            narrow_timeouts,
+            uneven_timeouts,
+            lease_reads,
+            ..
+        } = self;
+        write!(
+            f,
+            "seed={seed} nodes={nodes} spares={spares} safety={safety:?} election-timeout={election_timeout:?} \
+             narrow-timeouts={narrow_timeouts} uneven-timeouts={uneven_timeouts} lease-reads={lease_reads} "
+        )?;
+        let Self {
             clients,
             window,
             rest_max,
             operation_bytes_max,
             read_of,
+            writers,
+            subjects,
+            operations_max,
+            ..
+        } = self;
+        write!(
+            f,
+            "clients={clients} window={window} rest={rest_max:?} operation-bytes={operation_bytes_max} read-of={read_of} \
+             writers={writers} subjects={subjects} operations={operations_max} "
+        )?;
+        let Self {
             delay_max,
             lost_of,
             duplicated_of,
             late_of,
-            disk_max,
-            distances: _,
-            volume_bytes,
-            snapshot_every,
-            snapshot_bytes,
+            late_lookup_of,
             drift_millionths,
-            lease_reads,
-            uneven_timeouts,
-            narrow_timeouts,
-            bounds:
-                Bounds {
-                    recent_bytes_max: recent,
-                    append_bytes_max: append,
-                    in_flight_bytes_max: in_flight,
-                    uncommitted_bytes_max: uncommitted,
-                    sessions_max: sessions,
-                    subjects_max: _,
-                },
-            replicator_bytes_max,
-            state_machine,
-            execute_on_leader,
-            faults,
-            planted: _,
-            prints_messages: _,
+            many_wrong_clocks,
+            ..
         } = self;
         write!(
             f,
-            "seed={seed} nodes={nodes} spares={spares} safety={safety:?} election-timeout={election_timeout:?} clients={clients} \
-             window={window} rest={rest_max:?} operation-bytes={operation_bytes_max} read-of={read_of} \
-             delay={delay_max:?} lost-of={lost_of} duplicated-of={duplicated_of} late-of={late_of} disk={disk_max:?} \
-             volume={volume_bytes} snapshot-every={snapshot_every} snapshot-bytes={snapshot_bytes} drift={drift_millionths} lease-reads={lease_reads} uneven-timeouts={uneven_timeouts} \
-             narrow-timeouts={narrow_timeouts} \
-             recent={recent} append={append} in-flight={in_flight} uncommitted={uncommitted} sessions={sessions} replicator={replicator_bytes_max} state-machine={state_machine} execute-on-leader={execute_on_leader} faults="
+            "delay={delay_max:?} lost-of={lost_of} duplicated-of={duplicated_of} late-of={late_of} late-lookup-of={late_lookup_of} \
+             drift={drift_millionths} many-wrong-clocks={many_wrong_clocks} "
+        )?;
+        let Self {
+            disk_max,
+            volume_bytes,
+            snapshot_every,
+            snapshot_bytes,
+            history,
+            feature_level_delay,
+            founding_wait,
+            ..
+        } = self;
+        write!(
+            f,
+            "disk={disk_max:?} volume={volume_bytes} snapshot-every={snapshot_every} snapshot-bytes={snapshot_bytes} history={history:?} \
+             level-delay={feature_level_delay:?} founding-wait={founding_wait:?} "
+        )?;
+        let Self {
+            bounds,
+            replicator_bytes_max,
+            executing_max,
+            state_machine,
+            execute_on_leader,
+            faults,
+            ..
+        } = self;
+        write!(
+            f,
+            "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} state-machine={state_machine} \
+             execute-on-leader={execute_on_leader} faults="
         )?;
         for (at, (fault, mean)) in faults.iter().enumerate() {
             let comma = if at > 0 { "," } else { "" };

@@ -3,8 +3,8 @@
 use std::collections::VecDeque;
 
 use raftlog_core::{Node, ReadCounts, ReplicatorEvent};
-use raftlog_raft::feature::Supports;
-use raftlog_raft::ids::{LogIndex, MemberId, Term};
+use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex, Term};
 use raftlog_replicator::core::{Replicator, StreamId};
 use raftlog_time::Time;
 use replicate_log::{Operation, ToReplicator};
@@ -28,6 +28,8 @@ pub(crate) struct Pod {
     pub(crate) stream: Stream,
     /// Operations that the executor has received but not completed, with the term if only the leader's replicator executes.
     pub(crate) executing: VecDeque<(Operation, Option<Term>)>,
+    /// The operation after which the log of the replicator began at the last observation.
+    pub(crate) history_after: OperationIndex,
     /// The state machine, in runs with state machines.
     pub(crate) machine: Machine,
     /// Events that arrived while the pod was suspended, in order; `None` while it is running.
@@ -37,6 +39,8 @@ pub(crate) struct Pod {
     pub(crate) executor_slow_until: Time,
     /// The version of the node.
     pub(crate) supports: Supports,
+    /// The version of the replicator: the highest feature level that it reports.
+    pub(crate) replicator_level: FeatureLevel,
     /// The current member ID of the node.
     pub(crate) member: Option<MemberId>,
     /// Whether the node has belonged to the cluster, with this or an earlier member ID.
@@ -62,6 +66,8 @@ pub(crate) struct NodeProcess {
     pub(crate) reads: ReadCounts,
     /// How often a session had forgotten answers then.
     pub(crate) answers_forgotten: u64,
+    /// Subjects in its table then.
+    pub(crate) subjects: usize,
 }
 
 /// The stream between node and replicator. It keeps the order of messages in both directions.
@@ -74,6 +80,11 @@ pub(crate) struct Stream {
 }
 
 impl Pod {
+    /// Whether node and replicator are of the later version.
+    pub(crate) fn is_current(&self) -> bool {
+        self.supports.max().min(self.replicator_level) == FeatureLevel::LATEST
+    }
+
     pub(crate) fn new(clock: Clock, volume_bytes: u64) -> Self {
         Self {
             clock,
@@ -85,11 +96,13 @@ impl Pod {
             replicator_disk: QueuedDisk::new(volume_bytes),
             stream: Stream::default(),
             executing: VecDeque::new(),
+            history_after: OperationIndex(0),
             machine: Machine::default(),
             suspended: None,
             crash_loops_until: Time(0),
             executor_slow_until: Time(0),
             supports: Supports::default(),
+            replicator_level: FeatureLevel::LATEST,
             member: None,
             has_formed: false,
             is_to_be_forged: false,

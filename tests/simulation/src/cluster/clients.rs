@@ -42,7 +42,7 @@ impl Cluster {
 
     /// A random timeout for a request. Clients with a short timeout find a new leader while others still wait for the previous
     /// leader.
-    fn any_timeout(&mut self) -> Duration {
+    pub(super) fn any_timeout(&mut self) -> Duration {
         let min = self.options.election_timeout / 4;
         min + self.span(self.options.election_timeout * 3)
     }
@@ -169,13 +169,20 @@ impl Cluster {
             self.requests.remove(&id);
             return;
         }
-        if let (
-            Ok(committed),
-            Some(Request::Operation { data, .. } | Request::Shared(Operation { data, .. })),
-        ) = (&result, self.requests.get(&id))
-        {
-            let verdict = self.invariants.acknowledged(data, committed.operation_index);
-            self.judge(verdict);
+        match (&result, self.requests.get(&id)) {
+            (
+                Ok(committed),
+                Some(request @ (Request::Operation { data, .. } | Request::Shared(Operation { data, .. }))),
+            ) => {
+                let index = committed.operation_index;
+                let verdict = self.invariants.acknowledged(data, index);
+                let submitter = request.submitter();
+                self.judge(
+                    verdict.and_then(|()| self.invariants.submissions.submitted_by(index, &submitter)),
+                );
+            }
+            (_, Some(&Request::Append(attempt))) => self.judge_attempt(attempt, &result),
+            _ => {}
         }
         if result == Err(Refusal::SessionExpired) {
             let verdict = self.invariants.expired(self.options.bounds.sessions_max);
@@ -184,15 +191,14 @@ impl Cluster {
         if let Err(refusal) = &result {
             self.count(match refusal {
                 Refusal::NotLeader { .. } => Seen::RefusedNotLeader,
-                Refusal::NotAppended(_)
-                | Refusal::InvalidOperation(_)
-                | Refusal::SequenceReused(_)
-                | Refusal::FeatureUnavailable(_)
-                | Refusal::ConditionFailed { .. }
-                | Refusal::ConditionTooOld { .. }
-                | Refusal::KeyReused(_)
-                | Refusal::KeysFull
-                | Refusal::ForeignSession => Seen::RefusedNotAppended,
+                Refusal::NotAppended(_) | Refusal::ForeignSession => Seen::RefusedNotAppended,
+                Refusal::InvalidOperation(_) => Seen::ConditionInvalid,
+                Refusal::SequenceReused(_) => Seen::SequenceReused,
+                Refusal::FeatureUnavailable(_) => Seen::FeatureUnavailable,
+                Refusal::ConditionFailed { .. } => Seen::ConditionFailed,
+                Refusal::ConditionTooOld { .. } => Seen::ConditionTooOld,
+                Refusal::KeyReused(_) => Seen::KeyReused,
+                Refusal::KeysFull => Seen::KeysFull,
                 Refusal::Backpressure => Seen::RefusedBackpressure,
                 Refusal::DiskFull => Seen::RefusedDiskFull,
                 Refusal::LogFull => Seen::RefusedLogFull,
@@ -209,6 +215,10 @@ impl Cluster {
             return;
         };
         match (result, request) {
+            (result, Request::Append(attempt)) => {
+                self.requests.remove(&id);
+                self.attempt_answered(attempt, &result);
+            }
             (result, Request::Shared(operation)) => {
                 self.requests.remove(&id);
                 self.call_answered(&operation.data, &result);
@@ -249,7 +259,9 @@ impl Cluster {
         let (number, sequence) = match request {
             Request::Operation { client, sequence, .. } => (*client, *sequence),
             Request::OpenSession { client } => (*client, 0),
-            Request::Read { .. } | Request::Measured { .. } | Request::Shared(_) => return,
+            Request::Read { .. } | Request::Measured { .. } | Request::Shared(_) | Request::Append(_) => {
+                return;
+            }
         };
         self.requests.remove(&id);
         if self
@@ -309,14 +321,18 @@ impl Cluster {
         self.try_submit(number, sequence);
     }
 
-    /// Submits an operation from each client.
+    /// Submits an operation from each client and each writer.
     pub(super) fn submit_from_all_clients(&mut self) {
         for number in 0..self.options.clients {
             self.begin_operation(number);
+        }
+        for writer in 0..self.options.writers {
+            self.write(writer, true);
         }
     }
 
     pub(super) fn are_clients_done(&self) -> bool {
         self.clients.iter().all(|client| client.pending.is_empty())
+            && self.pending_of_writers().all(|pending| pending == 0)
     }
 }

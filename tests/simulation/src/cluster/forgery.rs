@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::entry::{Entry, Payload};
+use raftlog_raft::entry::{Entry, Hashes, Operations, Payload};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_storage::identity::Identity;
@@ -148,15 +148,37 @@ fn read(disk: &mut MemoryDisk) -> Option<(Vec<Entry>, Bytes)> {
 
 /// Changes an operation, and the running hashes of all later entries.
 fn change(entries: &mut [Entry], changed: OperationIndex) {
-    let mut hash = 0;
+    let mut hashes = Hashes::default();
     for entry in entries {
-        if let Payload::Operation(operation) = &mut entry.payload {
-            if entry.operation_index == changed {
-                operation.data = "forged".into();
+        let after = entry.operation_index - entry.operation_count();
+        match &mut entry.payload {
+            Payload::Operation(operation) => {
+                if entry.operation_index == changed {
+                    operation.data = "forged".into();
+                }
+                hashes.running =
+                    running_hash(hashes.running, entry.operation_index, entry.term, &operation.data);
             }
-            hash = running_hash(hash, entry.operation_index, entry.term, &operation.data);
+            Payload::Submission(submission) => {
+                let operations: Vec<_> = (after + 1)
+                    .through(entry.operation_index)
+                    .zip(submission.operations.iter())
+                    .map(|(index, (envelope, data))| {
+                        (envelope, if index == changed { "forged".into() } else { data })
+                    })
+                    .collect();
+                submission.operations = Operations::new(&operations).expect("they are small");
+                if operations.len() > 1 {
+                    submission.before = hashes;
+                }
+                hashes = submission
+                    .hashes(after, entry.term, hashes)
+                    .last()
+                    .unwrap_or(hashes);
+            }
+            _ => {}
         }
-        entry.running_hash = hash;
+        entry.running_hash = hashes.running;
     }
 }
 

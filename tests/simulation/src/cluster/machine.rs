@@ -166,6 +166,7 @@ impl Cluster {
                 .applied(number, before, operation.index, &operation.data)
                 .and_then(|()| self.invariants.has_state(number, &state));
             self.judge(verdict);
+            self.judge_attributes(&operation);
         }
     }
 

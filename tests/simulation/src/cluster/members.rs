@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use raftlog_core::{Change, Input, MembershipChange};
+use raftlog_raft::Raft;
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber};
 use raftlog_raft::membership::{Configuration, Member};
 use rand::RngExt;
@@ -206,12 +207,16 @@ impl Cluster {
 
     /// The last committed configuration.
     fn latest_configuration(&self) -> Option<&Configuration> {
+        self.latest_raft().map(Raft::committed_configuration)
+    }
+
+    /// The node with the highest commit index among those that must make progress.
+    pub(super) fn latest_raft(&self) -> Option<&Raft> {
         let rafts = self.core.iter().filter_map(|number| {
             let process = self.pods[number].node.as_ref()?;
             process.node.raft()
         });
-        let latest = rafts.max_by_key(|raft| raft.commit())?;
-        Some(latest.committed_configuration())
+        rafts.max_by_key(|raft| raft.commit())
     }
 
     /// Informs a candidate that it was removed, if the committed configuration of the voter does not contain it.

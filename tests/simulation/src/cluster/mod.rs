@@ -4,6 +4,7 @@ mod ambush;
 mod callers;
 mod clients;
 mod forgery;
+mod lookups;
 mod machine;
 mod measuring;
 mod members;
@@ -13,6 +14,8 @@ mod observe;
 mod processes;
 mod replicator;
 mod rot;
+mod versions;
+mod writers;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hasher as _};
@@ -21,17 +24,21 @@ use std::time::Duration;
 
 use raftlog_core::{Refusal, RequestId};
 use raftlog_raft::RoleName;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_raft::keys::KEYS_PER_SESSION;
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Bug;
 use raftlog_time::Time;
+use rand::seq::IndexedRandom as _;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use ambush::Ambush;
 use callers::Callers;
 pub use measuring::Commits;
+pub(crate) use writers::Attempt;
+use writers::Writer;
 
 use crate::calls::Calls;
 use crate::client::{Client, Request};
@@ -43,6 +50,7 @@ use crate::invariants::{Invariants, Verdict, Violation, bounded};
 use crate::network::Network;
 use crate::options::Options;
 use crate::pod::Pod;
+use crate::wall_clocks::WallClocks;
 
 /// Maximum number of log lines to keep.
 const STORY_LINES_MAX: usize = 400;
@@ -64,6 +72,9 @@ pub struct Cluster {
     /// The current ambush on a leader.
     ambush: Option<Ambush>,
     pods: BTreeMap<NodeNumber, Pod>,
+    wall_clocks: WallClocks,
+    /// The first pod whose wall clock was set.
+    wrong_clock: Option<NodeNumber>,
     /// All member IDs that the nodes have had.
     members: BTreeMap<MemberId, NodeNumber>,
     /// ID of the cluster, once it is formed.
@@ -73,6 +84,7 @@ pub struct Cluster {
     /// Members whose disk was lost or corrupt. The others must be able to continue without them.
     lost: BTreeSet<MemberId>,
     clients: Vec<Client>,
+    writers: Vec<Writer>,
     callers: Callers,
     calls: Calls,
     requests: BTreeMap<RequestId, Request>,
@@ -127,11 +139,14 @@ impl Cluster {
             leader_cut: Vec::new(),
             ambush: None,
             pods: BTreeMap::new(),
+            wall_clocks: WallClocks::new(options.nodes),
+            wrong_clock: None,
             members: BTreeMap::new(),
             formed: None,
             bootstrap: Vec::new(),
             lost: BTreeSet::new(),
             clients: Vec::new(),
+            writers: Vec::new(),
             callers: Callers::new(),
             calls: Calls::default(),
             requests: BTreeMap::new(),
@@ -139,7 +154,7 @@ impl Cluster {
             last_stream: 0,
             measured: Vec::new(),
             known: OperationIndex(0),
-            invariants: Invariants::default(),
+            invariants: Invariants::new(options.bounds.sessions_max * KEYS_PER_SESSION),
             coverage: Coverage::default(),
             violation: None,
             story: VecDeque::new(),
@@ -158,9 +173,15 @@ impl Cluster {
             if cluster.options.planted.has(Bug::FsyncSkipped) {
                 pod.node_disk.content.skip_sync();
             }
-            if cluster.options.faults.contains_key(&Fault::Upgrade) && cluster.one_in(2) {
-                pod.supports = Supports::REHEARSAL;
+            if cluster.options.faults.contains_key(&Fault::Upgrade) {
+                if cluster.one_in(2) {
+                    pod.supports = Supports::UNSTATED;
+                }
+                if cluster.one_in(2) {
+                    pod.replicator_level = FeatureLevel::FIRST;
+                }
             }
+            cluster.set_wall_clock(number, 0);
             cluster.pods.insert(number, pod);
             cluster.start_soon(number, Duration::from_millis(500));
         }
@@ -168,6 +189,7 @@ impl Cluster {
             cluster.schedule_fault(fault);
         }
         cluster.begin_clients();
+        cluster.begin_writers();
         let end = cluster.now + cluster.options.safety;
         cluster.agenda.add(end, Target::World, Happening::EndFaults);
         cluster
@@ -268,6 +290,7 @@ impl Cluster {
     fn happen_to_world(&mut self, happening: Happening) {
         match happening {
             Happening::ClientTurn(client) => self.client_turn(client),
+            Happening::WriterTurn(writer) => self.writer_turn(writer),
             Happening::CallersTurn => self.callers_turn(),
             Happening::Response(id, result) => self.receive_response(id, result),
             Happening::RequestTimeout(id) => self.request_timed_out(id),
@@ -294,6 +317,7 @@ impl Cluster {
             && self.are_clients_done()
             && self.core.iter().all(|&number| self.has_caught_up(number))
             && self.running_with_forged_log().is_none()
+            && !self.awaits_level()
     }
 
     fn has_caught_up(&self, number: NodeNumber) -> bool {
@@ -338,13 +362,15 @@ impl Cluster {
             })
             .collect();
         let clients: Vec<usize> = self.clients.iter().map(|client| client.pending.len()).collect();
+        let writers: Vec<usize> = self.pending_of_writers().collect();
         format!(
             "{:?} after the last fault: {} operations are committed; pods that are behind: {}; pending operations of clients: \
-             {clients:?}; running with a forged log: {:?}",
+             {clients:?}, of writers: {writers:?}; running with a forged log: {:?}; the level is still to be raised: {}",
             self.liveness_limit(),
             self.invariants.operations(),
             behind.join(", "),
-            self.running_with_forged_log()
+            self.running_with_forged_log(),
+            self.awaits_level()
         )
     }
 
@@ -417,6 +443,15 @@ impl Cluster {
         };
         let (_, number) = self.pods.iter().filter_map(leads).max()?;
         Some(number)
+    }
+
+    /// Selects a node that believes that it leads, or sometimes any pod.
+    fn any_leader(&mut self) -> NodeNumber {
+        let leaders: Vec<NodeNumber> = self.numbers().filter(|&number| self.leads(number)).collect();
+        let leader = leaders.choose(&mut self.random).copied();
+        leader
+            .filter(|_| !self.one_in(8))
+            .unwrap_or_else(|| self.any_pod())
     }
 
     /// Selects a pod for a fault, often the leader.

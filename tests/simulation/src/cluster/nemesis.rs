@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftlog_core::Input;
-use raftlog_raft::feature::Supports;
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::NodeNumber;
 use rand::RngExt;
 use rand::seq::SliceRandom as _;
@@ -14,6 +14,7 @@ use crate::coverage::Seen;
 use crate::disk::Corruption;
 use crate::fault::Fault;
 use crate::happening::{Happening, Target};
+use crate::wall_clocks::YEAR;
 
 impl Cluster {
     /// Schedules the next fault of a kind.
@@ -63,6 +64,7 @@ impl Cluster {
                 self.pod(number).clock.drift(now, rate);
                 self.settle(number);
             }
+            Fault::WallClock => self.disturb_wall_clock(number),
             Fault::DiskStall => self.stall_disk(number),
             Fault::DiskFull => self.fill_disk(number),
             Fault::WriteError => {
@@ -99,7 +101,10 @@ impl Cluster {
                     self.happen(entry);
                 }
             }
-            Happening::Upgrade => self.install(number, Supports::REHEARSAL),
+            Happening::Upgrade => {
+                self.install(number, Process::Node, FeatureLevel::LATEST);
+                self.install(number, Process::Replicator, FeatureLevel::LATEST);
+            }
             Happening::FreeDiskSpace => {
                 let volume = self.options.volume_bytes;
                 let pod = self.pod(number);
@@ -107,53 +112,6 @@ impl Cluster {
                 pod.replicator_disk.content.limit_to(volume);
             }
             _ => {}
-        }
-    }
-
-    /// Upgrades a node, or sometimes rolls it back.
-    fn change_version(&mut self, number: NodeNumber) {
-        let rolls_back = self.pods[&number].supports == Supports::REHEARSAL && self.one_in(4);
-        let supports = if rolls_back {
-            Supports::default()
-        } else {
-            Supports::REHEARSAL
-        };
-        self.install(number, supports);
-    }
-
-    /// Restarts a node with a version, unless it already runs it.
-    fn install(&mut self, number: NodeNumber, supports: Supports) {
-        if self.pods[&number].supports == supports {
-            return;
-        }
-        self.count(if supports == Supports::REHEARSAL {
-            Seen::Upgraded
-        } else {
-            Seen::RolledBack
-        });
-        self.tell(|| {
-            format!("node {number} restarts with a version that supports feature levels {supports}")
-        });
-        self.kill_node(number, false);
-        self.pod(number).supports = supports;
-        self.start_one_soon(number, Process::Node, Duration::from_secs(1));
-    }
-
-    /// Schedules the upgrade of a node that is too old for its cluster.
-    pub(super) fn upgrade_soon(&mut self, number: NodeNumber) {
-        let at = self.soon(Duration::from_secs(5));
-        self.agenda.add(at, Target::Pod(number), Happening::Upgrade);
-    }
-
-    /// Handles an entry that raises the feature level, while only the leader has it.
-    pub(super) fn raised_level(&mut self, number: NodeNumber) {
-        self.count(Seen::LevelRaised);
-        if self.one_in(2) {
-            // Isolated before the entry is sent, so that the next leader appends another entry at its index.
-            let happening = Happening::Isolate(number, self.options.election_timeout * 6);
-            self.agenda.add(self.now, Target::World, happening);
-        } else {
-            self.leader_elected(number);
         }
     }
 
@@ -319,7 +277,31 @@ impl Cluster {
         let ahead = self.span(Duration::from_secs(10));
         let now = self.now;
         self.pod(number).clock.jump(now, ahead);
+        self.wall_clocks.monotonic_clock_jumped(ahead);
         self.settle(number);
+    }
+
+    fn disturb_wall_clock(&mut self, victim: NodeNumber) {
+        let first = *self.wrong_clock.get_or_insert(victim);
+        let number = if self.options.many_wrong_clocks {
+            victim
+        } else {
+            first
+        };
+        let years = self.random.random_range(-1..=1);
+        match years {
+            1 => self.count(Seen::WallClockAhead),
+            -1 => self.count(Seen::WallClockBehind),
+            _ => {}
+        }
+        self.tell(|| format!("the wall clock of pod {number} is {years} years ahead"));
+        self.set_wall_clock(number, years);
+    }
+
+    /// Sets a wall clock this many years ahead of the true date, give or take a second.
+    pub(super) fn set_wall_clock(&mut self, number: NodeNumber, years: i64) {
+        let error = self.random.random_range(-1_000_000..=1_000_000);
+        self.wall_clocks.set(number, years * YEAR + error);
     }
 
     fn stall_disk(&mut self, number: NodeNumber) {

@@ -1,6 +1,5 @@
 //! Delivers events to nodes, and carries out their outputs.
 
-use raftlog_raft::attributes::Submitter;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,7 +8,6 @@ use raftlog_core::{
 };
 use raftlog_raft::Raft;
 use raftlog_raft::effect::{ElectedBy, Notice as ConsensusNotice};
-use raftlog_raft::entry::ContentHash;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::message::{AppendEntries, Body, Message, VoteAnswer};
@@ -17,13 +15,14 @@ use raftlog_storage::Op;
 use raftlog_time::Time;
 use replicate_log::{StartAction, ToReplicator};
 
+use super::lookups::LOOKUP_WAIT;
 use super::processes::{Process, address};
 use super::replicator::malformed_message;
 use super::{Cluster, violation};
 use crate::coverage::Seen;
 use crate::disk::Completion;
 use crate::distances::Distances;
-use crate::happening::{Happening, SnapshotMessage, Target};
+use crate::happening::{Happening, Lookup, SnapshotMessage, Target};
 use crate::invariants::Invariants;
 
 /// Time limit for the answer to a query.
@@ -34,6 +33,7 @@ impl Cluster {
         if matches!(happening, Happening::Start) {
             return self.start_node(number);
         }
+        self.show_wall_clock(number);
         let now = self.shown(number);
         let Some(process) = &mut self.pod(number).node else {
             return;
@@ -108,6 +108,9 @@ impl Cluster {
             }
             Happening::Connect => self.connect(number),
             Happening::Submit(id) => self.submit(number, id),
+            Happening::Append(ids) => self.append(number, &ids),
+            Happening::LookUp(lookup) => self.look_up(number, lookup),
+            Happening::Found(id, found) => self.subjects_found(number, id, found),
             Happening::Read(id) => {
                 let query = Query {
                     id,
@@ -120,6 +123,17 @@ impl Cluster {
             _ => {}
         }
         self.settle(number);
+    }
+
+    /// Reports the wall clock to a node, unless it is of the earlier version, whose messages have none.
+    pub(super) fn show_wall_clock(&mut self, number: NodeNumber) {
+        let (now, wall_clock) = (self.shown(number), self.wall_clocks.shown(number, self.now));
+        let pod = self.pod(number);
+        if let Some(process) = &mut pod.node
+            && pod.supports.max() >= FeatureLevel::ATTRIBUTES
+        {
+            process.node.handle(now, Input::WallClock(wall_clock));
+        }
     }
 
     /// Invites a new member to the cluster when the first message of a leader arrives.
@@ -175,15 +189,23 @@ impl Cluster {
 
     fn submit(&mut self, number: NodeNumber, id: RequestId) {
         let now = self.shown(number);
-        let proposed = self.requests.get(&id).and_then(crate::client::Request::proposed);
-        if let (Some(proposed), Some(process)) = (proposed, &mut self.pod(number).node) {
-            let proposal = Proposal {
+        let proposal = self.requests.get(&id).and_then(|request| {
+            Some(Proposal {
                 id,
                 stream: None,
-                proposed,
-                submitter: Submitter::default(),
-            };
+                proposed: request.proposed()?,
+                submitter: request.submitter(),
+            })
+        });
+        if let (Some(proposal), Some(process)) = (proposal, &mut self.pod(number).node) {
             process.node.handle(now, Input::Submit(vec![proposal]));
+        }
+    }
+
+    fn append(&mut self, number: NodeNumber, ids: &[RequestId]) {
+        let (now, request) = (self.shown(number), self.appends(ids));
+        if let Some(process) = &mut self.pod(number).node {
+            process.node.handle(now, Input::Append(request));
         }
     }
 
@@ -235,17 +257,23 @@ impl Cluster {
                 Happening::Bootstrap(cluster_id, to_member, members),
             ),
             Output::Replicator(message) => self.send_to_replicator(number, message),
-            Output::LookUpSubjects { .. } => unreachable!("no client has conditions"),
-            Output::HashOperation { id, index } => {
-                // Every other time, the replicator has dropped the operation.
-                let held = self.invariants.operation(index).filter(|_| id % 2 == 0);
-                let hash =
-                    held.map(|operation| ContentHash::from_iter([(&[][..], &operation.data[..])]).get());
-                let now = self.shown(number);
-                if let Some(process) = &mut self.pod(number).node {
-                    process.node.handle(now, Input::OperationHashed { id, hash });
-                }
+            Output::LookUpSubjects {
+                id,
+                through,
+                conditions,
+            } => {
+                let until = self.now + LOOKUP_WAIT;
+                self.look_up(
+                    number,
+                    Lookup {
+                        id,
+                        through,
+                        conditions,
+                        until,
+                    },
+                );
             }
+            Output::HashOperation { id, index } => self.hash_submission(number, id, index),
             Output::EndReplicatorStream(end) => self.end_replicator_stream(number, &end),
             Output::Notice(notice) => self.notice(number, &notice),
             Output::Stop(why) => self.node_stops(number, &why),
@@ -409,10 +437,40 @@ impl Cluster {
                 self.close_stream(number);
             }
             StreamEnd::Close { .. } if self.pods[&number].forged.is_some() => self.close_stream(number),
+            StreamEnd::Close { .. } if self.has_outdated_replicator(number) => {
+                self.count(Seen::ReplicatorTooOld);
+                self.close_stream(number);
+                self.upgrade_soon(number);
+            }
             StreamEnd::Close { why } => {
                 let what = format!("node {number} closes the stream to its replicator: {why}");
                 self.judge(violation("node and replicator agree", what));
             }
+        }
+    }
+
+    fn has_outdated_replicator(&self, number: NodeNumber) -> bool {
+        let pod = &self.pods[&number];
+        let raft = pod.node.as_ref().and_then(|process| process.node.raft());
+        raft.is_some_and(|raft| raft.feature_level() > pod.replicator_level)
+    }
+
+    /// Checks that a replicator of the earlier version gets no attributes, which it would drop.
+    fn judge_version(&mut self, number: NodeNumber, message: &ToReplicator) {
+        let has_attributes = match message {
+            ToReplicator::Feed { operations, .. } => {
+                operations.last().is_some_and(|last| last.attributes.is_some())
+            }
+            ToReplicator::Start {
+                action: StartAction::Restore(of),
+                ..
+            } => of.place.attributes_hash != 0,
+            _ => false,
+        };
+        let pod = &self.pods[&number];
+        if has_attributes && pod.stream.id.is_some() && pod.replicator_level < FeatureLevel::ATTRIBUTES {
+            let what = format!("node {number} sends attributes to a replicator of the earlier version");
+            self.judge(violation("the version supports the feature level", what));
         }
     }
 
@@ -429,7 +487,9 @@ impl Cluster {
         {
             let verdict = self.invariants.restores(number, of.place.index);
             self.judge(verdict);
+            self.judge_snapshot(of.place);
         }
+        self.judge_version(number, &message);
         match &message {
             ToReplicator::Start { action, .. } => self.count(match action {
                 StartAction::ResumeFrom(_) => Seen::Resumed,

@@ -1,17 +1,24 @@
 //! Observes the changes of a node after each event, and passes them to the invariants.
 
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
 use raftlog_raft::entry::{Entry, Payload};
 use raftlog_raft::ids::{LogIndex, MemberId, NodeNumber, Term};
 use raftlog_raft::log::Log;
 use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_raft::{Raft, RoleName};
+use raftlog_time::UnixMicros;
 
 use raftlog_core::Bounds;
 
 use super::Cluster;
 use crate::coverage::Seen;
 use crate::fault::Fault;
-use crate::invariants::{Invariants, SeenBase, SeenEntry, SeenOperation, SeenState, Verdict, bounded};
+use crate::invariants::{
+    Invariants, SeenBase, SeenEntry, SeenOperation, SeenState, Verdict, bounded, retains_all,
+};
+use crate::options::History;
 
 /// Tolerance for the size of the log in memory: a few operations.
 const MEMORY_TOLERANCE_BYTES: usize = 4 << 20;
@@ -55,7 +62,8 @@ impl Cluster {
         let configuration = self.invariants.configuration(member);
         let (version, joined) = (raft.configuration().version, raft.configuration().is_joint());
         let (earlier, was_joint) = configuration.map_or((LogIndex(0), false), |c| (c.version, c.is_joint()));
-        let verdict = observe_changes(&mut self.invariants, member, number, raft);
+        let times = self.wall_clocks.plausible(self.now);
+        let verdict = observe_changes(&mut self.invariants, member, number, raft, &times);
         let is_truncated = match &verdict {
             Ok(kept) => *kept < before,
             Err(_) => false,
@@ -76,6 +84,30 @@ impl Cluster {
         }
         self.count_reads(number);
         self.count_forgotten_answers(number);
+        self.count_evictions(number);
+    }
+
+    /// Observes where the log of a replicator begins.
+    pub(super) fn observe_history(&mut self, number: NodeNumber) {
+        let pod = self.pod(number);
+        let Some(replicator) = &pod.replicator else { return };
+        let after = replicator.position().log_begins_after();
+        if std::mem::replace(&mut pod.history_after, after) < after {
+            self.count(Seen::HistoryDropped);
+        }
+        if self.options.history == History::All {
+            self.judge(retains_all(number, after));
+        }
+    }
+
+    fn count_evictions(&mut self, number: NodeNumber) {
+        let Some(process) = &mut self.pod(number).node else {
+            return;
+        };
+        let subjects = process.node.raft().map_or(0, |raft| raft.condition_counts().0);
+        if std::mem::replace(&mut process.subjects, subjects) > subjects && self.leads(number) {
+            self.count(Seen::SubjectsEvicted);
+        }
     }
 
     fn count_forgotten_answers(&mut self, number: NodeNumber) {
@@ -165,12 +197,12 @@ impl Cluster {
         let Some((process, raft)) = process.and_then(|process| Some((process, process.node.raft()?))) else {
             return;
         };
-        let is_limited = every > 0 && self.options.snapshot_every > 0;
+        let is_limited = every > 0 && self.options.snapshot_every > 0 && self.options.history != History::All;
         if !is_limited || self.options.faults.contains_key(&Fault::Membership) {
             return;
         }
         let found = process.node.status(self.shown(number)).kept.log_bytes;
-        let operation = (self.options.operation_bytes_max + ENTRY_OVERHEAD_BYTES) as u64;
+        let operation = (self.options.entry_bytes_max() + ENTRY_OVERHEAD_BYTES) as u64;
         let in_transit = (every / ENTRY_BYTES_MIN + 2) * operation;
         let limit = every * LOG_PER_SNAPSHOT + in_transit + raft.term().0 * TERM_BYTES;
         self.judge(bounded("bytes of the log", found, limit));
@@ -210,7 +242,7 @@ impl Cluster {
             .map(|file| content.content(file).map_or(0, <[u8]>::len))
             .sum();
         let entries = log.last().index - log.base().position.index + 2 * every;
-        let entry = (self.options.operation_bytes_max + ENTRY_OVERHEAD_BYTES) as u64;
+        let entry = (self.options.entry_bytes_max() + ENTRY_OVERHEAD_BYTES) as u64;
         let limit = entries * entry + self.options.volume_bytes / 16 * SPARE_SEGMENTS;
         self.judge(bounded("bytes of log files", found as u64, limit));
     }
@@ -222,6 +254,7 @@ fn observe_changes(
     member: MemberId,
     number: NodeNumber,
     raft: &Raft,
+    times: &RangeInclusive<UnixMicros>,
 ) -> Result<LogIndex, crate::invariants::Violation> {
     let log = raft.log();
     let leads = raft.role() == RoleName::Leader;
@@ -241,17 +274,16 @@ fn observe_changes(
     }
     for index in (kept + 1).through(log.last().index) {
         seen.appended(member, &seen_entry(log, index))?;
-        if let Some(Payload::FeatureLevel(level)) = log.entry(index).map(|entry| &entry.payload)
-            && leads
-        {
-            seen.raised(member, *level, raft.configuration())?;
-        }
-        if let Some(Payload::ExecutionProgress { executed_through }) =
-            log.entry(index).map(|entry| &entry.payload)
-            && leads
-            && log.term_at(index) == Some(raft.term())
-        {
-            seen.marks(member, raft.term(), *executed_through)?;
+        let own = log
+            .entry(index)
+            .filter(|entry| leads && entry.term == raft.term());
+        match own.map(|entry| &entry.payload) {
+            Some(Payload::FeatureLevel(level)) => seen.raised(member, *level, raft.configuration())?,
+            Some(Payload::ExecutionProgress { executed_through }) => {
+                seen.marks(member, raft.term(), *executed_through)?;
+            }
+            Some(Payload::Submission(submission)) => seen.submissions.appended(submission, times)?,
+            _ => {}
         }
     }
     let (last, supports) = (log.last(), raft.config().supports);
@@ -285,7 +317,9 @@ fn unchanged_through(seen: &Invariants, member: MemberId, log: &Log) -> LogIndex
 fn seen_replicated_state(replicated_state: &ReplicatedState) -> SeenState {
     SeenState {
         feature_level: replicated_state.feature_level,
-        rehearsed: replicated_state.rehearsed,
+        attributes: (replicated_state.attributes_from, replicated_state.attributes_hash),
+        time: replicated_state.time,
+        keys: (replicated_state.keys.len(), replicated_state.keys.oldest()),
         operation_index: replicated_state.operation_index,
         running_hash: replicated_state.running_hash,
         configuration: replicated_state.configuration.version,
@@ -305,24 +339,30 @@ fn seen_base(log: &Log) -> SeenBase {
 }
 
 fn seen_entry(log: &Log, index: LogIndex) -> SeenEntry {
-    let operation = |entry: &Entry| match &entry.payload {
-        Payload::Operation(operation) => Some(SeenOperation {
-            data: operation.data.clone(),
-            session: operation
-                .session
-                .as_ref()
-                .map(|stamp| (stamp.client_id.clone(), stamp.sequence)),
-        }),
-        _ => None,
-    };
     let entry = log.entry(index).expect("new entries are in memory");
+    let mut session = entry
+        .session()
+        .map(|stamp| (stamp.client_id.clone(), stamp.sequence));
+    let mut seen = |data: Bytes| SeenOperation {
+        data,
+        session: session.take(),
+    };
+    let (operations, submission) = match &entry.payload {
+        Payload::Operation(operation) => (vec![seen(operation.data.clone())], None),
+        Payload::Submission(submission) => (
+            submission.operations.iter().map(|(_, data)| seen(data)).collect(),
+            Some(submission.clone()),
+        ),
+        _ => (Vec::new(), None),
+    };
     SeenEntry {
         index,
         term: entry.term,
         previous_term: log.term_at(index - 1).unwrap_or(Term(0)),
         operation_index: entry.operation_index,
         running_hash: entry.running_hash,
-        operation: operation(entry),
+        operations,
+        submission,
         executed_through: match entry.payload {
             Payload::ExecutionProgress { executed_through } => Some(executed_through),
             _ => None,

@@ -19,7 +19,11 @@ use super::{Cluster, violation};
 use crate::coverage::Seen;
 use crate::disk::Corruption;
 use crate::happening::{Happening, Target};
+use crate::options::History;
 use crate::pod::{NodeProcess, Stream};
+
+/// The smallest size of a segment.
+const SHORT_SEGMENT_BYTES: u64 = 2 << 20;
 
 /// A process of a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -76,6 +80,7 @@ impl Cluster {
                     was_suspect: suspect,
                     reads: ReadCounts::default(),
                     answers_forgotten: 0,
+                    subjects: 0,
                 });
                 self.count(Seen::NodeStarted);
                 if suspect {
@@ -101,6 +106,7 @@ impl Cluster {
                 if self.pods[&number].forged.is_none() {
                     self.node_restarted(number, is_aware);
                 }
+                self.show_wall_clock(number);
                 self.settle(number);
                 self.crash_again(number);
             }
@@ -150,16 +156,16 @@ impl Cluster {
             supports: self.pods[&number].supports,
             bounds: self.options.bounds,
             planted: self.options.planted,
-            feature_level_delay: Duration::from_mins(10),
-            founding_wait: Duration::ZERO,
-            retain_all: false,
+            feature_level_delay: self.options.feature_level_delay,
+            founding_wait: self.options.founding_wait,
+            retain_all: self.options.history == History::All,
         }
     }
 
     /// Whether `why` is the error of a node whose version is too old for its cluster or its directory.
     pub(super) fn is_too_old(&mut self, number: NodeNumber, why: &str) -> bool {
         let supports = self.pods[&number].supports;
-        let refusal = supports.check(FeatureLevel::REHEARSED).err();
+        let refusal = supports.check(FeatureLevel::LATEST).err();
         let is_too_old = refusal.is_some_and(|refusal| why.contains(&refusal));
         if is_too_old {
             self.count(Seen::VersionRefused);
@@ -216,7 +222,12 @@ impl Cluster {
         let mut random = ChaCha8Rng::from_rng(&mut self.random);
         let (bytes_max, planted) = (self.options.replicator_bytes_max, self.options.planted);
         // Little is kept for clients, so that logs are compacted.
-        let trailing_bytes = Some(self.options.volume_bytes / 16);
+        let (trailing_bytes, segment_bytes) = match self.options.history {
+            History::Short => (Some(0), Some(SHORT_SEGMENT_BYTES)),
+            History::Long | History::All => (Some(self.options.volume_bytes / 16), None),
+        };
+        let retain_all = self.options.history == History::All;
+        let executing_operations_max = self.options.executing_max;
         let executor = if self.options.state_machine {
             ExecutorKind::StateMachine
         } else {
@@ -235,6 +246,9 @@ impl Cluster {
             planted,
             executor,
             trailing_bytes,
+            segment_bytes,
+            retain_all,
+            executing_operations_max,
             ..ReplicatorConfig::new(number)
         };
         let corrupt = pod.replicator_disk.is_corrupt();
@@ -381,6 +395,7 @@ impl Cluster {
                 .map(Replicator::effects)
                 .unwrap_or_default();
             self.observe(number);
+            self.observe_history(number);
             if outputs.is_empty() && effects.is_empty() {
                 break;
             }

@@ -10,7 +10,8 @@ use raftlog_replicator::core::{
 };
 use rand::RngExt;
 use replicate_log::{
-    FromReplicator, Leading, Malformed, Operation, SnapshotChunk, StateSnapshot, ToReplicator,
+    FromReplicator, Leading, Malformed, Operation, OperationPosition, Position, SnapshotChunk, StateSnapshot,
+    ToReplicator,
 };
 
 use super::processes::Process;
@@ -19,6 +20,7 @@ use crate::coverage::Seen;
 use crate::disk::Completion;
 use crate::happening::{Happening, Target};
 use crate::invariants::Verdict;
+use crate::options::History;
 
 impl Cluster {
     pub(super) fn happen_to_replicator(&mut self, number: NodeNumber, happening: &Happening) {
@@ -81,6 +83,11 @@ impl Cluster {
             ToReplicator::Leading(leading) => Some(*leading),
             _ => None,
         };
+        if matches!(said, ToReplicator::TakeSnapshot { .. })
+            && self.invariants.submissions.continues(executed)
+        {
+            self.count(Seen::SnapshotInSubmission);
+        }
         if let Some(Leading { leads, execute_after }) = leading {
             let verdict = self.invariants.hears_leading(number, life, leads, execute_after);
             self.judge(verdict);
@@ -107,6 +114,15 @@ impl Cluster {
                 self.agenda.add(at, target, Happening::Disk);
             }
             Effect::Position(stream, position) => {
+                let pod = &self.pods[&number];
+                let feature_level = position.feature_level.min(pod.replicator_level);
+                if let Some(member) = pod.member {
+                    self.invariants.runs_replicator(member, feature_level);
+                }
+                let position = Position {
+                    feature_level,
+                    ..position
+                };
                 self.say_to_node(number, stream, FromReplicator::Position(position));
                 self.say_executor_status(number);
             }
@@ -151,11 +167,13 @@ impl Cluster {
             }
             // No cluster is recovered here, so nothing is ever quarantined.
             Effect::Fatal(why) | Effect::Quarantine { why, .. } => self.replicator_stops(number, &why),
-            Effect::Snapshot(stream, snapshot) if self.options.state_machine => {
-                self.say_copy(number, stream, &snapshot);
-            }
             Effect::Snapshot(stream, snapshot) => {
-                self.say_to_node(number, stream, FromReplicator::Snapshot(whole(snapshot)));
+                self.judge_snapshot(snapshot.place);
+                if self.options.state_machine {
+                    self.say_copy(number, stream, &snapshot);
+                } else {
+                    self.say_to_node(number, stream, FromReplicator::Snapshot(whole(snapshot)));
+                }
             }
             Effect::Close(..) | Effect::Story(_) | Effect::Stopped => {}
             Effect::Reattach
@@ -165,6 +183,22 @@ impl Cluster {
             | Effect::RestoreChunk(_)
             | Effect::RestoreAbort(_) => self.tell_machine(number, effect),
         }
+    }
+
+    pub(super) fn judge_snapshot(&mut self, place: OperationPosition) {
+        let verdict = self
+            .invariants
+            .submissions
+            .snapshot_at(place.index, place.attributes_hash);
+        self.judge(verdict);
+    }
+
+    pub(super) fn judge_attributes(&mut self, operation: &Operation) {
+        let verdict = self
+            .invariants
+            .submissions
+            .has_attributes(operation.index, operation.attributes.as_ref());
+        self.judge(verdict);
     }
 
     /// The message is encoded and decoded, as on its way through a socket.
@@ -182,7 +216,7 @@ impl Cluster {
         }
     }
 
-    /// Passes operations to the executor, which reports after some time that all of them are executed.
+    /// Passes operations to the executor, which reports after some time that all of them are executed, and sometimes a part before.
     fn execute(&mut self, number: NodeNumber, run: Run) {
         let Run {
             operations,
@@ -200,13 +234,27 @@ impl Cluster {
         let takes = Duration::from_millis(if is_slow { 3_000 } else { 5 });
         let given = operations.into_iter().map(|operation| (operation, leader_term));
         self.pod(number).executing.extend(given);
+        if first == OperationIndex(1)
+            && self.options.history == History::All
+            && self.invariants.executed_through(number) > last
+        {
+            self.count(Seen::HistoryRefilled);
+        }
+        let part = OperationIndex(self.random.random_range(first.0..=last.0));
+        if self.invariants.submissions.continues(part) && part < last {
+            self.count(Seen::ExecutedPart);
+            self.report_soon(number, part, takes / 4);
+        }
+        self.report_soon(number, last, takes);
+    }
+
+    fn report_soon(&mut self, number: NodeNumber, through: OperationIndex, takes: Duration) {
         if self.options.state_machine {
-            return self.send_to_machine(number, last, takes);
+            return self.send_to_machine(number, through, takes);
         }
         let at = self.soon(takes);
-        let pod = self.pod(number);
-        let target = Target::Replicator(number, Some(pod.replicator_life));
-        self.agenda.add(at, target, Happening::Executed(last));
+        let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
+        self.agenda.add(at, target, Happening::Executed(through));
     }
 
     fn execution_done(&mut self, number: NodeNumber, through: OperationIndex) {
@@ -263,6 +311,7 @@ impl Cluster {
                 None => self.invariants.executed(number, life, index, data),
             };
             self.judge(verdict);
+            self.judge_attributes(&operation);
         }
     }
 
@@ -314,6 +363,7 @@ impl Cluster {
                 .invariants
                 .acknowledged(&operation.data, OperationIndex(id.0));
             self.judge(verdict);
+            self.judge_attributes(operation);
         }
     }
 

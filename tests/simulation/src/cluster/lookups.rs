@@ -1,0 +1,110 @@
+//! Answers the questions that a node's runtime asks its replicator outside the stream, from the operations that this replicator has
+//! committed and retained.
+
+use std::time::Duration;
+
+use raftlog_core::{Found, Input, LookupId, RequestId};
+use raftlog_raft::entry::ContentHash;
+use raftlog_raft::ids::{NodeNumber, OperationIndex};
+
+use super::Cluster;
+use crate::coverage::Seen;
+use crate::happening::{Happening, Lookup, Target};
+
+/// The runtime waits this long for a replicator.
+pub(super) const LOOKUP_WAIT: Duration = Duration::from_secs(2);
+/// Maximum interval at which a lookup checks whether the replicator has caught up.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+impl Cluster {
+    /// The first operation and the last committed operation of a running replicator.
+    fn searchable(&self, number: NodeNumber) -> Option<(OperationIndex, OperationIndex)> {
+        let replicator = self.pods[&number].replicator.as_ref()?;
+        let first = replicator.position().log_begins_after() + 1;
+        Some((first, replicator.progress().commit_index))
+    }
+
+    pub(super) fn look_up(&mut self, number: NodeNumber, lookup: Lookup) {
+        let target = Target::Node(number, Some(self.pods[&number].node_life));
+        let held = self
+            .searchable(number)
+            .filter(|(_, last)| *last >= lookup.through);
+        if held.is_none() && self.now < lookup.until {
+            self.count(Seen::LookupWaits);
+            let at = self.soon(POLL_INTERVAL);
+            return self.agenda.add(at, target, Happening::LookUp(lookup));
+        }
+        let found = held.map(|(first_index, commit)| {
+            let searched_through = if self.one_in(2) { commit } else { lookup.through };
+            let submissions = &mut self.invariants.submissions;
+            submissions.searched_from(first_index);
+            let last_indexes = lookup.conditions.iter().map(|condition| {
+                let last = submissions.last_of(&condition.subject, searched_through);
+                let counts = last > condition.unchanged_since && last >= first_index;
+                if counts { last } else { OperationIndex(0) }
+            });
+            Found {
+                last_indexes: last_indexes.collect(),
+                first_index,
+                searched_through,
+            }
+        });
+        let is_disturbed = !self.has_healed() && self.one_in(self.options.late_lookup_of);
+        if is_disturbed && self.one_in(8) {
+            return self.count(Seen::LookupLost);
+        }
+        let at = self.soon(if is_disturbed {
+            self.options.election_timeout * 4 + self.options.rest_max * 4
+        } else {
+            Duration::from_millis(2)
+        });
+        self.agenda.add(at, target, Happening::Found(lookup.id, found));
+    }
+
+    pub(super) fn subjects_found(&mut self, number: NodeNumber, id: LookupId, found: Option<Found>) {
+        self.count(match found {
+            _ if !self.leads(number) => Seen::LookupOutdated,
+            Some(_) => Seen::LookupAnswered,
+            None => Seen::LookupTimedOut,
+        });
+        let now = self.shown(number);
+        if let Some(process) = &mut self.pod(number).node {
+            let lookups = |raft: &raftlog_raft::Raft| raft.condition_counts().1;
+            let before = process.node.raft().map(lookups);
+            process.node.handle(now, Input::SubjectsFound { id, found });
+            if before > Some(0) && process.node.raft().map(lookups) == before {
+                self.count(Seen::LookupOvertaken);
+            }
+        }
+    }
+
+    /// Hashes the submission that begins with that operation. Every other time, the replicator does not answer.
+    pub(super) fn hash_submission(&mut self, number: NodeNumber, id: RequestId, first: OperationIndex) {
+        let is_held = self
+            .searchable(number)
+            .is_some_and(|(from, to)| (from..=to).contains(&first));
+        let held = self
+            .invariants
+            .operation(first)
+            .filter(|_| is_held && id.is_multiple_of(2));
+        let hash = held.map(|operation| {
+            let mut hash = ContentHash::default();
+            match self.invariants.submissions.at(first) {
+                Some(submission) => {
+                    for (envelope, data) in submission.operations.iter() {
+                        hash.push(envelope.as_bytes(), &data);
+                    }
+                }
+                None => hash.push(&[], &operation.data),
+            }
+            hash.get()
+        });
+        if hash.is_some() && self.invariants.submissions.continues(first) {
+            self.count(Seen::SubmissionHashed);
+        }
+        let now = self.shown(number);
+        if let Some(process) = &mut self.pod(number).node {
+            process.node.handle(now, Input::OperationHashed { id, hash });
+        }
+    }
+}

@@ -1,0 +1,103 @@
+//! Upgrades and rollbacks. The earlier version of a node or a replicator is the current code, limited to feature level 1.
+
+use std::time::Duration;
+
+use raftlog_core::Input;
+use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::membership::Member;
+use rand::RngExt;
+use rand::seq::IteratorRandom as _;
+
+use super::Cluster;
+use super::processes::Process;
+use crate::coverage::Seen;
+use crate::happening::{Happening, Target};
+
+impl Cluster {
+    /// Upgrades processes of a pod, or sometimes rolls back those of the victim.
+    pub(super) fn change_version(&mut self, victim: NodeNumber) {
+        let outdated = self.pods.iter().filter(|(_, pod)| !pod.is_current());
+        let outdated = outdated.map(|(&number, _)| number).choose(&mut self.random);
+        let (number, level) = match outdated {
+            _ if self.one_in(6) => (victim, FeatureLevel::FIRST),
+            Some(number) => (number, FeatureLevel::LATEST),
+            None => return self.end_level_delay(victim),
+        };
+        let which = self.random.random_range(0..4);
+        if which != 0 {
+            self.install(number, Process::Node, level);
+        }
+        if which != 1 {
+            self.install(number, Process::Replicator, level);
+        }
+    }
+
+    /// Restarts a process with the version that supports levels up to `level`, unless it already runs it.
+    pub(super) fn install(&mut self, number: NodeNumber, process: Process, level: FeatureLevel) {
+        let pod = self.pod(number);
+        match process {
+            Process::Node if pod.supports.max() != level => {
+                pod.supports =
+                    Supports::new(FeatureLevel::FIRST, level).expect("no level is below the first");
+                self.kill_node(number, false);
+            }
+            Process::Replicator if pod.replicator_level != level => {
+                pod.replicator_level = level;
+                self.kill_replicator(number, false);
+            }
+            _ => return,
+        }
+        self.count(if level == FeatureLevel::LATEST {
+            Seen::Upgraded
+        } else {
+            Seen::RolledBack
+        });
+        self.tell(|| {
+            format!("{process:?} {number} restarts with a version that supports feature level {level}")
+        });
+        self.start_one_soon(number, process, Duration::from_secs(1));
+    }
+
+    /// Schedules the upgrade of a pod that is too old for its cluster.
+    pub(super) fn upgrade_soon(&mut self, number: NodeNumber) {
+        let at = self.soon(Duration::from_secs(5));
+        self.agenda.add(at, Target::Pod(number), Happening::Upgrade);
+    }
+
+    fn end_level_delay(&mut self, number: NodeNumber) {
+        let now = self.shown(number);
+        if let Some(process) = &mut self.pod(number).node {
+            process.node.handle(now, Input::RaiseFeatureLevel);
+            self.settle(number);
+        }
+    }
+
+    /// Handles an entry that raises the feature level, while only the leader has it.
+    pub(super) fn raised_level(&mut self, number: NodeNumber) {
+        self.count(if self.invariants.operations().0 == 0 {
+            Seen::LevelFounded
+        } else {
+            Seen::LevelRaised
+        });
+        if !self.options.faults.is_empty() && self.one_in(2) {
+            // Isolated at once, so that the next leader may append another entry at its index.
+            let happening = Happening::Isolate(number, self.options.election_timeout * 6);
+            self.agenda.add(self.now, Target::World, happening);
+        } else {
+            self.leader_elected(number);
+        }
+    }
+
+    /// Whether the level is still to be raised: all members run the current version, and have to make progress.
+    pub(super) fn awaits_level(&self) -> bool {
+        let is_ready = |member: &Member| {
+            let pod = &self.pods[&member.node];
+            self.core.contains(&member.node) && pod.member == Some(member.id) && pod.is_current()
+        };
+        self.latest_raft().is_some_and(|raft| {
+            raft.committed_feature_level() < FeatureLevel::LATEST
+                && raft.configuration().members().iter().all(is_ready)
+        })
+    }
+}

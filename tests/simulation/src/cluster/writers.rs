@@ -1,0 +1,306 @@
+//! Writers: clients of `Append`. They send several submissions in a request, with subjects, headers and conditions, and repeat them under
+//! a session or an idempotency key.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_core::{Append, Committed, Condition, Refusal, RequestId};
+use raftlog_raft::attributes::Envelope;
+use raftlog_raft::entry::{Operations, SessionStamp};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::keys::{Digest, KeyStamp};
+use raftlog_time::Time;
+use rand::RngExt;
+
+use super::Cluster;
+use crate::client::{Request, submitter};
+use crate::coverage::Seen;
+use crate::happening::{Happening, Target};
+use crate::submissions::SubmissionNumber;
+
+/// Maximum number of pending submissions of a writer.
+const PENDING_MAX: usize = 4;
+/// A writer repeats one of this many last submissions. That is more than the lowest limit on keys.
+const REMEMBERED_MAX: usize = 16;
+
+/// How a writer keeps a repeated submission from being appended twice.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Protection {
+    Session,
+    Keys,
+    /// It sends each submission once.
+    None,
+}
+
+#[derive(Debug)]
+pub(super) struct Writer {
+    protection: Protection,
+    last_sequence: u64,
+    /// By their sequence, which only a session sends: each submission, and when to send it again.
+    pending: BTreeMap<u64, (SubmissionNumber, Time)>,
+    /// Its last acknowledged submissions with a key.
+    remembered: VecDeque<SubmissionNumber>,
+}
+
+/// A submission in a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Attempt {
+    writer: u32,
+    sequence: u64,
+    number: SubmissionNumber,
+    acknowledged_through: u64,
+    /// The last committed operation when it was sent.
+    committed: OperationIndex,
+    /// Its submission was committed by then.
+    is_repeat: bool,
+}
+
+impl Cluster {
+    pub(super) fn begin_writers(&mut self) {
+        for writer in 0..self.options.writers {
+            // A session with a name would start again after an eviction.
+            let protection = match self.random.random_range(0..5) {
+                0 => Protection::None,
+                1 | 2 if !self.options.expires_sessions() => Protection::Session,
+                _ => Protection::Keys,
+            };
+            self.writers.push(Writer {
+                protection,
+                last_sequence: 0,
+                pending: BTreeMap::new(),
+                remembered: VecDeque::new(),
+            });
+            let at = self.soon(Duration::from_secs(1));
+            self.agenda.add(at, Target::World, Happening::WriterTurn(writer));
+        }
+    }
+
+    fn writer(&mut self, writer: u32) -> &mut Writer {
+        &mut self.writers[writer as usize]
+    }
+
+    pub(super) fn writer_turn(&mut self, writer: u32) {
+        let at = self.soon((self.options.rest_max * 2).max(Duration::from_millis(500)));
+        self.agenda.add(at, Target::World, Happening::WriterTurn(writer));
+        self.write(writer, !self.has_healed() && !self.are_clients_quiet());
+    }
+
+    /// Sends the pending submissions that are due in one request, and new submissions if it `begins` any.
+    pub(super) fn write(&mut self, writer: u32, begins: bool) {
+        let new = if begins && self.one_in(4) {
+            3
+        } else {
+            usize::from(begins)
+        };
+        for _ in 0..new.min(PENDING_MAX - self.writer(writer).pending.len()) {
+            self.writer(writer).last_sequence += 1;
+            let sequence = self.writer(writer).last_sequence;
+            self.begin_submission(writer, sequence);
+        }
+        let (now, pending) = (self.now, self.writer(writer).pending.clone());
+        let acknowledged_through = pending.keys().next().map_or(0, |lowest| lowest - 1);
+        let again = now + self.any_timeout();
+        let mut ids = Vec::new();
+        for (sequence, (number, _)) in pending.into_iter().filter(|(_, (_, due))| *due <= now) {
+            if self.writer(writer).protection == Protection::None {
+                self.writer(writer).pending.remove(&sequence);
+            } else {
+                self.writer(writer).pending.insert(sequence, (number, again));
+            }
+            self.invariants.submissions.attempt(number);
+            let attempt = Attempt {
+                writer,
+                sequence,
+                number,
+                acknowledged_through,
+                committed: self.invariants.operations(),
+                is_repeat: self.invariants.submissions.is_committed(number),
+            };
+            self.last_request += 1;
+            self.requests.insert(self.last_request, Request::Append(attempt));
+            ids.push(self.last_request);
+        }
+        if ids.len() > 1 {
+            self.count(Seen::SeveralSubmissions);
+        }
+        if !ids.is_empty() {
+            let to = self.any_leader();
+            self.deliver(Duration::ZERO, Target::Node(to, None), Happening::Append(ids));
+        }
+    }
+
+    /// Makes a submission pending. With keys, it may repeat an earlier submission, or reuse its key.
+    fn begin_submission(&mut self, writer: u32, sequence: u64) {
+        let (protection, remembered) = (
+            self.writer(writer).protection,
+            self.writer(writer).remembered.len(),
+        );
+        let earlier = (remembered > 0 && self.one_in(3)).then(|| {
+            let at = self.random.random_range(0..remembered);
+            self.writer(writer).remembered[at]
+        });
+        let number = earlier.filter(|_| !self.one_in(3)).unwrap_or_else(|| {
+            let number = self.invariants.submissions.next_number() as u64;
+            let reused = earlier.and_then(|earlier| self.invariants.submissions.get(earlier).key);
+            let (operations, conditions) = self.any_content(number);
+            self.invariants.submissions.begin(Append {
+                id: 0,
+                operations,
+                conditions,
+                session: (protection == Protection::Session).then(|| SessionStamp {
+                    client_id: format!("writer-{writer}").into(),
+                    sequence,
+                    acknowledged_through: 0,
+                }),
+                key: (protection == Protection::Keys).then(|| KeyStamp {
+                    key: reused.map_or(Digest([number, 0]), |stamp| stamp.key),
+                    content: Digest([number, 1]),
+                }),
+                submitter: submitter(writer),
+            })
+        });
+        let now = self.now;
+        self.writer(writer).pending.insert(sequence, (number, now));
+    }
+
+    fn any_content(&mut self, number: u64) -> (Operations, Vec<Condition>) {
+        let most = if self.one_in(16) {
+            self.options.operations_max
+        } else {
+            3
+        };
+        let subjects = [self.any_subject(number), self.any_subject(number)];
+        let headers = [("trace-id", "ü 1"), ("type", "")];
+        let operations: Vec<(Envelope, Bytes)> = (0..self.random.random_range(1..=most))
+            .map(|at| {
+                let subject = if self.one_in(8) { "" } else { &subjects[at % 2] };
+                let headers = &headers[self.random.random_range(0..=headers.len())..];
+                let envelope = Envelope::new(subject, headers.iter().copied()).expect("the texts are valid");
+                (envelope, format!("w{number}-{at}").into())
+            })
+            .collect();
+        let conditions = (0..[0, 1, 1, 2][self.random.random_range(0..4)])
+            .map(|at| self.any_condition(subjects[at].clone()))
+            .collect();
+        (Operations::new(&operations).expect("they are small"), conditions)
+    }
+
+    fn any_subject(&mut self, number: u64) -> String {
+        if self.one_in(8) {
+            format!("new/{number}")
+        } else {
+            format!("orders/{}", self.random.random_range(0..self.options.subjects))
+        }
+    }
+
+    fn any_condition(&mut self, subject: String) -> Condition {
+        let read = self.known;
+        let unchanged_since = match self.random.random_range(0..16) {
+            0 => read + self.random.random_range(1..20),
+            1 | 2 => OperationIndex(0),
+            3 | 4 => OperationIndex(self.random.random_range(0..=read.0)),
+            5..10 => read,
+            _ => self.invariants.submissions.last_of(&subject, read),
+        };
+        Condition {
+            subject,
+            unchanged_since,
+        }
+    }
+
+    /// The submissions of a request that arrives at a node.
+    pub(super) fn appends(&self, ids: &[RequestId]) -> Vec<Append> {
+        let append = |&id: &RequestId| {
+            let Some(Request::Append(attempt)) = self.requests.get(&id) else {
+                unreachable!("a request is kept until it is answered");
+            };
+            let mut append = self.invariants.submissions.get(attempt.number).clone();
+            if let Some(stamp) = &mut append.session {
+                stamp.acknowledged_through = attempt.acknowledged_through;
+            }
+            Append { id, ..append }
+        };
+        ids.iter().map(append).collect()
+    }
+
+    /// Judges an answer when the node sends it.
+    pub(super) fn judge_attempt(&mut self, attempt: Attempt, result: &Result<Committed, Refusal>) {
+        let latest = *self.wall_clocks.plausible(self.now).end();
+        let submissions = &mut self.invariants.submissions;
+        let verdict = match result {
+            Ok(committed) => submissions.acknowledged(attempt.number, committed),
+            Err(refusal) => submissions.refused(attempt.number, refusal, (attempt.committed, latest)),
+        };
+        self.judge(verdict);
+        let Ok(committed) = result else { return };
+        let (submissions, first) = (&self.invariants.submissions, committed.operation_index);
+        let (append, is_new) = (submissions.get(attempt.number), first > attempt.committed);
+        let (has_key, count) = (append.key.is_some(), append.operations.count());
+        for (seen, occurs) in [
+            (Seen::SubmissionAcknowledged, true),
+            (Seen::LargeSubmission, is_new && count > 16),
+            (Seen::ConditionHeld, is_new && !append.conditions.is_empty()),
+            (Seen::SequenceRepeated, !is_new && !has_key),
+            (Seen::KeyRepeated, !is_new && has_key),
+            (Seen::KeyEvicted, is_new && submissions.has_evicted(first)),
+            (Seen::KeyForgotten, is_new && attempt.is_repeat),
+        ] {
+            if occurs {
+                self.count(seen);
+            }
+        }
+    }
+
+    pub(super) fn attempt_answered(&mut self, attempt: Attempt, result: &Result<Committed, Refusal>) {
+        let Attempt {
+            writer,
+            sequence,
+            number,
+            ..
+        } = attempt;
+        if let Ok(committed) = result
+            && !committed.not_compared
+        {
+            let count = self.invariants.submissions.get(number).operations.count();
+            self.known = self.known.max(committed.operation_index + (count - 1));
+        }
+        let (now, gives_up, has_healed) = (self.now, self.one_in(2), self.has_healed());
+        let own = self.writer(writer);
+        if own
+            .pending
+            .get(&sequence)
+            .is_none_or(|(pending, _)| *pending != number)
+        {
+            return;
+        }
+        own.pending.remove(&sequence);
+        match result {
+            Ok(_) if own.protection == Protection::Keys => {
+                own.remembered.push_front(number);
+                own.remembered.truncate(REMEMBERED_MAX);
+            }
+            // It reads again, and decides anew. The sequence is still free.
+            Err(Refusal::ConditionFailed { .. }) if !gives_up && !has_healed => {
+                self.begin_submission(writer, sequence);
+            }
+            // These may last for the rest of the run.
+            Err(Refusal::FeatureUnavailable(_) | Refusal::KeysFull) if gives_up => {}
+            Ok(_)
+            | Err(
+                Refusal::ConditionFailed { .. }
+                | Refusal::ConditionTooOld { .. }
+                | Refusal::InvalidOperation(_)
+                | Refusal::KeyReused(_),
+            ) => {}
+            Err(_) => {
+                own.pending.insert(sequence, (number, now));
+            }
+        }
+    }
+
+    /// The number of pending submissions of each writer.
+    pub(super) fn pending_of_writers(&self) -> impl Iterator<Item = usize> {
+        self.writers.iter().map(|writer| writer.pending.len())
+    }
+}

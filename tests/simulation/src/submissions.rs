@@ -1,0 +1,517 @@
+//! The invariants of feature level 3. They compare what writers have sent and what they are told with the committed log, and use none of
+//! the tables of the nodes.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_core::{Append, Committed, Condition, Refusal};
+use raftlog_raft::attributes::{Attributes, Submitter};
+use raftlog_raft::entry::Submission;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::keys::Digest;
+use raftlog_time::UnixMicros;
+
+use crate::invariants::{Verdict, demand};
+
+/// A key may be forgotten at this age.
+const KEY_AGE_MAX: Duration = Duration::from_hours(24);
+/// No key is evicted before this age.
+const KEY_AGE_MIN: Duration = Duration::from_mins(1);
+
+/// Number of a writer's submission. All its attempts have the same number.
+pub(crate) type SubmissionNumber = usize;
+
+#[derive(Debug)]
+struct Sent {
+    append: Append,
+    /// Attempts that no node has answered.
+    unanswered: u32,
+    /// Attempts have overlapped, so that one may arrive after the refusal of another.
+    has_overlapped: bool,
+    /// Its last attempt was refused for good.
+    is_refused: bool,
+    /// The first operation of its last committed copy.
+    committed: Option<OperationIndex>,
+}
+
+/// A committed submission with an idempotency key.
+#[derive(Debug, Clone, Copy)]
+struct KeyUse {
+    first: OperationIndex,
+    time: UnixMicros,
+}
+
+/// The observed submissions.
+#[derive(Debug, Default)]
+pub(crate) struct Submissions {
+    sent: Vec<Sent>,
+    /// By the data of their first operation, which are unique.
+    by_data: BTreeMap<Bytes, SubmissionNumber>,
+    /// The committed submissions by their first operation.
+    committed: BTreeMap<OperationIndex, Submission>,
+    /// The attributes of each committed operation that has any.
+    attributes: BTreeMap<OperationIndex, Attributes>,
+    /// The committed operations of each subject, in order.
+    subjects: BTreeMap<String, Vec<OperationIndex>>,
+    keys_max: usize,
+    key_uses: Vec<KeyUse>,
+    /// The place of each key's last use in `key_uses`.
+    last_uses: BTreeMap<Digest, usize>,
+    /// Keys that leaders have appended, including those that were truncated.
+    keys_appended: usize,
+    /// The highest first index of any replicator that has answered a lookup.
+    dropped_before: OperationIndex,
+}
+
+impl Submissions {
+    pub(crate) fn new(keys_max: usize) -> Self {
+        Self {
+            keys_max,
+            ..Self::default()
+        }
+    }
+
+    /// The number that the next submission gets.
+    pub(crate) fn next_number(&self) -> SubmissionNumber {
+        self.sent.len()
+    }
+
+    /// Records a new submission of a writer.
+    pub(crate) fn begin(&mut self, append: Append) -> SubmissionNumber {
+        let number = self.next_number();
+        self.by_data
+            .extend(append.operations.iter().take(1).map(|(_, data)| (data, number)));
+        self.sent.push(Sent {
+            append,
+            unanswered: 0,
+            has_overlapped: false,
+            is_refused: false,
+            committed: None,
+        });
+        number
+    }
+
+    pub(crate) fn get(&self, number: SubmissionNumber) -> &Append {
+        &self.sent[number].append
+    }
+
+    /// Whether a copy of that submission is committed.
+    pub(crate) fn is_committed(&self, number: SubmissionNumber) -> bool {
+        self.sent[number].committed.is_some()
+    }
+
+    /// Records that a writer sends a submission, possibly again.
+    pub(crate) fn attempt(&mut self, number: SubmissionNumber) {
+        let sent = &mut self.sent[number];
+        sent.has_overlapped |= sent.unanswered > 0;
+        sent.unanswered += 1;
+        sent.is_refused = false;
+    }
+
+    /// Records the first operation of a replicator that answers a lookup.
+    pub(crate) fn searched_from(&mut self, first: OperationIndex) {
+        self.dropped_before = self.dropped_before.max(first);
+    }
+
+    /// The committed submission that begins with that operation.
+    pub(crate) fn at(&self, first: OperationIndex) -> Option<&Submission> {
+        self.committed.get(&first)
+    }
+
+    /// The last committed operation of a subject that is not above `through`; 0 if there is none.
+    pub(crate) fn last_of(&self, subject: &str, through: OperationIndex) -> OperationIndex {
+        let indexes = self.subjects.get(subject).map_or(&[][..], Vec::as_slice);
+        let count = indexes.partition_point(|&index| index <= through);
+        indexes[..count].last().copied().unwrap_or_default()
+    }
+
+    /// Whether a committed operation is followed by another of its submission.
+    pub(crate) fn continues(&self, index: OperationIndex) -> bool {
+        self.attributes
+            .get(&index)
+            .is_some_and(|attributes| attributes.continues)
+    }
+
+    /// A leader takes the time from the wall clocks, and one wrong clock cannot push it into the future.
+    pub(crate) fn appended(
+        &mut self,
+        submission: &Submission,
+        plausible: &RangeInclusive<UnixMicros>,
+    ) -> Verdict {
+        self.keys_appended += usize::from(submission.key.is_some());
+        demand(
+            plausible.contains(&submission.time),
+            "time follows the clocks",
+            || {
+                format!(
+                    "a submission gets {:?}, and the clocks allow {plausible:?}",
+                    submission.time
+                )
+            },
+        )
+    }
+
+    /// Checks and records the next committed submission, which begins with the operation `first`.
+    pub(crate) fn commit(&mut self, first: OperationIndex, submission: &Submission) -> Verdict {
+        let (time, mut hash) = self
+            .attributes
+            .last_key_value()
+            .map(|(_, last)| (last.time, last.hash))
+            .unwrap_or_default();
+        demand(submission.time >= time, "time never goes back", || {
+            format!("operation {first} has {:?} after {time:?}", submission.time)
+        })?;
+        self.is_as_sent(first, submission)?;
+        if let Some(stamp) = &submission.key {
+            let time = submission.time;
+            self.use_key(stamp.key, KeyUse { first, time })?;
+        }
+        let last = first + (submission.operations.count() - 1);
+        for (index, (envelope, _)) in first.through(last).zip(submission.operations.iter()) {
+            let subject = envelope.subject().to_owned();
+            self.subjects.entry(subject).or_default().push(index);
+            let attributes = Attributes {
+                envelope,
+                time: submission.time,
+                submitter: submission.submitter.clone(),
+                continues: index < last,
+                hash: 0,
+            };
+            hash = attributes.expected_hash(hash);
+            self.attributes.insert(index, Attributes { hash, ..attributes });
+        }
+        self.committed.insert(first, submission.clone());
+        Ok(())
+    }
+
+    /// A writer's submission is committed as a whole, only if its conditions hold in the log before it, and never after a final refusal.
+    fn is_as_sent(&mut self, first: OperationIndex, submission: &Submission) -> Verdict {
+        let data = submission.operations.iter().next().map(|(_, data)| data);
+        let Some(&number) = data.and_then(|data| self.by_data.get(&data)) else {
+            return demand(submission.operations.is_plain(), "submissions are whole", || {
+                format!("no writer has sent the submission at index {first}")
+            });
+        };
+        self.sent[number].committed = Some(first);
+        let Sent {
+            append, is_refused, ..
+        } = &self.sent[number];
+        demand(is_copy(submission, append), "submissions are whole", || {
+            format!("{append:?} is committed at index {first} as {submission:?}")
+        })?;
+        for Condition {
+            subject,
+            unchanged_since,
+        } in &append.conditions
+        {
+            let last = self.last_of(subject, first);
+            demand((last..first).contains(unchanged_since), "conditions hold", || {
+                format!(
+                    "submission {number} is committed at index {first} if {subject} is unchanged since {unchanged_since}, \
+                     and its last operation is {last}"
+                )
+            })?;
+        }
+        demand(!is_refused, "refusals are final", || {
+            format!("submission {number} was refused for good, and is committed at index {first}")
+        })
+    }
+
+    /// A key is appended again only after its life, and no key is evicted within a minute.
+    fn use_key(&mut self, key: Digest, used: KeyUse) -> Verdict {
+        let (at, KeyUse { first, time }) = (self.key_uses.len(), used);
+        self.key_uses.push(used);
+        if let Some(before) = self.last_uses.insert(key, at) {
+            let earlier = self.key_uses[before];
+            let is_over = at - before > self.keys_max || time - earlier.time >= KEY_AGE_MAX;
+            demand(is_over, "a key is appended once", || {
+                format!("the key of {earlier:?} is appended again as {used:?}")
+            })?;
+        }
+        let Some(evicted) = at.checked_sub(self.keys_max).map(|at| self.key_uses[at]) else {
+            return Ok(());
+        };
+        demand(time - evicted.time >= KEY_AGE_MIN, "young keys are kept", || {
+            format!(
+                "the key at index {first} evicts {evicted:?} after {:?}",
+                time - evicted.time
+            )
+        })
+    }
+
+    /// Whether the key at that committed submission has taken the place of another.
+    pub(crate) fn has_evicted(&self, first: OperationIndex) -> bool {
+        let at = self.key_uses.binary_search_by_key(&first, |used| used.first);
+        at.is_ok_and(|at| at >= self.keys_max)
+    }
+
+    /// An acknowledged submission is committed at the index and with the time of the answer, also if the attempt was a repeat.
+    pub(crate) fn acknowledged(&mut self, number: SubmissionNumber, answer: &Committed) -> Verdict {
+        self.sent[number].unanswered -= 1;
+        let (append, found) = (self.get(number), self.at(answer.operation_index));
+        let is_right = found.is_some_and(|found| {
+            // A session does not keep times, and its sequence may have been used for another submission.
+            let is_unknown = append.session.is_some() && answer.time == UnixMicros(0);
+            (is_copy(found, append) || answer.not_compared && has_sequence(found, append))
+                && (found.time == answer.time || is_unknown)
+        });
+        demand(is_right, "no acknowledged operation lost", || {
+            format!(
+                "{append:?} was acknowledged as {answer:?}, but the committed submission there is {found:?}"
+            )
+        })
+    }
+
+    /// A final refusal is true in the committed log, and no attempt of its submission is committed. `known` is the last operation that was
+    /// committed when the attempt was sent, and `latest` the latest time that the leader may have.
+    pub(crate) fn refused(
+        &mut self,
+        number: SubmissionNumber,
+        refusal: &Refusal,
+        (known, latest): (OperationIndex, UnixMicros),
+    ) -> Verdict {
+        self.sent[number].unanswered -= 1;
+        let sent = &self.sent[number];
+        let Some(is_true) = self.is_true(&sent.append, refusal, known) else {
+            return Ok(());
+        };
+        demand(is_true, "final refusals are true", || {
+            format!(
+                "{:?} is refused with {refusal:?}, which the committed log does not bear out",
+                sent.append
+            )
+        })?;
+        // Whether history reaches back or the log has an index can differ for an attempt that is still on its way.
+        let may_change = matches!(
+            refusal,
+            Refusal::ConditionTooOld { .. } | Refusal::InvalidOperation(_)
+        );
+        if may_change && sent.has_overlapped {
+            return Ok(());
+        }
+        let committed = sent
+            .committed
+            .filter(|&first| !self.may_be_forgotten(first, latest));
+        demand(committed.is_none(), "refusals are final", || {
+            format!("submission {number} is refused with {refusal:?}, and is committed at {committed:?}")
+        })?;
+        self.sent[number].is_refused = !sent.has_overlapped;
+        Ok(())
+    }
+
+    /// `None` if the refusal is not final.
+    fn is_true(&self, append: &Append, refusal: &Refusal, known: OperationIndex) -> Option<bool> {
+        let mut conditions = append.conditions.iter();
+        Some(match refusal {
+            Refusal::ConditionFailed { subject, index } => {
+                self.last_of(subject, known.max(*index)) == *index
+                    && conditions.any(|it| it.subject == *subject && it.unchanged_since < *index)
+            }
+            Refusal::ConditionTooOld { first_index } => {
+                let is_missed = |it: &Condition| {
+                    let needed = self.attributes.range(it.unchanged_since + 1..).next();
+                    needed.is_some_and(|(index, _)| index < first_index)
+                };
+                *first_index <= self.dropped_before && conditions.any(is_missed)
+            }
+            Refusal::InvalidOperation(_) => conditions.any(|it| it.unchanged_since > known),
+            Refusal::KeyReused(first) => self.at(*first).is_some_and(|found| {
+                let keys = found.key.as_ref().zip(append.key);
+                keys.is_some_and(|(one, other)| one.key == other.key) && found.operations != append.operations
+            }),
+            Refusal::SequenceReused(first) => self
+                .at(*first)
+                .is_some_and(|found| has_sequence(found, append) && found.operations != append.operations),
+            _ => return None,
+        })
+    }
+
+    /// Whether a leader may have forgotten the key of that committed submission.
+    fn may_be_forgotten(&self, first: OperationIndex, latest: UnixMicros) -> bool {
+        let at = self.key_uses.binary_search_by_key(&first, |used| used.first);
+        at.is_ok_and(|at| {
+            self.keys_appended - at > self.keys_max || latest - self.key_uses[at].time >= KEY_AGE_MAX
+        })
+    }
+
+    /// Executors and readers get the attributes of the committed operation.
+    pub(crate) fn has_attributes(&self, index: OperationIndex, found: Option<&Attributes>) -> Verdict {
+        let expected = self.attributes.get(&index);
+        demand(found == expected, "equal attributes", || {
+            format!("a replicator has {found:?} at index {index} instead of {expected:?}")
+        })
+    }
+
+    /// An operation of the other submit calls records its client as well.
+    pub(crate) fn submitted_by(&self, index: OperationIndex, submitter: &Submitter) -> Verdict {
+        let found = self.at(index).map(|submission| &submission.submitter);
+        demand(
+            found.is_none_or(|found| found == submitter),
+            "equal attributes",
+            || format!("operation {index} of {submitter:?} is committed with {found:?}"),
+        )
+    }
+
+    /// A snapshot ends with a submission, and has the hash of the attributes up to there.
+    pub(crate) fn snapshot_at(&self, index: OperationIndex, hash: u64) -> Verdict {
+        demand(!self.continues(index), "submissions are whole", || {
+            format!("a snapshot ends with operation {index}, inside a submission")
+        })?;
+        let expected = self
+            .attributes
+            .get(&index)
+            .map_or(0, |attributes| attributes.hash);
+        demand(hash == expected, "equal attributes", || {
+            format!("a snapshot at index {index} has the attributes hash {hash:x} instead of {expected:x}")
+        })
+    }
+}
+
+fn is_copy(submission: &Submission, append: &Append) -> bool {
+    submission.operations == append.operations
+        && submission.submitter == append.submitter
+        && submission.key.as_deref() == append.key.as_ref()
+        && (has_sequence(submission, append) || submission.session.is_none() && append.session.is_none())
+}
+
+fn has_sequence(submission: &Submission, append: &Append) -> bool {
+    let stamps = submission.session.as_ref().zip(append.session.as_ref());
+    stamps.is_some_and(|(one, other)| (&one.client_id, one.sequence) == (&other.client_id, other.sequence))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::attributes::Envelope;
+    use raftlog_raft::entry::Operations;
+    use raftlog_raft::keys::KeyStamp;
+
+    use super::*;
+
+    const MINUTE: u64 = 60_000_000;
+
+    /// Begins a submission of two operations with the subject `s`.
+    fn begin(seen: &mut Submissions, since: Option<u64>, key: Option<u64>) -> SubmissionNumber {
+        let number = seen.next_number();
+        let operation = |at| (Envelope::new("s", []).unwrap(), format!("{number}-{at}").into());
+        let condition = since.map(|since| Condition {
+            subject: "s".to_owned(),
+            unchanged_since: OperationIndex(since),
+        });
+        seen.begin(Append {
+            id: 0,
+            operations: Operations::new(&[operation(0), operation(1)]).unwrap(),
+            conditions: condition.into_iter().collect(),
+            session: None,
+            key: key.map(|key| KeyStamp {
+                key: Digest([key, 0]),
+                content: Digest([number as u64, 0]),
+            }),
+            submitter: Submitter::default(),
+        })
+    }
+
+    fn commit(seen: &mut Submissions, number: SubmissionNumber, time: u64) -> &'static str {
+        let append = seen.get(number).clone();
+        let submission = Submission {
+            key: append.key.map(Box::new),
+            ..Submission::new(append.operations, append.submitter, UnixMicros(time))
+        };
+        let first = OperationIndex(seen.attributes.len() as u64 + 1);
+        violated(seen.commit(first, &submission))
+    }
+
+    fn violated(verdict: Verdict) -> &'static str {
+        verdict.map_or_else(|violation| violation.invariant, |()| "nothing")
+    }
+
+    /// Operations 1 and 2 are committed with the key 7. There is room for one key.
+    fn history() -> Submissions {
+        let mut seen = Submissions::new(1);
+        let number = begin(&mut seen, Some(0), Some(7));
+        seen.keys_appended += 1;
+        assert_eq!(commit(&mut seen, number, MINUTE), "nothing");
+        seen
+    }
+
+    #[test]
+    fn invalid_commits_are_detected() {
+        for (since, key, time, invariant) in [
+            (Some(2), Some(8), 2 * MINUTE, "nothing"),
+            (Some(1), None, MINUTE, "conditions hold"),
+            (Some(3), None, MINUTE, "conditions hold"),
+            (None, None, MINUTE - 1, "time never goes back"),
+            (None, Some(7), 2 * MINUTE, "a key is appended once"),
+            (None, Some(7), 1_441 * MINUTE, "nothing"),
+            (None, Some(8), 2 * MINUTE - 1, "young keys are kept"),
+        ] {
+            let mut seen = history();
+            let number = begin(&mut seen, since, key);
+            assert_eq!(
+                commit(&mut seen, number, time),
+                invariant,
+                "{since:?} {key:?} {time}"
+            );
+        }
+    }
+
+    #[test]
+    fn invalid_refusals_are_detected() {
+        let refuse = |seen: &mut Submissions, number, refusal| {
+            seen.attempt(number);
+            violated(seen.refused(number, &refusal, (OperationIndex(2), UnixMicros(MINUTE))))
+        };
+        let failed = |index| Refusal::ConditionFailed {
+            subject: "s".to_owned(),
+            index: OperationIndex(index),
+        };
+        let too_old = || Refusal::ConditionTooOld {
+            first_index: OperationIndex(3),
+        };
+        for (since, refusal, invariant) in [
+            (0, failed(2), "nothing"),
+            (0, failed(1), "final refusals are true"),
+            (0, failed(3), "final refusals are true"),
+            (2, failed(2), "final refusals are true"),
+            (0, too_old(), "final refusals are true"),
+            (2, Refusal::InvalidOperation(String::new()), "final refusals are true"),
+            (
+                0,
+                Refusal::KeyReused(OperationIndex(1)),
+                "final refusals are true",
+            ),
+        ] {
+            let mut seen = history();
+            let number = begin(&mut seen, Some(since), None);
+            assert_eq!(
+                refuse(&mut seen, number, refusal.clone()),
+                invariant,
+                "{since} {refusal:?}"
+            );
+        }
+        let mut seen = history();
+        assert_eq!(refuse(&mut seen, 0, failed(2)), "refusals are final");
+        let number = begin(&mut seen, Some(4), None);
+        assert_eq!(
+            refuse(&mut seen, number, Refusal::InvalidOperation(String::new())),
+            "nothing"
+        );
+        seen.sent[number].append.conditions.clear();
+        assert_eq!(commit(&mut seen, number, MINUTE), "refusals are final");
+    }
+
+    #[test]
+    fn half_submissions_and_other_attributes_are_detected() {
+        let seen = history();
+        let [first, last] = [1, 2].map(OperationIndex);
+        let hash = |index| seen.attributes[&index].hash;
+        assert_eq!(violated(seen.snapshot_at(last, hash(last))), "nothing");
+        assert_eq!(
+            violated(seen.snapshot_at(first, hash(first))),
+            "submissions are whole"
+        );
+        assert_eq!(violated(seen.snapshot_at(last, hash(first))), "equal attributes");
+        assert_eq!(violated(seen.has_attributes(last, None)), "equal attributes");
+    }
+}
