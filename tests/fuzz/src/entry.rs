@@ -1,5 +1,6 @@
-//! Decodes entries, hard states, operations of replicators and replicated states from arbitrary bytes. A
-//! valid value must survive being encoded and decoded again.
+//! Decodes entries, hard states, operations of replicators and replicated states from arbitrary bytes, with
+//! the submissions, attributes and idempotency keys in them. A valid value must survive being encoded and
+//! decoded again.
 //!
 //! The whole input is decoded as each of these types.
 
@@ -7,7 +8,7 @@ use bytes::Bytes;
 use raftlog_raft::entry::{Entry, HardState};
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::replicated_state::ReplicatedState;
-use raftlog_replicator::core::OperationRecord;
+use raftlog_replicator::core::{Operation, OperationRecord};
 use raftlog_storage::Record;
 
 /// The log index of replicated states.
@@ -15,16 +16,26 @@ pub const REPLICATED_STATE_INDEX: u64 = 6;
 
 /// The target.
 pub fn entry(data: &[u8]) {
-    let bytes = Bytes::copy_from_slice(data);
+    decoded(Bytes::copy_from_slice(data));
+}
+
+/// Whether the input is valid as any of the types.
+pub(crate) fn decoded(bytes: Bytes) -> bool {
+    let mut is_valid = false;
     if let Ok(entry) = Entry::decode(bytes.clone()) {
         let mut written = Vec::new();
         entry.encode(&mut written);
+        let mut operations = Vec::new();
+        Operation::extend_from(&mut operations, &entry);
+        assert_eq!(operations.len() as u64, entry.operation_count());
         assert_eq!(Entry::decode(written.into()), Ok(entry));
+        is_valid = true;
     }
     if let Ok(state) = HardState::decode(bytes.clone()) {
         let mut written = Vec::new();
         state.encode(&mut written);
         assert_eq!(HardState::decode(written.into()), Ok(state));
+        is_valid = true;
     }
     if let Ok(replicated_state) = ReplicatedState::decode(bytes.clone(), LogIndex(REPLICATED_STATE_INDEX)) {
         let mut written = Vec::new();
@@ -34,10 +45,13 @@ pub fn entry(data: &[u8]) {
         let mut rewritten = Vec::new();
         again.encode(&mut rewritten);
         assert_eq!(rewritten, written);
+        is_valid = true;
     }
     if let Ok(operation) = <OperationRecord as Record>::decode(bytes) {
         let mut written = Vec::new();
         Record::encode(&operation, &mut written);
         assert_eq!(<OperationRecord as Record>::decode(written.into()), Ok(operation));
+        is_valid = true;
     }
+    is_valid
 }

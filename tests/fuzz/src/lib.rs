@@ -3,6 +3,7 @@
 //!
 //! Most inputs are a list of [`chunks`], so that a fuzzer can repeat, drop and reorder events.
 
+pub mod archive;
 pub mod entry;
 pub mod identity;
 pub mod node;
@@ -10,6 +11,7 @@ pub mod replicator;
 pub mod seeds;
 pub mod snapshots;
 pub mod stream;
+pub mod subjects;
 pub mod wal;
 
 use bytes::Bytes;

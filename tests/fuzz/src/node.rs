@@ -3,25 +3,30 @@
 //!
 //! The lower five bits of a chunk's kind select the event, and the next bit selects the other member that
 //! sends it. 0x40 delays the work of the disk. The first byte of the input selects the number of voters, 1 to
-//! 3.
+//! 3; with 0x40 the node retains all operations, and with 0x80 it belongs to no cluster.
 
 use bytes::Bytes;
 use prost::Message as _;
+use raftlog_archive::object::ArchivePosition;
+use raftlog_archive::snapshot::Metadata;
 use raftlog_core::{
-    Bounds, Input, InstallSnapshot, Node, NodeConfig, Output, PeerReport, Proposal, Proposed, Query,
-    ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
+    Bounds, Found, Input, InstallSnapshot, LookupId, Node, NodeConfig, Output, PeerReport, Proposal,
+    Proposed, Query, ReplicatorEvent, SnapshotId, SnapshotPart, SnapshotPolicy, ToReplicator,
 };
 use raftlog_proto::v1;
+use raftlog_raft::attributes::Submitter;
+use raftlog_raft::entry::Entry;
 use raftlog_raft::feature::Supports;
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Planted;
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_raft::{Raft, RoleName};
+use raftlog_replicator::core::Operation;
 use raftlog_server::fuzzing::{self, PeerMessage};
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::{Disk, Op, OpId};
-use raftlog_time::Time;
+use raftlog_time::{Time, UnixMicros};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::collections::{BTreeMap, VecDeque};
@@ -29,7 +34,7 @@ use std::time::Duration;
 
 use crate::{Chunk, chunks};
 
-/// The kinds of chunks, by their lower five bits. All other kinds let time pass.
+/// The kinds of chunks, by their lower five bits.
 pub mod kind {
     /// `RequestVoteRequest`.
     pub const REQUEST_VOTE: u8 = 0;
@@ -69,7 +74,7 @@ pub mod kind {
     /// replicated state.
     pub const SNAPSHOT: u8 = 16;
     /// An `Entry` from the leader, whose position is changed to follow the log. All entries before it are
-    /// committed.
+    /// committed. With 0x80 it has the encoding of the disk, and is sent in `packed_entries`.
     pub const FOLLOWS: u8 = 17;
     /// `ChangeMembershipRequest`.
     pub const CHANGE_MEMBERSHIP: u8 = 18;
@@ -97,6 +102,11 @@ pub mod kind {
     pub const DOWNLOAD_SNAPSHOT: u8 = 28;
     /// `AnnounceAddressesRequest`.
     pub const ANNOUNCE_ADDRESSES: u8 = 29;
+    /// `AppendRequest`, or with 0x80 the `LookUpSubjectsResponse` to the last lookup.
+    pub const APPEND: u8 = 30;
+    /// As many milliseconds pass as the first byte says. With 0x80 the wall clock is set instead, to these bytes
+    /// (little-endian).
+    pub const TIME: u8 = 31;
 }
 
 const VOLUME_BYTES: u64 = 16 << 20;
@@ -114,24 +124,45 @@ struct Rig {
     order: Option<u64>,
     /// The snapshot that the node offered last to another member.
     offered: Option<SnapshotId>,
+    /// The last lookup of subjects.
+    lookup: LookupId,
+    retain_all: bool,
     /// The node has stopped because of a fatal error.
     stopped: bool,
 }
 
 /// The target.
 pub fn node(data: &[u8]) {
-    let Some((first, rest)) = data.split_first() else {
-        return;
-    };
-    let Some(mut rig) = Rig::start(u32::from(first % 3) + 1, first & 0x80 == 0) else {
-        return;
-    };
+    run(data);
+}
+
+/// Returns the node after a last restart.
+pub(crate) fn run(data: &[u8]) -> Option<Node> {
+    let (first, rest) = data.split_first()?;
+    let mut rig = Rig::start(u32::from(first % 3) + 1, first & 0x80 == 0, first & 0x40 != 0)?;
     for chunk in chunks(rest) {
         rig.handle(&chunk);
         rig.carry_out(chunk.kind & 0x40 == 0);
     }
     rig.carry_out(true);
     rig.restart();
+    Some(rig.node)
+}
+
+/// The field `packed_entries`.
+pub(crate) fn packed(entries: &[Entry]) -> Bytes {
+    let mut packed = Vec::new();
+    for entry in entries {
+        let mut encoded = Vec::new();
+        entry.encode(&mut encoded);
+        packed.extend(
+            u32::try_from(encoded.len())
+                .expect("an entry is bounded")
+                .to_le_bytes(),
+        );
+        packed.extend(encoded);
+    }
+    packed.into()
 }
 
 fn id(node: u32) -> MemberId {
@@ -140,14 +171,14 @@ fn id(node: u32) -> MemberId {
 
 /// The node's own member ID, which is the same in every run because of the fixed seed.
 pub fn own_id() -> u64 {
-    Rig::start(1, false).map_or(0, |rig| rig.node.member_id().get())
+    Rig::start(1, false, false).map_or(0, |rig| rig.node.member_id().get())
 }
 
 fn address(node: u32) -> String {
     format!("node{node}:5001")
 }
 
-fn config() -> NodeConfig {
+fn config(retain_all: bool) -> NodeConfig {
     NodeConfig {
         node: MEMBER_ME,
         peer_address: address(MEMBER_ME),
@@ -163,17 +194,23 @@ fn config() -> NodeConfig {
         },
         lease_reads: true,
         supports: Supports::default(),
-        bounds: Bounds::default(),
+        feature_level_delay: Duration::ZERO,
+        founding_wait: Duration::ZERO,
+        retain_all,
+        bounds: Bounds {
+            subjects_max: 2,
+            ..Bounds::default()
+        },
         planted: Planted::default(),
     }
 }
 
 impl Rig {
     /// Starts a node; with `formed`, in a cluster with this many voters.
-    fn start(voters: u32, formed: bool) -> Option<Self> {
+    fn start(voters: u32, formed: bool, retain_all: bool) -> Option<Self> {
         let now = Time(1_000_000);
         let mut disk = MemoryDisk::new(VOLUME_BYTES);
-        let node = Node::open(config(), &mut disk, now, ChaCha8Rng::seed_from_u64(1)).ok()?;
+        let node = Node::open(config(retain_all), &mut disk, now, ChaCha8Rng::seed_from_u64(1)).ok()?;
         let mut rig = Self {
             node,
             disk,
@@ -182,6 +219,8 @@ impl Rig {
             next_id: 0,
             order: None,
             offered: None,
+            lookup: 0,
+            retain_all,
             stopped: false,
         };
         if formed {
@@ -216,7 +255,7 @@ impl Rig {
             kind::SNAPSHOT => self.receive_snapshot(chunk),
             kind::REPLICATOR_SNAPSHOT => self.replicator_snapshot(&chunk.bytes),
             kind::RESTART => self.restart(),
-            29.. => {
+            kind::TIME if chunk.kind & 0x80 == 0 => {
                 self.now = self.now + Duration::from_millis(u64::from(first_byte(chunk)));
                 self.node.handle(self.now, Input::Tick);
             }
@@ -231,7 +270,8 @@ impl Rig {
     fn input(&mut self, chunk: &Chunk) -> Option<Input> {
         let from = sender(chunk);
         let bytes = chunk.bytes.clone();
-        self.next_id += 1;
+        // Each submission of a request has an ID.
+        self.next_id += raftlog_proto::SUBMISSIONS_MAX as u64;
         let id = self.next_id;
         Some(match chunk.kind & 0x1f {
             kind::REQUEST_VOTE => self.message(PeerMessage::RequestVote, from, bytes)?,
@@ -242,8 +282,25 @@ impl Rig {
             kind::SUBMIT => {
                 let proposed = Proposed::Operation(fuzzing::operation(bytes)?);
                 let stream = (chunk.kind & 0x80 != 0).then_some(CLIENT_STREAM);
-                Input::Submit(vec![Proposal { id, stream, proposed }])
+                Input::Submit(vec![Proposal {
+                    id,
+                    stream,
+                    proposed,
+                    submitter: Submitter::default(),
+                }])
             }
+            kind::APPEND if chunk.kind & 0x80 == 0 => Input::Append(fuzzing::append(id, bytes)?),
+            kind::APPEND => Input::SubjectsFound {
+                id: self.lookup,
+                found: v1::LookUpSubjectsResponse::decode(bytes)
+                    .ok()
+                    .map(|response| Found {
+                        last_indexes: response.last_indexes.into_iter().map(OperationIndex).collect(),
+                        first_index: OperationIndex(response.first_index),
+                        searched_through: OperationIndex(response.searched_through),
+                    }),
+            },
+            kind::TIME => Input::WallClock(UnixMicros(number(&bytes))),
             kind::REPLICATOR => fuzzing::from_replicator(bytes)?,
             kind::REPLICATOR_STREAM if bytes.is_empty() => Input::Replicator(ReplicatorEvent::Opened),
             kind::REPLICATOR_STREAM => Input::Replicator(ReplicatorEvent::Closed),
@@ -266,6 +323,7 @@ impl Rig {
                     id,
                     stream: None,
                     proposed,
+                    submitter: Submitter::default(),
                 }])
             }
             kind::SESSION_OR_TRANSFER => {
@@ -296,6 +354,9 @@ impl Rig {
                 from,
                 self.about_offered(chunk)?,
             )?,
+            kind::FOLLOWS if chunk.kind & 0x80 != 0 => {
+                self.message(PeerMessage::AppendEntries, from, self.follows_packed(bytes)?)?
+            }
             kind::FOLLOWS => self.message(PeerMessage::AppendEntries, from, self.follows(bytes)?)?,
             kind::CHANGE_MEMBERSHIP => Input::ChangeMembership(fuzzing::change_membership(id, bytes)?),
             kind::INVITATION => fuzzing::invitation(self.node.member_id(), bytes)?,
@@ -359,15 +420,37 @@ impl Rig {
             _ => {}
         }
         let request = v1::AppendEntriesRequest {
-            term,
-            previous_log_index: last.index.0,
-            previous_log_term: last.term.0,
             entries: vec![entry],
-            commit_log_index: last.index.0,
-            round: log_index.0,
-            ..Default::default()
+            ..self.heartbeat(raft)
         };
         Some(request.encode_to_vec().into())
+    }
+
+    fn follows_packed(&self, entry: Bytes) -> Option<Bytes> {
+        let (raft, payload) = (self.node.raft()?, Entry::decode(entry).ok()?.payload);
+        let (log_index, term) = (
+            raft.log().last().index.checked_add(1)?,
+            Term(self.leaders_term(raft)),
+        );
+        let entry = raft.log().replicated_state().next_entry(log_index, term, payload);
+        let request = v1::AppendEntriesRequest {
+            packed_entries: packed(&[entry]),
+            ..self.heartbeat(raft)
+        };
+        Some(request.encode_to_vec().into())
+    }
+
+    /// An `AppendEntriesRequest` without entries that commits the whole log.
+    fn heartbeat(&self, raft: &Raft) -> v1::AppendEntriesRequest {
+        let last = raft.log().last();
+        v1::AppendEntriesRequest {
+            term: self.leaders_term(raft),
+            previous_log_index: last.index.0,
+            previous_log_term: last.term.0,
+            commit_log_index: last.index.0,
+            round: last.index.0.saturating_add(1),
+            ..Default::default()
+        }
     }
 
     /// Offers and sends a leader's snapshot to the node.
@@ -396,15 +479,17 @@ impl Rig {
         }
         let state_bytes = if chunk.kind & 0x80 == 0 { state.len() } else { 0 };
         let state_bytes = u64::try_from(state_bytes).ok()?;
-        let mut metadata = vec![1];
-        for number in [
-            replicated_state.operation_index.0,
+        let metadata = Metadata {
+            place: ArchivePosition {
+                index: replicated_state.operation_index.0,
+                running_hash: replicated_state.running_hash,
+                attributes_hash: replicated_state.attributes_hash,
+            },
             term,
-            replicated_state.running_hash,
             state_bytes,
-        ] {
-            metadata.extend_from_slice(&number.to_le_bytes());
-        }
+            cluster: self.node.cluster_id()?.get(),
+            member: sender(chunk).get(),
+        };
         let crc = crc32fast::hash(&data);
         let request = |part| v1::InstallSnapshotRequest {
             term,
@@ -414,7 +499,7 @@ impl Rig {
         let offer = request(Part::Offer(v1::SnapshotManifest {
             last_log_index: index.0,
             last_log_term: term,
-            metadata: metadata.into(),
+            metadata: metadata.encode(),
             bytes: u64::try_from(data.len()).ok()?,
             crc,
         }));
@@ -450,14 +535,13 @@ impl Rig {
             executed_index: index.0,
             durable_executed_index: index.0,
             leading_term: raft.executes_in().unwrap_or(Term(0)).0,
+            ..Default::default()
         })];
         let at = log.log_index_of(index);
         if let (Some(id), Some(at)) = (self.order, at) {
-            let place = v1::Place {
-                index: index.0,
-                term: log.term_at(at)?.0,
-                running_hash: log.running_hash_at(at)?,
-            };
+            let mut operations = Vec::new();
+            Operation::extend_from(&mut operations, log.entry(at)?);
+            let place = operations.last()?.place().into();
             messages.push(Message::Snapshot(v1::SnapshotChunk {
                 id,
                 snapshot: Some(v1::Snapshot {
@@ -482,6 +566,7 @@ impl Rig {
                         part: SnapshotPart::Offer(manifest),
                         ..
                     }) => self.offered = Some(SnapshotId::of(&manifest)),
+                    Output::LookUpSubjects { id, .. } => self.lookup = id,
                     Output::Stop(_) => self.stopped = true,
                     _ => {}
                 }
@@ -498,7 +583,12 @@ impl Rig {
     /// Restarts the node. It must be able to read everything that it has written, unless it has stopped.
     fn restart(&mut self) {
         self.disk_queue.clear();
-        match Node::open(config(), &mut self.disk, self.now, ChaCha8Rng::seed_from_u64(2)) {
+        match Node::open(
+            config(self.retain_all),
+            &mut self.disk,
+            self.now,
+            ChaCha8Rng::seed_from_u64(2),
+        ) {
             Ok(opened) => self.node = opened,
             Err(error) => assert!(self.stopped, "a node can open its own directory again: {error}"),
         }

@@ -4,15 +4,17 @@
 //! and 0x80 sends the message on the previous stream.
 
 use bytes::Bytes;
+use raftlog_raft::attributes::Attributes;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::replicated_state::running_hash;
 use raftlog_replicator::core::{
-    Config, Effect, Event, ExecuteOn, FetchId, Operation, ReadIndexId, Replicator, Retention, StreamId,
-    ToReplicator,
+    Config, Effect, Event, ExecuteOn, FetchId, Operation, OperationRecord, ReadIndexId, Replicator,
+    Retention, StreamId, ToReplicator,
 };
 use raftlog_replicator::fuzzing;
+use raftlog_storage::identity::Identity;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Disk, Op, OpId};
+use raftlog_storage::{Append, Disk, Op, OpId, Wal, WalOptions};
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use std::collections::VecDeque;
@@ -43,6 +45,11 @@ pub mod kind {
     pub const TICK: u8 = 8;
     /// The replicator is restarted, and executes on the leader only from then on.
     pub const REOPEN_ON_LEADER: u8 = 9;
+    /// Like `FOLLOWS`, with encoded attributes before the data. They get a valid hash.
+    pub const FOLLOWS_WITH_ATTRIBUTES: u8 = 10;
+    /// The state in the log is changed by an exclusive or with these bytes, and the replicator is restarted. It may refuse
+    /// its directory. This ends the input.
+    pub const STATE: u8 = 11;
 }
 
 const VOLUME_BYTES: u64 = 64 << 20;
@@ -60,12 +67,21 @@ struct Rig {
 
 /// The target.
 pub fn replicator(data: &[u8]) {
+    run(data);
+}
+
+/// Returns the replicator, unless it has stopped.
+pub(crate) fn run(data: &[u8]) -> Option<Replicator> {
     let disk = MemoryDisk::new(VOLUME_BYTES);
     let mut rig = Rig::open(disk, ExecuteOn::EveryNode).expect("an empty directory can be opened");
     for chunk in chunks(data) {
         let execute_on = match chunk.kind & 0x0f {
             kind::REOPEN => Some(ExecuteOn::EveryNode),
             kind::REOPEN_ON_LEADER => Some(ExecuteOn::Leader),
+            kind::STATE => {
+                change_state(&mut rig.disk, &chunk.bytes)?;
+                return Rig::open(rig.disk, ExecuteOn::EveryNode).ok().map(|rig| rig.core);
+            }
             _ => None,
         };
         if let Some(execute_on) = execute_on {
@@ -79,9 +95,29 @@ pub fn replicator(data: &[u8]) {
             rig.core.handle(event);
         }
         if !rig.carry_out(chunk.kind & 0x40 == 0) {
-            return;
+            return None;
         }
     }
+    Some(rig.core)
+}
+
+fn change_state(disk: &mut MemoryDisk, change: &[u8]) -> Option<()> {
+    let options = WalOptions::new(Identity::load(disk).ok()??.log_owner().get());
+    let (mut wal, recovery) = Wal::<OperationRecord>::open(disk, options, &mut |_| Ok(())).ok()?;
+    let mut state = recovery.state?.to_vec();
+    state.resize(state.len().max(change.len()), 0);
+    state
+        .iter_mut()
+        .zip(change)
+        .for_each(|(byte, change)| *byte ^= change);
+    wal.append(Append {
+        state: Some(state.into()),
+        ..Append::default()
+    });
+    while let Some((id, op)) = wal.next_op() {
+        wal.complete(id, disk.execute(&op)).ok()?;
+    }
+    Some(())
 }
 
 fn config(execute_on: ExecuteOn) -> Config {
@@ -115,7 +151,7 @@ impl Rig {
 
     fn event(&mut self, chunk: &Chunk) -> Option<Event> {
         let stream = StreamId(self.streams.saturating_sub(u64::from(chunk.kind >> 7)));
-        let bytes = chunk.bytes.clone();
+        let mut bytes = chunk.bytes.clone();
         self.next_id += 1;
         match chunk.kind & 0x0f {
             kind::OPENED => {
@@ -123,7 +159,10 @@ impl Rig {
                 fuzzing::opened(StreamId(self.streams), bytes)
             }
             kind::REQUEST => fuzzing::received(stream, bytes),
-            kind::FOLLOWS => Some(self.follows(stream, bytes)).filter(|_| !chunk.bytes.is_empty()),
+            kind::FOLLOWS => self.follows(stream, None, bytes),
+            kind::FOLLOWS_WITH_ATTRIBUTES => {
+                self.follows(stream, Some(Attributes::decode(&mut bytes).ok()?), bytes)
+            }
             kind::CLOSED => Some(Event::NodeClosed { stream }),
             kind::WAKE => Some(Event::Wake),
             kind::FETCH => {
@@ -150,7 +189,10 @@ impl Rig {
         }
     }
 
-    fn follows(&self, stream: StreamId, data: Bytes) -> Event {
+    fn follows(&self, stream: StreamId, attributes: Option<Attributes>, data: Bytes) -> Option<Event> {
+        if data.is_empty() {
+            return None;
+        }
         let last = self.core.position().last;
         let (index, term) = (last.index.saturating_add(1), last.term.max(Term(1)));
         let operation = Operation {
@@ -158,12 +200,16 @@ impl Rig {
             term,
             running_hash: running_hash(last.running_hash, index, term, &data),
             data,
+            attributes: attributes.map(|attributes| Attributes {
+                hash: attributes.expected_hash(last.attributes_hash),
+                ..attributes
+            }),
         };
         let message = ToReplicator::Feed {
             operations: vec![operation],
             commit: index,
         };
-        Event::Received { stream, message }
+        Some(Event::Received { stream, message })
     }
 
     /// Carries out the effects of the core; without `all`, disk and executor do nothing. Returns whether the

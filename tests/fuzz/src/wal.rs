@@ -45,6 +45,7 @@ pub fn wal(data: &[u8]) {
             term: Term(1),
             running_hash: 0,
             data: Bytes::from_static(b"one more"),
+            attributes: None,
         })
     });
 }

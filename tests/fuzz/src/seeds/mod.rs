@@ -1,6 +1,8 @@
 //! The seeds of the fuzzers: valid inputs, made from the binaries' own messages. `tests/fuzz/run seeds` writes them
 //! to `tests/fuzz/corpus`.
 
+mod level_3;
+
 use prost::Message as _;
 use raftlog_proto::v1;
 use raftlog_proto::v1::replicate_log_request::Message;
@@ -56,6 +58,7 @@ fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
         ("stream", "story", stream_story()),
     ];
     seeds.extend(entries());
+    seeds.extend(level_3::seeds());
     seeds
 }
 
@@ -187,11 +190,12 @@ fn first_operation() -> Operation {
             b"operation-1",
         ),
         data: "operation-1".into(),
+        attributes: None,
     }
 }
 
 /// A batch of the log, in the format that the documentation of the log describes.
-fn wal_batch() -> Vec<u8> {
+fn wal_batch(entries: &[Entry]) -> Vec<u8> {
     let item = |kind: u8, numbers: &[u64], bytes: &[u8]| {
         let mut item = vec![kind];
         numbers
@@ -202,8 +206,8 @@ fn wal_batch() -> Vec<u8> {
         item
     };
     let mut batch = item(1, &[], &hard_state());
-    for entry in log() {
-        batch.extend(item(3, &[entry.log_index.0], &encoded(&entry)));
+    for entry in entries {
+        batch.extend(item(3, &[entry.log_index.0], &encoded(entry)));
     }
     batch
 }
@@ -211,11 +215,11 @@ fn wal_batch() -> Vec<u8> {
 fn wal_payloads() -> Vec<u8> {
     let mut truncation = vec![2];
     truncation.extend_from_slice(&4_u64.to_le_bytes());
-    input(&[Chunk::new(4, wal_batch()), Chunk::new(4, truncation)])
+    input(&[Chunk::new(4, wal_batch(&log())), Chunk::new(4, truncation)])
 }
 
 fn wal_segments() -> Vec<u8> {
-    let segment = raftlog_storage::fuzzing::segment(wal::OWNER, &[wal_batch().into()]);
+    let segment = raftlog_storage::fuzzing::segment(wal::OWNER, &[wal_batch(&log()).into()]);
     input(&[Chunk::new(0, segment)])
 }
 
@@ -240,19 +244,17 @@ fn node_hello() -> Vec<u8> {
 
 fn start(action: v1::start::Action, commit_index: u64) -> Vec<u8> {
     let action = Some(action);
-    replicator_says(Message::Start(v1::Start { action, commit_index }))
+    replicator_says(Message::Start(v1::Start {
+        action,
+        commit_index,
+        attributes_from: 0,
+    }))
 }
 
 fn replicator_story() -> Vec<u8> {
     use replicator::kind;
-    let first = first_operation();
     let feed = replicator_says(Message::Feed(v1::Feed {
-        operations: vec![v1::ReplicatedOperation {
-            index: first.index.0,
-            term: first.term.0,
-            running_hash: first.running_hash,
-            data: first.data,
-        }],
+        operations: vec![first_operation().into()],
         commit_index: 1,
         traces: Vec::new(),
     }));
@@ -317,6 +319,7 @@ fn replicator_restored() -> Vec<u8> {
             index: 40,
             term: 2,
             running_hash: 7,
+            attributes_hash: 0,
         }),
         size: 2,
     };
@@ -367,6 +370,7 @@ fn wire_entry(entry: Entry) -> v1::Entry {
                 acknowledged_through: stamp.acknowledged_through,
             })
         }
+        Payload::Submission(_) => unreachable!("submissions are sent in packed_entries"),
         Payload::SessionOpened => Kind::SessionOpened(v1::SessionOpened {}),
         Payload::ExecutionProgress { executed_through } => Kind::ExecutionProgress(v1::ExecutionProgress {
             executed_through: executed_through.0,
@@ -579,7 +583,7 @@ fn node_alone() -> Vec<u8> {
         commit_index: 2,
         executed_index: 1,
         durable_executed_index: 1,
-        leading_term: 0,
+        ..Default::default()
     }));
     let read = response(Message::ReadIndex(v1::ReadIndexRequest { id: 3 }));
     let mut data = vec![0];
@@ -652,6 +656,7 @@ fn node_invited() -> Vec<u8> {
             from_member: 102,
             to_member: node::own_id(),
             feature_level: 1,
+            wall_clock_micros: 0,
         }),
         term: 1,
         bootstrap: vec![wire_member(&member(2))],
@@ -799,7 +804,7 @@ fn node_installing() -> Vec<u8> {
         part: Some(v1::install_snapshot_request::Part::Offer(v1::SnapshotManifest {
             last_log_index: 100,
             last_log_term: 1,
-            metadata: vec![1; 33].into(),
+            metadata: vec![1; 49].into(),
             bytes: 2,
             crc: 1,
         })),

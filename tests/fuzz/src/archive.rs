@@ -1,0 +1,61 @@
+//! Decodes the objects of an archive, their names, and the operations that an archiver receives. A valid value must survive being encoded
+//! and decoded again.
+//!
+//! The whole input is decoded as each of these. It is also the body of a segment in each format, as a fuzzer cannot guess the CRCs of a
+//! head.
+
+use bytes::Bytes;
+use prost::Message as _;
+use raftlog_archive::names;
+use raftlog_archive::object::{ArchivePosition, Head, Kind, Times};
+use raftlog_archive::segment::{self, Operation};
+use raftlog_archive::snapshot::Metadata;
+use raftlog_proto::v1::LoggedOperation;
+
+/// The cluster of names and objects.
+pub const CLUSTER: u64 = 9;
+
+/// The target.
+pub fn archive(data: &[u8]) {
+    decoded(&Bytes::copy_from_slice(data));
+}
+
+/// Whether the input is valid as any of the types.
+pub(crate) fn decoded(bytes: &Bytes) -> bool {
+    for attributes_hash in [0, 1] {
+        let after = ArchivePosition {
+            attributes_hash,
+            ..ArchivePosition::at(1_000)
+        };
+        let head = Head::new(
+            Kind::Segment,
+            CLUSTER,
+            (ArchivePosition::at(0), after),
+            Times::at(0),
+            bytes,
+        );
+        object(&head.encode(bytes).into());
+    }
+    let metadata = Metadata::decode(bytes).inspect(|metadata| {
+        assert_eq!(Metadata::decode(&metadata.encode()).as_ref(), Some(metadata));
+    });
+    let name = str::from_utf8(bytes)
+        .ok()
+        .and_then(|name| names::parse(CLUSTER, name));
+    let logged = LoggedOperation::decode(bytes.clone()).ok();
+    let operation = logged.and_then(|logged| Operation::from_logged(logged, 0).ok());
+    if let Some(operation) = &operation {
+        let again = Operation::from_logged(operation.clone().into(), 0);
+        assert_eq!(again.ok().as_ref(), Some(operation));
+    }
+    object(bytes).is_some() || metadata.is_some() || name.is_some() || operation.is_some()
+}
+
+fn object(bytes: &Bytes) -> Option<()> {
+    let (head, body) = Head::split(bytes).ok()?;
+    let operations = segment::decode_any(&head, body).ok()?;
+    let written = segment::encode(head.cluster, head.before, &operations)?;
+    let again = Head::split(&written.into()).and_then(|(head, body)| segment::decode(&head, body));
+    assert_eq!(again.ok(), Some(operations));
+    Some(())
+}

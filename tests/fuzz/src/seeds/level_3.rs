@@ -1,0 +1,292 @@
+//! The seeds with submissions and attributes.
+
+use prost::Message as _;
+use raftlog_archive::object::{ArchivePosition, Format};
+use raftlog_archive::snapshot::Metadata;
+use raftlog_archive::{names, segment};
+use raftlog_proto::v1;
+use raftlog_proto::v1::replicate_log_request::Message;
+use raftlog_raft::attributes::{Envelope, Submitter};
+use raftlog_raft::entry::{Entry, Operations, Payload, SessionStamp, Submission};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::{LogIndex, Term};
+use raftlog_raft::keys::{Digest, KeyStamp};
+use raftlog_raft::membership::Configuration;
+use raftlog_raft::replicated_state::ReplicatedState;
+use raftlog_replicator::core::{Operation, OperationRecord};
+use raftlog_replicator::fuzzing::subject_file_seed;
+use raftlog_storage::Record;
+use raftlog_time::UnixMicros;
+
+use super::{encoded, member, node_hello, replicator_says, start, submit, wal_batch};
+use crate::archive::CLUSTER;
+use crate::{Chunk, input, node, replicator};
+
+/// Target, name, input.
+pub(super) fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
+    let (entries, replicated_state) = log();
+    let (mut state, mut record) = (Vec::new(), Vec::new());
+    replicated_state.encode(&mut state);
+    OperationRecord(operations().swap_remove(1)).encode(&mut record);
+    let mut seeds = vec![
+        ("entry", "feature-level", encoded(&entries[0])),
+        ("entry", "plain-submission", encoded(&entries[1])),
+        ("entry", "submission", encoded(&entries[2])),
+        ("entry", "replicated-state-with-keys", state),
+        ("entry", "replicated-with-attributes", record),
+        ("wal", "submissions", input(&[Chunk::new(4, wal_batch(&entries))])),
+        ("node", "appending", node_appending()),
+        ("node", "submissions", node_submissions()),
+        ("replicator", "submissions", replicator_submissions()),
+        ("subjects", "leaf", subject_file_seed(12)),
+        ("subjects", "tree", subject_file_seed(1_500)),
+    ];
+    seeds.extend(archive().map(|(name, input)| ("archive", name, input)));
+    seeds
+}
+
+/// The raise of the level, a plain operation in a session, and two operations with a key.
+fn log() -> (Vec<Entry>, ReplicatedState) {
+    let submission = |operations: &[(Envelope, &'static str)], submitter: &'static str| {
+        let operations: Vec<_> = operations
+            .iter()
+            .map(|(envelope, data)| (envelope.clone(), (*data).into()))
+            .collect();
+        Submission::new(
+            Operations::new(&operations).expect("they are small"),
+            Submitter::new(submitter.into()).expect("it is short"),
+            UnixMicros(1_800_000_000_000_000),
+        )
+    };
+    let envelope = |subject| Envelope::new(subject, [("type", "paid")]).expect("it is valid");
+    let payloads = [
+        Payload::FeatureLevel(FeatureLevel::ATTRIBUTES),
+        Payload::Submission(Submission {
+            session: Some(SessionStamp {
+                client_id: "client".into(),
+                sequence: 1,
+                acknowledged_through: 0,
+            }),
+            ..submission(&[(Envelope::default(), "plain")], "")
+        }),
+        Payload::Submission(Submission {
+            key: Some(Box::new(KeyStamp {
+                key: Digest([1, 2]),
+                content: Digest([3, 4]),
+            })),
+            ..submission(
+                &[(envelope("orders/1"), "one"), (envelope("orders/2"), "two")],
+                "cn:billing",
+            )
+        }),
+    ];
+    let mut replicated_state = ReplicatedState::new(Configuration::new(LogIndex(0), vec![member(1)]));
+    let entries = (1..).zip(payloads).map(|(log_index, payload)| {
+        let entry = replicated_state.next_entry(LogIndex(log_index), Term(1), payload);
+        replicated_state.apply(&entry);
+        entry
+    });
+    (entries.collect(), replicated_state)
+}
+
+fn operations() -> Vec<Operation> {
+    let mut operations = Vec::new();
+    for entry in log().0 {
+        Operation::extend_from(&mut operations, &entry);
+    }
+    operations
+}
+
+/// The only member raises the level and takes requests. Its table evicts a subject, which its replicator looks up.
+fn node_appending() -> Vec<u8> {
+    use node::kind;
+    let position = v1::ReplicateLogResponse {
+        message: Some(v1::replicate_log_response::Message::Position(v1::Position {
+            feature_level_max: 3,
+            ..Default::default()
+        })),
+    };
+    let append = |subject: &str, sequence, key: &str| {
+        let operation = v1::NewOperation {
+            data: "data".into(),
+            subject: subject.to_owned(),
+            headers: [("type".to_owned(), "paid".to_owned())].into(),
+        };
+        let submission = v1::AppendSubmission {
+            operations: vec![operation; 2],
+            conditions: vec![v1::Condition {
+                subject: subject.to_owned(),
+                unchanged_since: 0,
+            }],
+            sequence,
+            idempotency_key: key.to_owned(),
+        };
+        let request = v1::AppendRequest {
+            submissions: vec![submission; 2],
+            client_id: if sequence > 0 { "writer" } else { "" }.to_owned(),
+            ..Default::default()
+        };
+        Chunk::new(kind::APPEND, request.encode_to_vec())
+    };
+    let found = v1::LookUpSubjectsResponse {
+        last_indexes: vec![0],
+        first_index: 1,
+        searched_through: 4,
+    };
+    let mut data = vec![0];
+    data.extend(input(&[
+        Chunk::new(
+            kind::TIME | 0x80,
+            1_800_000_000_000_000_u64.to_le_bytes().to_vec(),
+        ),
+        Chunk::new(kind::DEADLINE, ""),
+        Chunk::new(kind::REPLICATOR_STREAM, ""),
+        Chunk::new(kind::REPLICATOR, position.encode_to_vec()),
+        append("a", 1, ""),
+        append("b", 0, "key"),
+        append("c", 0, ""),
+        Chunk::new(kind::APPEND | 0x80, found.encode_to_vec()),
+        append("c", 0, "key"),
+        Chunk::new(kind::SUBMIT, submit(1)),
+        Chunk::new(kind::REPLICATOR_SNAPSHOT, vec![1, 1]),
+        Chunk::new(kind::RESTART, ""),
+    ]));
+    data
+}
+
+/// A follower gets submissions in `packed_entries`, and then a snapshot with attributes and a key.
+fn node_submissions() -> Vec<u8> {
+    use node::kind;
+    let entries = log().0;
+    let request = v1::AppendEntriesRequest {
+        term: 1,
+        packed_entries: node::packed(&entries[..2]),
+        ..Default::default()
+    };
+    let mut data = vec![2];
+    data.extend(input(&[
+        Chunk::new(kind::APPEND_ENTRIES, request.encode_to_vec()),
+        Chunk::new(kind::FOLLOWS | 0x80, encoded(&entries[2])),
+        Chunk::new(kind::SNAPSHOT, vec![20, 1, 1]),
+        Chunk::new(kind::RESTART, ""),
+        Chunk::new(kind::FOLLOWS | 0x80, encoded(&entries[1])),
+    ]));
+    data
+}
+
+fn replicator_submissions() -> Vec<u8> {
+    use replicator::kind;
+    let feed = replicator_says(Message::Feed(v1::Feed {
+        operations: operations().into_iter().map(Into::into).collect(),
+        commit_index: 3,
+        traces: Vec::new(),
+    }));
+    let mut follows = Vec::new();
+    let operation = operations().swap_remove(2);
+    operation.attributes.expect("it has some").encode(&mut follows);
+    follows.extend(operation.data);
+    input(&[
+        Chunk::new(kind::OPENED, node_hello()),
+        Chunk::new(kind::REQUEST, start(v1::start::Action::ResumeFrom(1), 0)),
+        Chunk::new(kind::REQUEST, feed),
+        Chunk::new(kind::FOLLOWS_WITH_ATTRIBUTES, follows),
+        Chunk::new(kind::WAKE, ""),
+        Chunk::new(
+            kind::REQUEST,
+            replicator_says(Message::TakeSnapshot(v1::TakeSnapshot { id: 1 })),
+        ),
+        Chunk::new(kind::WAKE, ""),
+        Chunk::new(kind::REOPEN, ""),
+        Chunk::new(kind::FETCH, vec![2, 4, 255]),
+        Chunk::new(kind::STATE, vec![0; 128]),
+    ])
+}
+
+fn archive() -> [(&'static str, Vec<u8>); 6] {
+    let archived = |has_attributes: bool| {
+        let archived = |operation: Operation| {
+            let attributes = operation.attributes.filter(|_| has_attributes);
+            segment::Operation {
+                place: ArchivePosition {
+                    index: operation.index.0,
+                    running_hash: operation.running_hash,
+                    attributes_hash: attributes.as_ref().map_or(0, |attributes| attributes.hash),
+                },
+                term: operation.term.0,
+                received: 1_800_000_000_000,
+                data: operation.data,
+                attributes,
+            }
+        };
+        operations().into_iter().map(archived).collect::<Vec<_>>()
+    };
+    let object = |has_attributes| {
+        segment::encode(CLUSTER, ArchivePosition::at(0), &archived(has_attributes))
+            .expect("there are operations")
+    };
+    let last = archived(true).swap_remove(2);
+    let metadata = Metadata {
+        place: last.place,
+        term: 1,
+        state_bytes: 2,
+        cluster: CLUSTER,
+        member: 101,
+    };
+    let name = names::LogName {
+        format: Format::Attributes,
+        first: 1,
+    };
+    [
+        ("plain-segment", object(false)),
+        ("segment", object(true)),
+        ("body", object(true).split_off(Format::Attributes.head_bytes())),
+        ("metadata", metadata.encode().to_vec()),
+        ("name", name.path(CLUSTER).into_bytes()),
+        ("operation", v1::LoggedOperation::from(last).encode_to_vec()),
+    ]
+}
+
+/// A seed that its decoder refuses leaves the fuzzer outside.
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::OperationIndex;
+    use raftlog_replicator::fuzzing::subject_file;
+
+    use super::*;
+
+    #[test]
+    fn nodes_take_the_submissions() {
+        for (seed, operations, keys) in [(node_appending(), 7, 1), (node_submissions(), 24, 1)] {
+            let node = node::run(&seed).unwrap();
+            let state = node.raft().unwrap().log().replicated_state();
+            assert_eq!(
+                (state.operation_index, state.keys.len()),
+                (OperationIndex(operations), keys)
+            );
+        }
+    }
+
+    #[test]
+    fn replicator_takes_the_attributes() {
+        let commit = replicator::run(&replicator_submissions())
+            .unwrap()
+            .position()
+            .commit;
+        assert!(
+            commit.index == OperationIndex(4) && commit.attributes_hash != 0,
+            "{commit:?}"
+        );
+    }
+
+    #[test]
+    fn files_and_objects_are_valid() {
+        for (target, name, seed) in seeds() {
+            match target {
+                "subjects" => assert!(subject_file(&seed).is_some(), "{name}"),
+                "archive" => assert!(crate::archive::decoded(&seed.into()) || name == "body", "{name}"),
+                "entry" => assert!(crate::entry::decoded(seed.into()), "{name}"),
+                _ => {}
+            }
+        }
+    }
+}
