@@ -79,6 +79,8 @@ pub(crate) enum Happening {
     FreeDiskSpace,
     /// Node and replicator restart with the later version.
     Upgrade,
+    /// A node restarts with the earlier version.
+    RollBack,
     /// A client starts its next action.
     ClientTurn(ClientNumber),
     /// A writer sends its next request.
@@ -279,6 +281,7 @@ impl Entry {
             | Happening::Resume
             | Happening::FreeDiskSpace
             | Happening::Upgrade
+            | Happening::RollBack
             | Happening::ChangeMembership
             | Happening::EndFaults => {}
         }

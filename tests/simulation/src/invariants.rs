@@ -936,10 +936,10 @@ impl Invariants {
     }
 }
 
-/// With `--retain-all`, the log of every replicator begins with the first operation.
-pub fn retains_all(node: NodeNumber, begins_after: OperationIndex) -> Verdict {
+/// With `--retain-all`, the log of every node and replicator begins with the first operation.
+pub fn retains_all(process: &str, number: NodeNumber, begins_after: OperationIndex) -> Verdict {
     demand(begins_after == OperationIndex(0), "history is complete", || {
-        format!("replicator {node} lacks the operations through {begins_after}")
+        format!("{process} {number} lacks the operations through {begins_after}")
     })
 }
 

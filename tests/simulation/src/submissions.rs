@@ -475,7 +475,11 @@ mod tests {
             (0, failed(3), "final refusals are true"),
             (2, failed(2), "final refusals are true"),
             (0, too_old(), "final refusals are true"),
-            (2, Refusal::InvalidOperation(String::new()), "final refusals are true"),
+            (
+                2,
+                Refusal::InvalidOperation(String::new()),
+                "final refusals are true",
+            ),
             (
                 0,
                 Refusal::KeyReused(OperationIndex(1)),

@@ -1,6 +1,7 @@
 //! Clusters elect, commit and execute in a single thread, with the same events for the same seed.
 
 use raftlog_raft::ids::OperationIndex;
+use simulation::coverage::{Coverage, Seen};
 use simulation::{Cluster, Options, Outcome, Variation};
 
 fn run(options: &Options) -> Outcome {
@@ -29,8 +30,23 @@ fn clusters_without_faults_elect_commit_and_execute() {
 
 #[test]
 fn clusters_keep_all_invariants_under_faults() {
+    let mut coverage = Coverage::default();
     for seed in 0..24 {
-        run(&Options::draw(seed));
+        coverage.add(&run(&Options::draw(seed)).coverage);
+    }
+    for seen in [
+        Seen::LevelFounded,
+        Seen::LevelRaised,
+        Seen::WallClockAhead,
+        Seen::WallClockBehind,
+        Seen::LargeSubmission,
+        Seen::ConditionFailed,
+        Seen::SubjectsEvicted,
+        Seen::LookupWaits,
+        Seen::KeyRepeated,
+        Seen::KeyReused,
+    ] {
+        assert!(coverage.of(seen) > 0, "never occurs: {}", seen.name());
     }
 }
 

@@ -105,6 +105,7 @@ impl Cluster {
                 self.install(number, Process::Node, FeatureLevel::LATEST);
                 self.install(number, Process::Replicator, FeatureLevel::LATEST);
             }
+            Happening::RollBack => self.install(number, Process::Node, FeatureLevel::FIRST),
             Happening::FreeDiskSpace => {
                 let volume = self.options.volume_bytes;
                 let pod = self.pod(number);

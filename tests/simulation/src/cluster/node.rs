@@ -34,13 +34,15 @@ impl Cluster {
             return self.start_node(number);
         }
         self.show_wall_clock(number);
-        let now = self.shown(number);
+        let (true_time, now) = (self.now, self.shown(number));
         let Some(process) = &mut self.pod(number).node else {
             return;
         };
         let node = &mut process.node;
         let is_new = node.cluster_id().is_none();
         match happening {
+            // An earlier tick has replaced it. It would otherwise schedule ticks of its own for the rest of the run.
+            Happening::Tick if true_time < process.tick_at => return,
             Happening::Tick => {
                 process.tick_at = Time::NEVER;
                 if node.deadline() <= now {

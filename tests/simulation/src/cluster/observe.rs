@@ -87,16 +87,25 @@ impl Cluster {
         self.count_evictions(number);
     }
 
-    /// Observes where the log of a replicator begins.
+    /// Observes where the logs of a pod begin.
     pub(super) fn observe_history(&mut self, number: NodeNumber) {
         let pod = self.pod(number);
-        let Some(replicator) = &pod.replicator else { return };
-        let after = replicator.position().log_begins_after();
-        if std::mem::replace(&mut pod.history_after, after) < after {
+        let raft = pod.node.as_ref().and_then(|process| process.node.raft());
+        let of_node = raft.map(|raft| raft.history_start().operation_index);
+        let of_replicator = pod
+            .replicator
+            .as_ref()
+            .map(|replicator| replicator.position().log_begins_after());
+        if of_replicator.is_some_and(|after| std::mem::replace(&mut pod.history_after, after) < after) {
             self.count(Seen::HistoryDropped);
         }
         if self.options.history == History::All {
-            self.judge(retains_all(number, after));
+            self.judge(retains_all("node", number, of_node.unwrap_or_default()));
+            self.judge(retains_all(
+                "replicator",
+                number,
+                of_replicator.unwrap_or_default(),
+            ));
         }
     }
 
@@ -229,8 +238,11 @@ impl Cluster {
         else {
             return;
         };
-        // A full disk, or a queue of operations, delays the release of segments.
-        if pod.node_disk.pending() > 0 || self.options.faults.contains_key(&Fault::DiskFull) {
+        // A full disk, or a queue of operations, delays the release of segments. With all history, none is released.
+        if pod.node_disk.pending() > 0
+            || self.options.faults.contains_key(&Fault::DiskFull)
+            || self.options.history == History::All
+        {
             return;
         }
         let content = &pod.node_disk.content;

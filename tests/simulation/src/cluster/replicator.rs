@@ -372,8 +372,13 @@ impl Cluster {
         self.tell(|| format!("replicator {number} stops: {why}"));
         let disk = &self.pods[&number].replicator_disk;
         if disk.has_failed || disk.is_corrupt() {
+            let would_stop_again = disk.is_corrupt() && self.options.history == History::All;
             self.count(Seen::ReplicatorStopped);
             self.kill_replicator(number, false);
+            // It checks old segments only after its start.
+            if would_stop_again {
+                self.wipe_replicator(number);
+            }
             self.start_one_soon(number, Process::Replicator, Duration::from_secs(5));
         } else {
             let what = format!("replicator {number} stops: {why}");

@@ -12,6 +12,7 @@ use rand::seq::IteratorRandom as _;
 use super::Cluster;
 use super::processes::Process;
 use crate::coverage::Seen;
+use crate::fault::Fault;
 use crate::happening::{Happening, Target};
 
 impl Cluster {
@@ -80,10 +81,14 @@ impl Cluster {
         } else {
             Seen::LevelRaised
         });
-        if !self.options.faults.is_empty() && self.one_in(2) {
-            // Isolated at once, so that the next leader may append another entry at its index.
-            let happening = Happening::Isolate(number, self.options.election_timeout * 6);
-            self.agenda.add(self.now, Target::World, happening);
+        if self.options.faults.contains_key(&Fault::Upgrade) && !self.has_healed() && self.one_in(3) {
+            // It has confirmed its support a moment ago.
+            let late = self.any_pod();
+            self.agenda.add(self.now, Target::Pod(late), Happening::RollBack);
+        }
+        if !self.options.faults.is_empty() && self.one_in(3) {
+            // Isolated before the entry is sent, so that the next leader appends another entry at its index.
+            self.isolate(number, self.options.election_timeout * 6);
         } else {
             self.leader_elected(number);
         }

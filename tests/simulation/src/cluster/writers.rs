@@ -28,6 +28,8 @@ const REMEMBERED_MAX: usize = 16;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Protection {
     Session,
+    /// A session that acknowledges no answers, so that it can repeat any sequence.
+    LongSession,
     Keys,
     /// It sends each submission once.
     None,
@@ -37,9 +39,9 @@ enum Protection {
 pub(super) struct Writer {
     protection: Protection,
     last_sequence: u64,
-    /// By their sequence, which only a session sends: each submission, and when to send it again.
+    /// By the sequence that a new submission in a session gets: each submission, and when to send it again.
     pending: BTreeMap<u64, (SubmissionNumber, Time)>,
-    /// Its last acknowledged submissions with a key.
+    /// Its last acknowledged submissions, if it may repeat them.
     remembered: VecDeque<SubmissionNumber>,
 }
 
@@ -62,7 +64,8 @@ impl Cluster {
             // A session with a name would start again after an eviction.
             let protection = match self.random.random_range(0..5) {
                 0 => Protection::None,
-                1 | 2 if !self.options.expires_sessions() => Protection::Session,
+                1 if !self.options.expires_sessions() => Protection::Session,
+                2 if !self.options.expires_sessions() => Protection::LongSession,
                 _ => Protection::Keys,
             };
             self.writers.push(Writer {
@@ -99,7 +102,11 @@ impl Cluster {
             self.begin_submission(writer, sequence);
         }
         let (now, pending) = (self.now, self.writer(writer).pending.clone());
-        let acknowledged_through = pending.keys().next().map_or(0, |lowest| lowest - 1);
+        let acknowledged_through = pending
+            .keys()
+            .next()
+            .filter(|_| self.writer(writer).protection == Protection::Session)
+            .map_or(0, |lowest| lowest - 1);
         let again = now + self.any_timeout();
         let mut ids = Vec::new();
         for (sequence, (number, _)) in pending.into_iter().filter(|(_, (_, due))| *due <= now) {
@@ -130,7 +137,7 @@ impl Cluster {
         }
     }
 
-    /// Makes a submission pending. With keys, it may repeat an earlier submission, or reuse its key.
+    /// Makes a submission pending. It may repeat an earlier submission, or reuse its key or its sequence.
     fn begin_submission(&mut self, writer: u32, sequence: u64) {
         let (protection, remembered) = (
             self.writer(writer).protection,
@@ -142,19 +149,27 @@ impl Cluster {
         });
         let number = earlier.filter(|_| !self.one_in(3)).unwrap_or_else(|| {
             let number = self.invariants.submissions.next_number() as u64;
-            let reused = earlier.and_then(|earlier| self.invariants.submissions.get(earlier).key);
+            let reused = earlier.map(|earlier| self.invariants.submissions.get(earlier));
+            let key = reused
+                .and_then(|it| it.key)
+                .map_or(Digest([number, 0]), |stamp| stamp.key);
+            let sequence = reused
+                .and_then(|it| it.session.as_ref())
+                .map_or(sequence, |stamp| stamp.sequence);
             let (operations, conditions) = self.any_content(number);
             self.invariants.submissions.begin(Append {
                 id: 0,
                 operations,
                 conditions,
-                session: (protection == Protection::Session).then(|| SessionStamp {
-                    client_id: format!("writer-{writer}").into(),
-                    sequence,
-                    acknowledged_through: 0,
+                session: matches!(protection, Protection::Session | Protection::LongSession).then(|| {
+                    SessionStamp {
+                        client_id: format!("writer-{writer}").into(),
+                        sequence,
+                        acknowledged_through: 0,
+                    }
                 }),
                 key: (protection == Protection::Keys).then(|| KeyStamp {
-                    key: reused.map_or(Digest([number, 0]), |stamp| stamp.key),
+                    key,
                     content: Digest([number, 1]),
                 }),
                 submitter: submitter(writer),
@@ -276,7 +291,7 @@ impl Cluster {
         }
         own.pending.remove(&sequence);
         match result {
-            Ok(_) if own.protection == Protection::Keys => {
+            Ok(committed) if own.protection != Protection::Session && !committed.not_compared => {
                 own.remembered.push_front(number);
                 own.remembered.truncate(REMEMBERED_MAX);
             }
@@ -291,7 +306,8 @@ impl Cluster {
                 Refusal::ConditionFailed { .. }
                 | Refusal::ConditionTooOld { .. }
                 | Refusal::InvalidOperation(_)
-                | Refusal::KeyReused(_),
+                | Refusal::KeyReused(_)
+                | Refusal::SequenceReused(_),
             ) => {}
             Err(_) => {
                 own.pending.insert(sequence, (number, now));
