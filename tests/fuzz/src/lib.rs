@@ -4,6 +4,7 @@
 //! Most inputs are a list of [`chunks`], so that a fuzzer can repeat, drop and reorder events.
 
 pub mod archive;
+pub mod checkpoint;
 pub mod entry;
 pub mod identity;
 pub mod node;
@@ -57,6 +58,17 @@ pub fn input(chunks: &[Chunk]) -> Vec<u8> {
         data.extend(chunk.bytes.iter().take(usize::from(length)));
     }
     data
+}
+
+/// Changes valid bytes by an exclusive or, so that zeros are a valid input. A longer change makes them longer.
+fn changed(valid: &[u8], change: &[u8]) -> Vec<u8> {
+    let mut bytes = valid.to_vec();
+    bytes.resize(valid.len().max(change.len()), 0);
+    bytes
+        .iter_mut()
+        .zip(change)
+        .for_each(|(byte, change)| *byte ^= change);
+    bytes
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use rand_chacha::rand_core::SeedableRng;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use crate::{Chunk, chunks};
+use crate::{Chunk, changed, chunks};
 
 /// The kinds of chunks, by their lower four bits.
 pub mod kind {
@@ -104,12 +104,7 @@ pub(crate) fn run(data: &[u8]) -> Option<Replicator> {
 fn change_state(disk: &mut MemoryDisk, change: &[u8]) -> Option<()> {
     let options = WalOptions::new(Identity::load(disk).ok()??.log_owner().get());
     let (mut wal, recovery) = Wal::<OperationRecord>::open(disk, options, &mut |_| Ok(())).ok()?;
-    let mut state = recovery.state?.to_vec();
-    state.resize(state.len().max(change.len()), 0);
-    state
-        .iter_mut()
-        .zip(change)
-        .for_each(|(byte, change)| *byte ^= change);
+    let state = changed(&recovery.state?, change);
     wal.append(Append {
         state: Some(state.into()),
         ..Append::default()

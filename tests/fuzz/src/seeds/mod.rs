@@ -41,6 +41,7 @@ pub fn write_if_requested(target: &str) {
 fn seeds() -> Vec<(&'static str, &'static str, Vec<u8>)> {
     let mut seeds = vec![
         ("identity", "node", identity()),
+        ("checkpoint", "unchanged", vec![0; 160]),
         ("wal", "records", wal_payloads()),
         ("wal", "segments", wal_segments()),
         ("replicator", "story", replicator_story()),
