@@ -76,7 +76,9 @@ mod tests {
         let admits = |voters, wrong: &[NodeNumber]| {
             let mut clocks = WallClocks::new(voters);
             (1..=voters).for_each(|number| clocks.set(number, 0));
-            wrong.iter().for_each(|&number| clocks.set(number, YEAR));
+            for &number in wrong {
+                clocks.set(number, YEAR);
+            }
             clocks.plausible(Time(5)).contains(&clocks.shown(1, Time(5)))
         };
         assert!(admits(3, &[]) && admits(3, &[1, 2]) && admits(1, &[1]));

@@ -168,7 +168,7 @@ impl Cluster {
                         acknowledged_through: 0,
                     }
                 }),
-                key: (protection == Protection::Keys).then(|| KeyStamp {
+                key: (protection == Protection::Keys).then_some(KeyStamp {
                     key,
                     content: Digest([number, 1]),
                 }),
