@@ -3,18 +3,25 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftlog_raft::entry::{Entry, Operation, Payload, SessionStamp};
+use raftlog_raft::attributes::{Envelope, Submitter};
+use raftlog_raft::entry::{self, Entry, Operation, Payload, SessionStamp, Submission};
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{LogIndex, MemberId, Term};
 use raftlog_raft::log::Log;
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
 use raftlog_raft::replicated_state::ReplicatedState;
+use raftlog_time::UnixMicros;
 
 const OPERATION_BYTES: usize = 256;
 
 /// The term of all entries.
 pub(super) const TERM: Term = Term(1);
-/// The leader of that term.
+/// The feature level of the cluster.
+pub(super) const LEVEL: FeatureLevel = FeatureLevel::ATTRIBUTES;
+/// The wall clock of all members.
+pub(super) const WALL_CLOCK: UnixMicros = UnixMicros(1_800_000_000_000_000);
+/// The leader of [`TERM`].
 pub(super) const LEADER: u64 = 1;
 
 pub(super) fn id(number: u64) -> MemberId {
@@ -68,7 +75,7 @@ impl Operations {
     }
 }
 
-/// The entries of a leader: a no-op, then operations.
+/// The entries of a leader: a no-op, the feature level, then submissions of one operation.
 #[derive(Debug)]
 pub(super) struct Entries {
     replicated_state: ReplicatedState,
@@ -85,6 +92,13 @@ impl Entries {
         }
     }
 
+    /// Leaves out the entries before the first submission.
+    pub(super) fn submissions() -> Self {
+        let mut entries = Self::new();
+        entries.take(2);
+        entries
+    }
+
     /// The position of the last entry.
     pub(super) fn last(&self) -> LogPosition {
         LogPosition {
@@ -96,7 +110,16 @@ impl Entries {
     pub(super) fn next(&mut self) -> Entry {
         let payload = match self.last {
             LogIndex(0) => Payload::Noop,
-            _ => Payload::Operation(self.operations.next()),
+            LogIndex(1) => Payload::FeatureLevel(LEVEL),
+            _ => {
+                let Operation { data, session } = self.operations.next();
+                let operations =
+                    entry::Operations::new(&[(Envelope::default(), data)]).expect("it is within the limits");
+                Payload::Submission(Submission {
+                    session,
+                    ..Submission::new(operations, Submitter::default(), WALL_CLOCK)
+                })
+            }
         };
         self.last += 1;
         let entry = self.replicated_state.next_entry(self.last, TERM, payload);

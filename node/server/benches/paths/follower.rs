@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use raftlog_raft::effect::Effect;
 use raftlog_raft::entry::HardState;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::LogIndex;
 use raftlog_raft::message::{AppendEntries, Body, Message};
 use raftlog_raft::{Config, Raft};
@@ -14,7 +13,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::Path;
-use super::entries::{Entries, LEADER, TERM, empty_log, id};
+use super::entries::{Entries, LEADER, LEVEL, TERM, WALL_CLOCK, empty_log, id};
 
 const FOLLOWER: u64 = 2;
 
@@ -32,8 +31,10 @@ impl Appends {
     pub(super) fn new() -> Self {
         let random = ChaCha8Rng::seed_from_u64(FOLLOWER);
         let config = Config::new(id(FOLLOWER));
+        let mut raft = Raft::new(config, HardState::default(), empty_log(), random, Time(0));
+        raft.set_wall_clock(Time(0), WALL_CLOCK);
         Self {
-            raft: Raft::new(config, HardState::default(), empty_log(), random, Time(0)),
+            raft,
             now: Time(0),
             entries: Entries::new(),
             running_hash: 0,
@@ -62,9 +63,9 @@ impl Appends {
             from: id(LEADER),
             to: id(FOLLOWER),
             term: TERM,
-            level: FeatureLevel::FIRST,
+            level: LEVEL,
             body: Body::AppendEntries(request),
-            wall_clock: None,
+            wall_clock: Some(WALL_CLOCK),
         }
     }
 

@@ -9,9 +9,7 @@ use super::Path;
 use super::entries::Entries;
 
 fn operation() -> Entry {
-    let mut entries = Entries::new();
-    entries.next();
-    entries.next()
+    Entries::submissions().next()
 }
 
 /// Encodes an entry into a buffer with enough capacity.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftlog_raft::durability::Ticket;
 use raftlog_raft::effect::{Effect, Proposal, Proposed};
 use raftlog_raft::entry::HardState;
-use raftlog_raft::feature::{FeatureLevel, Supports};
+use raftlog_raft::feature::Supports;
 use raftlog_raft::message::{AppendEntriesResponse, Body, Full, Message, VoteAnswer};
 use raftlog_raft::{Config, Raft, RoleName};
 use raftlog_time::Time;
@@ -16,7 +16,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::Path;
-use super::entries::{LEADER, Operations, TERM, empty_log, id};
+use super::entries::{LEADER, LEVEL, Operations, TERM, WALL_CLOCK, empty_log, id};
 
 /// Between two proposals.
 const STEP: Duration = Duration::from_micros(10);
@@ -30,13 +30,15 @@ struct Leader {
 }
 
 impl Leader {
-    /// Elected by two others. All members have its first entry.
+    /// Elected by two others. All members have its entries, the last of which raises the feature level.
     fn elected() -> Self {
         let random = ChaCha8Rng::seed_from_u64(1);
         let raft = Raft::new(
             // As without load: every follower gets every entry at once.
             Config {
                 commit_notice_interval: Duration::ZERO,
+                feature_level_delay: Duration::ZERO,
+                founding_wait: Duration::ZERO,
                 ..Config::new(id(LEADER))
             },
             HardState::default(),
@@ -51,6 +53,8 @@ impl Leader {
             operations: Operations::new(),
             proposed: 0,
         };
+        leader.raft.set_wall_clock(now, WALL_CLOCK);
+        leader.raft.set_replicator_level(now, Some(LEVEL));
         leader.raft.tick(now);
         for pre_vote in [true, false] {
             leader.settle();
@@ -64,6 +68,11 @@ impl Leader {
         }
         leader.settle();
         assert_eq!(leader.raft.role(), RoleName::Leader, "it has a majority");
+        assert_eq!(
+            leader.raft.committed_feature_level(),
+            LEVEL,
+            "all members support it"
+        );
         leader
     }
 
@@ -109,9 +118,9 @@ fn from(member: u64, body: Body) -> Message {
         from: id(member),
         to: id(LEADER),
         term: TERM,
-        level: FeatureLevel::FIRST,
+        level: LEVEL,
         body,
-        wall_clock: None,
+        wall_clock: Some(WALL_CLOCK),
     }
 }
 
@@ -145,7 +154,7 @@ fn responses(effects: Vec<Effect>) -> Responses {
                     wants_snapshot: None,
                     history_after: None,
                     execution_fails: false,
-                    replicator_level: None,
+                    replicator_level: Some(LEVEL),
                 };
                 responses
                     .messages

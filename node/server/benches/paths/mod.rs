@@ -22,7 +22,8 @@ pub(crate) const TIMES_MAX: usize = 512;
 /// Creates a path.
 pub(crate) type Make = fn() -> Box<dyn Path>;
 
-/// All paths, by the names in `instructions.json`. Operations have 256 bytes and a session.
+/// All paths, by the names in `instructions.json`. The cluster is at feature level 3. Operations have 256 bytes, a session
+/// and no subject.
 pub(crate) const ALL: [(&str, Make); 9] = [
     ("leader of five: proposal to effects", || {
         Box::new(leader::Proposals::new())

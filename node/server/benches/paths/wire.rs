@@ -4,22 +4,22 @@ use std::hint::black_box;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, LogIndex};
-use raftlog_raft::message::{AppendEntries, LogPosition};
+use raftlog_raft::message::AppendEntries;
 use raftlog_server::fuzzing::{self, PeerMessage};
 
 use super::Path;
-use super::entries::{Entries, LEADER, TERM, id};
+use super::entries::{Entries, LEADER, LEVEL, TERM, id};
 
 const ENTRIES: usize = 16;
 const FOLLOWER: u64 = 2;
 
 fn request() -> AppendEntries {
+    let mut entries = Entries::submissions();
     AppendEntries {
-        previous: LogPosition::default(),
+        previous: entries.last(),
         previous_hash: None,
-        entries: Entries::new().take(ENTRIES),
+        entries: entries.take(ENTRIES),
         commit: LogIndex(0),
         round: 1,
         heartbeat: false,
@@ -30,8 +30,7 @@ fn request() -> AppendEntries {
 
 fn encode(request: AppendEntries) -> Vec<u8> {
     let cluster = ClusterId::new(1).expect("the ID is not 0");
-    let level = FeatureLevel::FIRST;
-    fuzzing::append_entries_bytes(cluster, (id(LEADER), id(FOLLOWER)), TERM, level, request)
+    fuzzing::append_entries_bytes(cluster, (id(LEADER), id(FOLLOWER)), TERM, LEVEL, request)
 }
 
 /// Encodes a message of the core.
