@@ -5,8 +5,10 @@ use std::{net::SocketAddr, path::PathBuf, time::Duration};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::{
+    generator::Threads,
     plan::{Axis, LOG_LENGTH_MAX},
     system::Kind,
+    trial::history::LENGTH_MIN,
 };
 
 /// Maximum size of an operation in this system.
@@ -49,6 +51,10 @@ pub(crate) enum Trial {
     Watch(WatchArgs),
     /// Measure the memory of nodes and replicators at the maximum write rate, with snapshots
     Memory(MemoryArgs),
+    /// Measure how reads by subject, memory and restarts depend on the length of a log with --retain-all
+    History(HistoryArgs),
+    /// Count the instructions of nodes and replicators per operation with valgrind, and compare them with another build
+    Instructions(InstructionsArgs),
     /// Measure the latency of each stage of a single operation
     Budget(BudgetArgs),
     /// Measure the CPU time of each thread, and derive the limit for more cores
@@ -114,6 +120,54 @@ pub(crate) struct MemoryArgs {
     pub(crate) snapshot_every: Option<u64>,
     #[command(flatten)]
     pub(crate) load: FullLoad,
+}
+
+/// Flags of `history`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct HistoryArgs {
+    /// Number of operations in the long log
+    #[arg(long, value_name = "N", default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(LENGTH_MIN..=LOG_LENGTH_MAX))]
+    pub(crate) operations: u64,
+    /// Number of operations in the log that reads are compared with
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(LENGTH_MIN..=LOG_LENGTH_MAX))]
+    pub(crate) read_base: u64,
+    /// Number of operations in the log that restarts are compared with
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u64).range(LENGTH_MIN..=LOG_LENGTH_MAX))]
+    pub(crate) restart_base: u64,
+    /// Size of an operation in bytes, at most 1000
+    #[arg(long, value_name = "BYTES", default_value_t = 16, value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..=1000))]
+    pub(crate) payload: usize,
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub(crate) rounds: u16,
+    #[command(flatten)]
+    pub(crate) directories: Directories,
+    #[command(flatten)]
+    pub(crate) own: OwnPrograms,
+}
+
+/// Flags of `instructions`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct InstructionsArgs {
+    /// Directory with the raft-node and raft-replicator to compare with
+    #[arg(long, value_name = "DIRECTORY")]
+    pub(crate) baseline: PathBuf,
+    /// Number of members of the cluster
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=9))]
+    pub(crate) members: u16,
+    /// Number of requests of each kind in a round
+    #[arg(long, value_name = "N", default_value_t = 60, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    pub(crate) requests: u32,
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub(crate) rounds: u16,
+    /// The valgrind binary, with vgdb in the same directory
+    #[arg(long, value_name = "BINARY", default_value = "valgrind")]
+    pub(crate) valgrind: PathBuf,
+    #[command(flatten)]
+    pub(crate) directories: Directories,
+    #[command(flatten)]
+    pub(crate) own: OwnPrograms,
 }
 
 /// Flags for a load at the maximum write rate.
@@ -235,6 +289,9 @@ pub(crate) struct Settings {
     /// Number of connections, which the clients share [default: 1; in a comparison of systems, the faster of 1 and 8 for each]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) connections: Option<u16>,
+    /// Threads of the load generator [default: one; in a comparison of systems, the faster for each]
+    #[arg(long, value_enum)]
+    pub(crate) threads: Option<Threads>,
     /// Maximum number of pending operations in open loops
     #[arg(long = "under-way", value_name = "N", default_value_t = 1024, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) pending: u16,

@@ -1,11 +1,13 @@
 //! Compares the performance of this system with other systems. It starts each of them with the same number of members, applies the
-//! same load, and writes a table, a JSON file and plots. Exit codes: 0 success, 1 a measurement failed, 2 invalid usage.
+//! same load, and writes a table, a JSON file and plots. Exit codes: 0 success, 1 a measurement failed or missed its
+//! target, 2 invalid usage.
 //!
 //! `cargo run --profile dist --bin benchmark`
 
 mod arguments;
 mod disturbance;
 mod failure;
+mod generator;
 mod machine;
 mod measure;
 mod plan;
@@ -64,6 +66,12 @@ fn main() -> ExitCode {
             Some(Trial::Failover(arguments)) => until_interrupted(trial::failover::run(arguments)).await,
             Some(Trial::Watch(arguments)) => until_interrupted(trial::watch::run(arguments)).await,
             Some(Trial::Memory(arguments)) => until_interrupted(trial::memory::run(arguments)).await,
+            Some(Trial::History(arguments)) => {
+                until_interrupted(Box::pin(trial::history::run(arguments))).await
+            }
+            Some(Trial::Instructions(arguments)) => {
+                until_interrupted(Box::pin(trial::instructions::run(arguments))).await
+            }
             Some(Trial::Budget(arguments)) => until_interrupted(trial::budget::run(arguments)).await,
             Some(Trial::Cores(load)) => until_interrupted(trial::cores::run(load)).await,
             Some(Trial::Idle(arguments)) => until_interrupted(trial::idle::run(arguments)).await,

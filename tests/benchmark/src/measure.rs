@@ -10,6 +10,7 @@ use crate::{
     arguments::Settings,
     disturbance::Disturbance,
     failure::Failure,
+    generator::Threads,
     plan::{Load, Point},
     server::Servers,
     system::{Clients, Cluster},
@@ -26,6 +27,7 @@ pub(crate) const OTHERS_SHARE_MAX: f64 = 0.1;
 pub(crate) struct Sample {
     /// Number of connections that the clients could share.
     pub(crate) connections: u16,
+    pub(crate) threads: Threads,
     pub(crate) operations_per_second: f64,
     pub(crate) latency_microseconds: Summary,
     pub(crate) errors: u64,
@@ -48,25 +50,42 @@ pub(crate) struct Sample {
     pub(crate) snapshot_bytes_installed: u64,
 }
 
-/// Runs a measurement with the number of connections that suits the system better, unless the settings name it.
+/// Runs a measurement with the threads and the number of connections that suit the system best, unless the settings name them.
 pub(crate) async fn measure_best(
     cluster: &mut dyn Cluster,
     point: Point,
     settings: &Settings,
     attempts: u16,
+    mut progress: impl FnMut(&Sample),
 ) -> Result<Sample, Failure> {
-    let single = quietest(attempts, async || measure(cluster, point, settings).await).await?;
-    if settings.connections.is_some() || !matches!(point.load, Load::Clients(SEVERAL_CONNECTIONS..)) {
-        return Ok(single);
-    }
-    let settings = Settings {
-        connections: Some(SEVERAL_CONNECTIONS),
-        ..settings.clone()
+    let choices = if matches!(point.load, Load::Clients(SEVERAL_CONNECTIONS..)) {
+        2
+    } else {
+        1
     };
-    let several = quietest(attempts, async || measure(cluster, point, &settings).await).await?;
-    Ok(std::cmp::max_by(single, several, |a, b| {
-        a.operations_per_second.total_cmp(&b.operations_per_second)
-    }))
+    let threads = settings
+        .threads
+        .map_or(vec![Threads::One, Threads::All], |given| vec![given]);
+    let connections = settings
+        .connections
+        .map_or(vec![1, SEVERAL_CONNECTIONS], |given| vec![given]);
+    let mut samples = Vec::new();
+    for &threads in threads.iter().take(choices) {
+        for &connections in connections.iter().take(choices) {
+            let settings = Settings {
+                threads: Some(threads),
+                connections: Some(connections),
+                ..settings.clone()
+            };
+            let sample = quietest(attempts, async || measure(cluster, point, &settings).await).await?;
+            progress(&sample);
+            samples.push(sample);
+        }
+    }
+    let best = samples
+        .into_iter()
+        .max_by(|a, b| a.operations_per_second.total_cmp(&b.operations_per_second));
+    Ok(best.expect("there is at least one choice"))
 }
 
 /// The first sample that is quiet or has errors, or else the quietest. The rate plays no part in the choice.
@@ -102,7 +121,8 @@ pub(crate) async fn measure(
         Load::Rate(_) => settings.pending,
     };
     let connections = settings.connections.unwrap_or(1);
-    let connected = cluster.connect(connections, clients).await?;
+    let threads = settings.threads.unwrap_or_default();
+    let connected = threads.run(cluster.connect(connections, clients)).await?;
     let disturbance = cluster.disturb(point.follower).await?;
     let before = cluster.snapshots().await?;
     let servers = cluster.servers();
@@ -110,7 +130,7 @@ pub(crate) async fn measure(
     let span = Span::from_now(settings.warm_up, settings.duration);
     let measuring = async {
         tokio::join!(
-            apply_load(connected, point, settings, span),
+            threads.run(apply_load(connected, point, settings, span)),
             record_usage(servers, &span)
         )
     };
@@ -123,6 +143,7 @@ pub(crate) async fn measure(
     let after = cluster.snapshots().await?;
     Ok(Sample {
         connections,
+        threads,
         snapshots_taken: after.taken.saturating_sub(before.taken),
         snapshot_bytes_installed: after.installed_bytes.saturating_sub(before.installed_bytes),
         ..sample(outcome?, &span, &usage?)?
@@ -156,6 +177,13 @@ async fn apply_load(
             };
             let outcome = open::run(&connections, pace, &operation, span, |_| {}).await;
             outcome.map_err(|error| Failure::new(format!("cannot start a thread: {error}; see ulimit -u")))
+        }
+        (Clients::Conditional(callers), _) => {
+            let outcome = closed::run(&callers, callers.len(), &operation, span, |_| {}).await;
+            match &outcome.first_error {
+                Some(error) => Err(Failure::new(format!("a conditional write failed: {error}"))),
+                None => Ok(outcome),
+            }
         }
         (Clients::Streams(sessions), _) => Ok(streamed::run(sessions, &operation, span, |_| {}).await),
     }
@@ -242,6 +270,7 @@ fn sample(outcome: Outcome, span: &Span, usage: &MeasuredUsage) -> Result<Sample
         peak_bytes_largest: usage.servers.peak_bytes_largest,
         peak_bytes_all: usage.servers.peak_bytes_all,
         connections: 1,
+        threads: Threads::One,
         snapshots_taken: 0,
         snapshot_bytes_installed: 0,
         errors: outcome.errors,

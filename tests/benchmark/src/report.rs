@@ -45,7 +45,7 @@ pub(crate) struct Row {
     pub(crate) p50_over_floor: Option<f64>,
     /// The rate divided by the rate of the echo under the same load.
     pub(crate) of_echo: Option<f64>,
-    /// The rate of raftlog under the same load divided by this rate.
+    /// The rate of raftlog under the same load divided by this rate: see [`Kind::compared_with`].
     pub(crate) raftlog_over_this: Option<f64>,
     rounds: Vec<Sample>,
 }
@@ -195,7 +195,7 @@ fn compare(row: &Row, rows: &[Row], floors: &[FloorRow]) -> Row {
     });
     let raftlog = rows.iter().find(|other| {
         let other = other.key;
-        other.system == Kind::Raftlog
+        other.system == system.compared_with()
             && (other.members, other.snapshot_every, other.point) == (members, snapshot_every, point)
     });
     let raftlog = raftlog.filter(|_| !matches!(system, Kind::Raftlog | Kind::Echo));
@@ -232,7 +232,7 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<(), Failure> {
 #[cfg(test)]
 pub(crate) mod tests {
     use super::*;
-    use crate::plan::Load;
+    use crate::{generator::Threads, plan::Load};
 
     pub(crate) fn key(system: Kind, members: u16, clients: u16) -> Key {
         Key {
@@ -250,6 +250,7 @@ pub(crate) mod tests {
     pub(crate) fn sample(rate: f64, p50: f64) -> Sample {
         Sample {
             connections: 1,
+            threads: Threads::One,
             operations_per_second: rate,
             latency_microseconds: Summary {
                 p50,
@@ -310,6 +311,19 @@ pub(crate) mod tests {
         );
         let raftlog = rows.get(1).unwrap().operations_per_second;
         assert_eq!((raftlog.min, raftlog.max), (8000.0, 12_000.0));
+    }
+
+    #[test]
+    fn conditional_writes_are_compared_with_each_other() {
+        let mut samples = samples();
+        for (system, rate) in [
+            (Kind::RaftlogConditional, 8000.0),
+            (Kind::EtcdConditional, 1000.0),
+        ] {
+            samples.taken.push((key(system, 5, 64), sample(rate, 1.0)));
+        }
+        let ratios: Vec<_> = samples.rows().iter().map(|row| row.raftlog_over_this).collect();
+        assert_eq!(ratios[3..], [Some(1.25), Some(8.0)]);
     }
 
     #[test]

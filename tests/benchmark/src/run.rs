@@ -143,8 +143,8 @@ impl<'a> Run<'a> {
                 point,
             };
             let attempts = self.arguments.selection.attempts;
-            let sample = measure_best(cluster.as_mut(), point, settings, attempts).await?;
-            eprintln!("{progress}: {}", summary(&key, &sample));
+            let progress = |sample: &Sample| eprintln!("{progress}: {}", summary(&key, sample));
+            let sample = measure_best(cluster.as_mut(), point, settings, attempts, progress).await?;
             self.samples.taken.push((key, sample));
         }
         drop(cluster);
@@ -228,7 +228,9 @@ fn summary(key: &Key, sample: &Sample) -> String {
     );
     let latency = sample.latency_microseconds;
     format!(
-        "{parameters}: {:.0}/s, p50 {:.2} ms, p99 {:.2} ms",
+        "{parameters}, {}, connections: {}: {:.0}/s, p50 {:.2} ms, p99 {:.2} ms",
+        sample.threads.name(),
+        sample.connections,
         sample.operations_per_second,
         latency.p50 / 1e3,
         latency.p99 / 1e3

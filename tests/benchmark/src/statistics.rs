@@ -1,5 +1,7 @@
 //! Statistics over several rounds.
 
+use std::fmt;
+
 use serde::Serialize;
 
 /// The median, minimum and maximum of a value over the rounds.
@@ -22,6 +24,14 @@ impl Spread {
             min,
             max,
         })
+    }
+}
+
+/// `median (min..max)`, each with the given precision.
+impl fmt::Display for Spread {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (Self { median, min, max }, digits) = (self, f.precision().unwrap_or_default());
+        write!(f, "{median:.digits$} ({min:.digits$}..{max:.digits$})")
     }
 }
 

@@ -14,9 +14,19 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) async fn until<T>(
     what: &str,
     servers: &mut Servers,
+    condition: impl AsyncFnMut() -> Result<T, String>,
+) -> Result<T, Failure> {
+    polling(POLL_INTERVAL, what, servers, condition).await
+}
+
+/// Like [`until`], with another interval between the checks.
+pub(crate) async fn polling<T>(
+    interval: Duration,
+    what: &str,
+    servers: &mut Servers,
     mut condition: impl AsyncFnMut() -> Result<T, String>,
 ) -> Result<T, Failure> {
-    let outcome = processes::wait::poll(TIMEOUT, POLL_INTERVAL, async || match servers.check() {
+    let outcome = processes::wait::poll(TIMEOUT, interval, async || match servers.check() {
         Ok(()) => condition().await.map(Ok),
         // The outer `Ok` ends the polling.
         Err(failure) => Ok(Err(failure)),

@@ -101,7 +101,7 @@ async fn run_trial(trial: &[&str], results: &str) -> serde_json::Value {
     assert!(is_empty(&data));
     let json = fs::read_to_string(output.join(results)).expect("results are written");
     let json: serde_json::Value = serde_json::from_str(&json).expect("the results are JSON");
-    json.get("found").expect("there are results").clone()
+    json.get("found").unwrap_or(&json).clone()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -175,6 +175,11 @@ async fn variants_and_threads_are_measured() {
             &["--executors", "--rounds=1"],
             "executors.json",
             "/rows/2/executed_share/median",
+        ),
+        (
+            &["--systems=raftlog-conditional", "--rounds=1"],
+            "results.json",
+            "/rows/1/operations_per_second/median",
         ),
         (&["cores"], "cores.json", "/1/microseconds/leader: disk/all"),
     ] {

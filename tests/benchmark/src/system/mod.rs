@@ -1,5 +1,6 @@
 //! The compared systems. Only starting, connecting and writing depend on the system.
 
+mod conditional;
 pub(crate) mod echo;
 mod etcd;
 mod nats;
@@ -41,10 +42,16 @@ pub(crate) enum Kind {
     RaftlogUnary,
     /// This system, with `SubmitStream`
     RaftlogStream,
+    /// This system with its client library, a subject for each client, and a condition on it
+    RaftlogConditional,
     /// etcd
     Etcd,
+    /// etcd, with a key for each client and compare-and-put transactions
+    EtcdConditional,
     /// NATS JetStream, with an fsync before each acknowledgement
     Nats,
+    /// The same, with a subject for each client and its expected last sequence
+    NatsConditional,
     /// NATS JetStream with its default, an fsync every two minutes
     NatsDefaultSync,
     /// ZooKeeper
@@ -59,7 +66,10 @@ impl Kind {
             Self::Raftlog => "raftlog",
             Self::RaftlogUnary => "raftlog-unary",
             Self::RaftlogStream => "raftlog-stream",
+            Self::RaftlogConditional => "raftlog-conditional",
             Self::Etcd => "etcd",
+            Self::EtcdConditional => "etcd-conditional",
+            Self::NatsConditional => "nats-conditional",
             Self::Nats => "nats",
             Self::NatsDefaultSync => "nats-default-sync",
             Self::Zookeeper => "zookeeper",
@@ -70,12 +80,24 @@ impl Kind {
     pub(crate) fn is_own(self) -> bool {
         matches!(
             self,
-            Self::Raftlog | Self::RaftlogUnary | Self::RaftlogStream | Self::Echo
+            Self::Raftlog | Self::RaftlogUnary | Self::RaftlogStream | Self::RaftlogConditional | Self::Echo
         )
     }
 
     pub(crate) fn supports(self, load: Load) -> bool {
-        self != Self::RaftlogStream || matches!(load, Load::Clients(_))
+        let needs_clients = matches!(
+            self,
+            Self::RaftlogStream | Self::RaftlogConditional | Self::EtcdConditional | Self::NatsConditional
+        );
+        !needs_clients || matches!(load, Load::Clients(_))
+    }
+
+    /// The variant of this system that the report compares it with.
+    pub(crate) fn compared_with(self) -> Self {
+        match self {
+            Self::EtcdConditional | Self::NatsConditional => Self::RaftlogConditional,
+            _ => Self::Raftlog,
+        }
     }
 }
 
@@ -141,6 +163,8 @@ impl ClusterSetup<'_> {
 pub(crate) enum Clients {
     /// Shared by all clients.
     Shared(Vec<Arc<dyn Connection>>),
+    /// One for each client. A failed write fails the measurement.
+    Conditional(Vec<Arc<dyn Connection>>),
     /// A stream for each client.
     Streams(Vec<Session>),
 }
@@ -182,13 +206,15 @@ pub(crate) fn find(kind: Kind, arguments: &Arguments) -> Result<Box<dyn System>,
     let programs = &arguments.programs;
     Ok(match kind {
         Kind::Echo => Box::new(echo::Echo::find()?),
-        Kind::Raftlog | Kind::RaftlogUnary | Kind::RaftlogStream => {
+        Kind::Raftlog | Kind::RaftlogUnary | Kind::RaftlogStream | Kind::RaftlogConditional => {
             let executor_output = arguments.settings.executor_output;
             let directory = programs.own.programs.as_deref();
             Box::new(raftlog::Raftlog::find(kind, directory, executor_output)?)
         }
-        Kind::Etcd => Box::new(etcd::Etcd::find(&programs.etcd)?),
-        Kind::Nats | Kind::NatsDefaultSync => Box::new(nats::Nats::find(kind, &programs.nats_server)?),
+        Kind::Etcd | Kind::EtcdConditional => Box::new(etcd::Etcd::find(kind, &programs.etcd)?),
+        Kind::Nats | Kind::NatsConditional | Kind::NatsDefaultSync => {
+            Box::new(nats::Nats::find(kind, &programs.nats_server)?)
+        }
         Kind::Zookeeper => Box::new(zookeeper::Zookeeper::find(programs)?),
     })
 }

@@ -8,15 +8,16 @@ use std::{
 
 use async_nats::{
     Client, ConnectOptions,
-    jetstream::{self, Context, context::ContextBuilder, stream::StorageType},
+    jetstream::{self, Context, context::ContextBuilder, message::PublishMessage, stream::StorageType},
 };
 use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt as _, LocalBoxFuture};
+use futures::future::{BoxFuture, FutureExt as _, LocalBoxFuture, try_join_all};
 use raftlog_load::Connection;
 
 use super::{
-    Clients, Cluster, ClusterSetup, Description, Kind, System, connect_each, connection_count, program,
-    version,
+    Clients, Cluster, ClusterSetup, Description, Kind, System,
+    conditional::{self, Conditional},
+    connect_each, connection_count, program, version,
 };
 use crate::{
     failure::Failure,
@@ -46,11 +47,17 @@ impl Nats {
             }
             _ => "sync at a majority (sync_interval: always)",
         };
+        let operation = match kind {
+            Kind::NatsConditional => {
+                "JetStream publish with the expected last sequence of a subject per client, with async-nats"
+            }
+            _ => "JetStream publish, a single subject, with async-nats",
+        };
         Ok(Self {
             description: Description {
                 system: kind,
                 version: version(&program, "--version", "nats-server:")?,
-                operation: "JetStream publish, a single subject, with async-nats".to_owned(),
+                operation: operation.to_owned(),
                 durability,
                 executor: "none: the stream stores messages in files".to_owned(),
             },
@@ -61,7 +68,7 @@ impl Nats {
     fn member(&self, place: &ClusterSetup<'_>, member: u16) -> Result<Program<'_>, Failure> {
         let name = format!("nats{member}");
         let path = place.directory.join(format!("{name}.conf"));
-        let syncs_always = self.description.system == Kind::Nats;
+        let syncs_always = self.description.system != Kind::NatsDefaultSync;
         let written = fs::write(&path, configuration(place, member, &name, syncs_always));
         written.map_err(|error| Failure::new(format!("cannot write {}: {error}", path.display())))?;
         let arguments = ["--config".into(), path.into_os_string()];
@@ -103,7 +110,7 @@ impl System for Nats {
             let client = wait::until("NATS to answer", &mut servers, async || connect(&first).await).await?;
             let context = jetstream::new(client);
             wait::until("JetStream to create a stream", &mut servers, async || {
-                create_stream(&context, place.members).await
+                create_stream(&context, self.description.system, place.members).await
             })
             .await?;
             let leader = wait::until("all replicas of the stream", &mut servers, async || {
@@ -115,7 +122,11 @@ impl System for Nats {
                 .into_iter()
                 .map(|member| place.address(CLIENTS, member))
                 .collect();
-            let running = Running { targets, servers };
+            let running = Running {
+                kind: self.description.system,
+                targets,
+                servers,
+            };
             Ok(Box::new(running) as Box<dyn Cluster>)
         }
         .boxed_local()
@@ -129,10 +140,15 @@ async fn connect(address: &str) -> Result<Client, String> {
     connected.map_err(|error| format!("{address}: {error}"))
 }
 
-async fn create_stream(context: &Context, members: u16) -> Result<(), String> {
+async fn create_stream(context: &Context, kind: Kind, members: u16) -> Result<(), String> {
+    let subjects = if kind == Kind::NatsConditional {
+        conditional::SUBJECTS
+    } else {
+        SUBJECT
+    };
     let configuration = jetstream::stream::Config {
         name: STREAM.to_owned(),
-        subjects: vec![SUBJECT.to_owned()],
+        subjects: vec![subjects.to_owned()],
         storage: StorageType::File,
         num_replicas: members.into(),
         ..Default::default()
@@ -164,6 +180,7 @@ async fn leader(context: &Context, members: u16) -> Result<u16, String> {
 }
 
 struct Running {
+    kind: Kind,
     targets: Vec<String>,
     servers: Servers,
 }
@@ -174,15 +191,39 @@ impl Cluster for Running {
     }
 
     fn connect(&self, connections: u16, clients: u16) -> LocalBoxFuture<'_, Result<Clients, Failure>> {
-        let connect = async |_, address: &String| {
-            let client = connect(address).await?;
-            Ok(Publishes(ContextBuilder::new().timeout(TIMEOUT).build(client)))
-        };
-        connect_each(&self.targets, connection_count(connections, clients), connect).boxed_local()
+        let count = connection_count(connections, clients);
+        if self.kind == Kind::NatsConditional {
+            let targets = self.targets.iter().cycle().take(count);
+            let connected = try_join_all(targets.map(|address| Publishes::connect(address)));
+            return async move { conditional::callers(connected.await.map_err(Failure::new)?, clients).await }.boxed_local();
+        }
+        let connect = async |_, address: &String| Publishes::connect(address).await;
+        connect_each(&self.targets, count, connect).boxed_local()
     }
 }
 
 struct Publishes(Context);
+
+impl Publishes {
+    async fn connect(address: &str) -> Result<Self, String> {
+        let client = connect(address).await?;
+        Ok(Self(ContextBuilder::new().timeout(TIMEOUT).build(client)))
+    }
+}
+
+impl Conditional for Publishes {
+    async fn write_after(&self, subject: &str, last: Option<u64>, operation: Bytes) -> Result<u64, String> {
+        let mut message = PublishMessage::build().payload(operation);
+        if let Some(last) = last {
+            message = message.expected_last_subject_sequence(last);
+        }
+        let sent = self.0.send_publish(subject.to_owned(), message).await;
+        let acknowledged = sent.map_err(|error| error.to_string())?.await;
+        acknowledged
+            .map(|it| it.sequence)
+            .map_err(|error| error.to_string())
+    }
+}
 
 impl Connection for Publishes {
     fn write(&self, operation: Bytes) -> BoxFuture<'_, Result<(), String>> {

@@ -3,7 +3,9 @@
 pub(crate) mod budget;
 pub(crate) mod cores;
 pub(crate) mod failover;
+pub(crate) mod history;
 pub(crate) mod idle;
+pub(crate) mod instructions;
 pub(crate) mod memory;
 mod sinks;
 pub(crate) mod variants;
@@ -103,6 +105,15 @@ fn publish<T: Serialize>(
     let names: Vec<&str> = files.iter().map(|(file, _)| file.as_str()).collect();
     eprintln!("results written to {}: {}", output.display(), names.join(", "));
     Ok(())
+}
+
+/// Fails if targets were missed.
+fn verdict<'a>(missed: impl Iterator<Item = &'a str>) -> Result<(), Failure> {
+    let missed: Vec<&str> = missed.collect();
+    if missed.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::new(format!("above the limit: {}", missed.join("; "))))
 }
 
 /// Finds raftctl in a directory, or builds it with cargo. It contains the other binaries of the demo.

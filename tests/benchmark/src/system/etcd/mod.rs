@@ -1,18 +1,21 @@
-//! etcd, written to with `Put` of its gRPC API.
+//! etcd, written to with `Put` or `Txn` of its gRPC API.
 
 mod wire;
 
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, FutureExt as _, LocalBoxFuture};
+use futures::future::{BoxFuture, FutureExt as _, LocalBoxFuture, try_join_all};
 use raftlog_load::Connection;
 use tonic::transport::Channel;
 
-use self::wire::{PutRequest, PutResponse, StatusRequest, StatusResponse};
+use self::wire::{
+    Compare, PutRequest, PutResponse, RequestOp, StatusRequest, StatusResponse, TxnRequest, TxnResponse,
+};
 use super::{
-    Clients, Cluster, ClusterSetup, Description, Kind, System, connect_each, connection_count, flag, program,
-    version,
+    Clients, Cluster, ClusterSetup, Description, Kind, System,
+    conditional::{self, Conditional},
+    connect_each, connection_count, flag, program, version,
 };
 use crate::{
     failure::Failure,
@@ -32,13 +35,17 @@ pub(super) struct Etcd {
 }
 
 impl Etcd {
-    pub(super) fn find(name: &Path) -> Result<Self, String> {
+    pub(super) fn find(kind: Kind, name: &Path) -> Result<Self, String> {
         let program = program(name, "--etcd")?;
+        let operation = match kind {
+            Kind::EtcdConditional => "Txn that compares mod_revision and puts, a key per client, with tonic",
+            _ => "Put, a key per connection, with tonic",
+        };
         Ok(Self {
             description: Description {
-                system: Kind::Etcd,
+                system: kind,
                 version: version(&program, "--version", "etcd Version:")?,
-                operation: "Put, a key per connection, with tonic".to_owned(),
+                operation: operation.to_owned(),
                 durability: "fdatasync at a majority",
                 executor: "its key-value store, on every member".to_owned(),
             },
@@ -97,7 +104,11 @@ impl System for Etcd {
                 .into_iter()
                 .map(|member| url(&place, CLIENTS, member))
                 .collect();
-            let running = Running { targets, servers };
+            let running = Running {
+                kind: self.description.system,
+                targets,
+                servers,
+            };
             Ok(Box::new(running) as Box<dyn Cluster>)
         }
         .boxed_local()
@@ -127,6 +138,7 @@ async fn connect(url: &str) -> Result<Channel, String> {
 }
 
 struct Running {
+    kind: Kind,
     targets: Vec<String>,
     servers: Servers,
 }
@@ -137,12 +149,46 @@ impl Cluster for Running {
     }
 
     fn connect(&self, connections: u16, clients: u16) -> LocalBoxFuture<'_, Result<Clients, Failure>> {
+        if self.kind == Kind::EtcdConditional {
+            let targets = self
+                .targets
+                .iter()
+                .cycle()
+                .take(connection_count(connections, clients));
+            let channels = try_join_all(targets.map(|url| connect(url)));
+            return async move { conditional::callers(channels.await.map_err(Failure::new)?, clients).await }
+                .boxed_local();
+        }
         let connect = async |number, url: &String| {
             let channel = connect(url).await?;
             let key = Bytes::from(format!("benchmark/{number}"));
             Ok(Puts { channel, key })
         };
         connect_each(&self.targets, connection_count(connections, clients), connect).boxed_local()
+    }
+}
+
+impl Conditional for Channel {
+    async fn write_after(&self, subject: &str, last: Option<u64>, operation: Bytes) -> Result<u64, String> {
+        let key = Bytes::copy_from_slice(subject.as_bytes());
+        let request = TxnRequest {
+            compare: last.map(|mod_revision| Compare {
+                target: wire::MOD_REVISION,
+                key: key.clone(),
+                mod_revision,
+            }),
+            success: Some(RequestOp {
+                request_put: Some(PutRequest {
+                    key,
+                    value: operation,
+                }),
+            }),
+        };
+        let answer: TxnResponse = wire::call(self, wire::TXN, request).await?;
+        let header = answer.header.filter(|_| answer.succeeded);
+        header
+            .map(|header| header.revision)
+            .ok_or_else(|| format!("the key {subject} has changed"))
     }
 }
 

@@ -8,7 +8,11 @@ use tonic::{Request, client::Grpc, transport::Channel};
 use tonic_prost::ProstCodec;
 
 pub(super) const PUT: &str = "/etcdserverpb.KV/Put";
+pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
 pub(super) const STATUS: &str = "/etcdserverpb.Maintenance/Status";
+
+/// The value `MOD` of `Compare.CompareTarget`.
+pub(super) const MOD_REVISION: i32 = 2;
 
 /// Time limit for an answer.
 const TIMEOUT: Duration = Duration::from_secs(15);
@@ -23,6 +27,39 @@ pub(super) struct PutRequest {
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct PutResponse {}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct TxnRequest {
+    #[prost(message, optional, tag = "1")]
+    pub(super) compare: Option<Compare>,
+    #[prost(message, optional, tag = "2")]
+    pub(super) success: Option<RequestOp>,
+}
+
+/// A test for equality.
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct Compare {
+    #[prost(int32, tag = "2")]
+    pub(super) target: i32,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub(super) key: Bytes,
+    #[prost(uint64, tag = "6")]
+    pub(super) mod_revision: u64,
+}
+
+#[derive(Clone, PartialEq, prost::Message)]
+pub(super) struct RequestOp {
+    #[prost(message, optional, tag = "2")]
+    pub(super) request_put: Option<PutRequest>,
+}
+
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub(super) struct TxnResponse {
+    #[prost(message, optional, tag = "1")]
+    pub(super) header: Option<ResponseHeader>,
+    #[prost(bool, tag = "2")]
+    pub(super) succeeded: bool,
+}
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(super) struct StatusRequest {}
@@ -41,6 +78,9 @@ pub(super) struct ResponseHeader {
     /// ID of the member that answers.
     #[prost(uint64, tag = "2")]
     pub(super) member_id: u64,
+    /// The revision of the store after the request.
+    #[prost(uint64, tag = "3")]
+    pub(super) revision: u64,
 }
 
 /// Sends a request and waits for the answer.

@@ -10,9 +10,10 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
 use futures::future::{FutureExt as _, LocalBoxFuture};
 use processes::{address::Address, api, http, streams::Streams};
-use raftlog_client::{Client, Credentials, Endpoint, Error, Options, Session};
+use raftlog_client::{Append, Client, Credentials, Endpoint, Error, NewOperation, Options, Session};
 use raftlog_load::{Connection, UnaryClient};
 use raftlog_proto::{reason::TRANSFER_FAILED, v1::Role};
 use rustix::process::Signal;
@@ -20,8 +21,9 @@ use rustix::process::Signal;
 pub(crate) use build::programs as build;
 
 use super::{
-    Clients, Cluster, ClusterSetup, Description, Kind, Snapshots, System, connect_each, connection_count,
-    flag, program, version,
+    Clients, Cluster, ClusterSetup, Description, Kind, Snapshots, System,
+    conditional::{self, Conditional},
+    connect_each, connection_count, flag, program, version,
 };
 use crate::{
     arguments::{ExecutorOutput, Target},
@@ -41,6 +43,10 @@ const REPLICATOR_HTTP: u16 = 3;
 const TRANSFERS_MAX: u32 = 5;
 /// Number of streams that fill a log.
 const STREAMS: u64 = 8;
+/// Number of operations that replicators have to execute within a time limit.
+const EXECUTION_STEP: u64 = 1_000_000;
+/// Interval between checks of a restart whose time is measured.
+const RESTART_POLL_INTERVAL: Duration = Duration::from_millis(3);
 
 /// The binaries and their configuration.
 pub(crate) struct Raftlog {
@@ -50,6 +56,8 @@ pub(crate) struct Raftlog {
     node_flags: Vec<OsString>,
     /// For each member in turn; may be empty.
     replicator_flags: Vec<Vec<OsString>>,
+    /// A binary and its options, which runs each server.
+    launcher: Option<(PathBuf, Vec<OsString>)>,
     credentials: Credentials,
     description: Description,
 }
@@ -70,6 +78,9 @@ impl Raftlog {
             Kind::RaftlogStream => {
                 "SubmitStream, up to 1024 pending operations per stream, with raftlog-client"
             }
+            Kind::RaftlogConditional => {
+                "Client::append of raftlog-client with a condition, a subject per client, exactly once"
+            }
             Kind::RaftlogUnary => "SubmitClientRequest, a bare gRPC call",
             _ => "Client::submit of raftlog-client, which sends concurrent calls by SubmitMany, exactly once",
         };
@@ -82,6 +93,7 @@ impl Raftlog {
             executor_output,
             node_flags: Vec::new(),
             replicator_flags: Vec::new(),
+            launcher: None,
             credentials: Credentials::default(),
             description: Description {
                 system: kind,
@@ -103,6 +115,12 @@ impl Raftlog {
     /// Sets flags for the replicator of each member.
     pub(crate) fn with_replicator_flags(mut self, flags: Vec<Vec<OsString>>) -> Self {
         self.replicator_flags = flags;
+        self
+    }
+
+    /// Runs each server under another binary, such as valgrind.
+    pub(crate) fn with_launcher(mut self, binary: PathBuf, options: Vec<OsString>) -> Self {
+        self.launcher = Some((binary, options));
         self
     }
 
@@ -151,6 +169,34 @@ impl Raftlog {
         running.servers.add(&self.node(place, member), place.directory)
     }
 
+    /// Restarts a node and its replicator that have ended, and returns as soon as both are ready.
+    pub(crate) async fn restart_with_replicator(
+        &self,
+        running: &mut Running,
+        place: &ClusterSetup<'_>,
+        member: u16,
+    ) -> Result<(), Failure> {
+        running
+            .servers
+            .add(&self.replicator(place, member), place.directory)?;
+        self.restart(running, place, member)?;
+        let both = async || {
+            ready(place.port(NODE_HTTP, member)).await?;
+            ready(place.port(REPLICATOR_HTTP, member)).await
+        };
+        wait::polling(RESTART_POLL_INTERVAL, "a restart", &mut running.servers, both).await
+    }
+
+    fn launched<'a>(&'a self, mut program: Program<'a>) -> Program<'a> {
+        if let Some((launcher, options)) = &self.launcher {
+            let server = std::mem::replace(&mut program.binary, launcher);
+            program
+                .arguments
+                .splice(..0, options.iter().cloned().chain([server.into()]));
+        }
+        program
+    }
+
     fn node(&self, place: &ClusterSetup<'_>, member: u16) -> Program<'_> {
         let peers: Vec<String> = place
             .numbers()
@@ -171,7 +217,7 @@ impl Raftlog {
         let every = place.snapshot_every;
         arguments.extend(every.map(|every| flag("snapshot-every-operations", every)));
         arguments.extend(self.node_flags.iter().cloned());
-        Program::new(name, &self.node, arguments, Stdout::Null)
+        self.launched(Program::new(name, &self.node, arguments, Stdout::Null))
     }
 
     fn replicator(&self, place: &ClusterSetup<'_>, member: u16) -> Program<'_> {
@@ -189,7 +235,7 @@ impl Raftlog {
             ExecutorOutput::Null => Stdout::Null,
             ExecutorOutput::File => Stdout::File(place.directory.join(format!("{name}.out"))),
         };
-        Program::new(name, &self.replicator, arguments, stdout)
+        self.launched(Program::new(name, &self.replicator, arguments, stdout))
     }
 }
 
@@ -233,7 +279,7 @@ pub(crate) struct Running {
 
 impl Running {
     /// Creates a client with a separate connection. If the targets are all members, `number` selects the member.
-    fn client(&self, number: usize) -> Result<Client, Failure> {
+    pub(crate) fn client(&self, number: usize) -> Result<Client, Failure> {
         let mut ports = self.ports.clone();
         let turn = number % ports.len().max(1);
         ports.rotate_left(turn);
@@ -294,6 +340,41 @@ impl Running {
         lowest_executed(&self.ports).await.map_err(Failure::new)
     }
 
+    /// Waits until every replicator has executed this number of operations, for as long as they make progress.
+    pub(crate) async fn wait_until_executed(&mut self, operations: u64) -> Result<(), Failure> {
+        let (ports, mut reached) = (&self.ports, 0);
+        while reached < operations {
+            let next = (reached + EXECUTION_STEP).min(operations);
+            wait::until("all operations to be executed", &mut self.servers, async || {
+                executed(ports, next).await
+            })
+            .await?;
+            reached = next;
+        }
+        Ok(())
+    }
+
+    /// Brings the cluster to the highest feature level that its nodes support, and returns that.
+    pub(crate) async fn raise_feature_level(&mut self) -> Result<u32, Failure> {
+        let (client, ports) = (self.client(0)?, &self.ports);
+        wait::until("the highest feature level", &mut self.servers, async || {
+            let mut level = 0;
+            for &port in ports {
+                let status = api::status(port).await.map_err(|status| status.to_string())?;
+                level = status.feature_level;
+                if level < status.feature_level_max {
+                    client
+                        .raise_feature_level()
+                        .await
+                        .map_err(|error| error.to_string())?;
+                    return Err(format!("a node is at level {level}"));
+                }
+            }
+            Ok(level)
+        })
+        .await
+    }
+
     /// Transfers leadership to another member and waits for the result. On a busy host, the first targets may be too slow.
     pub(crate) async fn transfer_leadership(&self) -> Result<(), Failure> {
         let client = self.client(0)?;
@@ -315,6 +396,12 @@ impl Running {
         self.servers.kill(&node_name(member));
     }
 
+    /// Kills a node and its replicator with SIGKILL.
+    pub(crate) fn kill_with_replicator(&mut self, member: u16) {
+        self.kill(member);
+        self.servers.kill(&replicator_name(member));
+    }
+
     /// Stops a node with SIGTERM.
     pub(crate) fn terminate(&mut self, member: u16) -> Result<(), Failure> {
         self.servers.signal(&node_name(member), Signal::TERM)
@@ -323,6 +410,10 @@ impl Running {
     /// Whether a node has stopped.
     pub(crate) fn has_stopped(&mut self, member: u16) -> bool {
         self.servers.ended(&node_name(member)).is_some()
+    }
+
+    pub(crate) fn node_port(&self, member: u16) -> Option<u16> {
+        self.ports.get(usize::from(member).checked_sub(1)?).copied()
     }
 
     pub(crate) fn replicator_port(&self, member: u16) -> Option<u16> {
@@ -381,11 +472,7 @@ impl Running {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         // Otherwise the execution would continue during the measurement.
-        let ports = &self.ports;
-        wait::until("all operations to be executed", &mut self.servers, async || {
-            executed(ports, operations).await
-        })
-        .await
+        self.wait_until_executed(operations).await
     }
 }
 
@@ -437,6 +524,19 @@ async fn executed(ports: &[u16], operations: u64) -> Result<(), String> {
     Ok(())
 }
 
+impl Conditional for Client {
+    async fn write_after(&self, subject: &str, last: Option<u64>, operation: Bytes) -> Result<u64, String> {
+        let mut append = Append::new([NewOperation::new(operation).subject(subject)]);
+        if let Some(last) = last {
+            append = append.unchanged_since(subject, last);
+        }
+        let appended = self.append(append).await;
+        appended
+            .map(|it| it.first_index)
+            .map_err(|error| error.to_string())
+    }
+}
+
 impl Cluster for Running {
     fn servers(&mut self) -> &mut Servers {
         &mut self.servers
@@ -448,6 +548,10 @@ impl Cluster for Running {
             if self.kind == Kind::RaftlogStream {
                 let sessions = self.sessions(connections, clients.into()).await?;
                 return Ok(Clients::Streams(sessions));
+            }
+            if self.kind == Kind::RaftlogConditional {
+                let connected: Result<_, _> = (0..connections).map(|number| self.client(number)).collect();
+                return conditional::callers(connected?, clients).await;
             }
             if self.kind == Kind::RaftlogUnary {
                 let leader = self.leader().await.map_err(Failure::new)?.member;
