@@ -150,6 +150,12 @@ async fn concurrent_submissions_and_streams_keep_their_traces() {
             ["commit", "raftlog.v1.Operations/SubmitStream"]
         );
     }
+    let variables = format!("TRACEPARENT={}", traceparent(98, "01"));
+    let arguments = "--stdin --atomic --subject s --unchanged-since 0";
+    submit(&cluster, follower, &variables, arguments).await;
+    for path in collector.paths((&trace(98), ROOT), "execute", 9).await {
+        assert_eq!(names(&path)[1..3], ["commit", "raftlog.v1.Operations/Append"]);
+    }
 }
 
 #[test_support::test]

@@ -44,12 +44,11 @@ pub(crate) fn read(
 ) -> Result<Result<Appended, AppendError>, Status> {
     let message = || refusal_message(&outcome);
     // With results, the executor has skipped an operation. They say which, and a retry would change nothing.
-    let is_skipped = outcome.error_reason == reason::NOT_EXECUTED && !outcome.results.is_empty();
-    match if is_skipped {
-        ""
-    } else {
-        outcome.error_reason.as_str()
-    } {
+    let failure = match outcome.error_reason.as_str() {
+        reason::NOT_EXECUTED if !outcome.results.is_empty() => "",
+        failure => failure,
+    };
+    match failure {
         "" if outcome.first_index == 0 => Err(Status::internal("the node answered without an index")),
         "" => {
             let results = outcome.results.into_iter().map(|executed| Execution {
