@@ -8,7 +8,7 @@ suites=(
   "kubernetes_security  8 ^($cluster_paths|common/(net|tls|access)/)"
   "kubernetes_others   10 ^($cluster_paths|cli/raftctl/|node/replicator/|sdk/)"
   'planted             12 ^(node|tests/simulation)/'
-  'fuzz                12 ^(node|proto|tests/fuzz)/'
+  'fuzz                18 ^(cli/archive|node|proto|tests/fuzz)/'
   'docs                 4 ^(cli|common|node|operator|proto|sdk)/'
   'instructions        12 ^(Cargo\.|proto/|node/(raft|storage|core|server)/)'
   'optimized           32 ^(Cargo\.|(cli|common|node|operator|proto|sdk|tests/processes)/)'
