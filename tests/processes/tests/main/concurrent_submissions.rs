@@ -3,7 +3,7 @@
 use processes::api;
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
-use raftlog_client::{Error, Options as ClientOptions, Submission};
+use raftlog_client::{Append, Error, NewOperation, Options as ClientOptions, Selection, Submission};
 use std::collections::BTreeMap;
 use tokio::task::JoinSet;
 
@@ -73,4 +73,51 @@ async fn concurrent_submissions_are_appended_once_while_leaders_are_killed() {
     }
     assert!(unknown.len() <= 4, "{unknown:#?}");
     assert!(appended.is_empty(), "{appended:?}");
+}
+
+/// A repeated append that was not recognized would fail at its own condition, or be in the log twice.
+#[test_support::test]
+async fn concurrent_appends_with_conditions_survive_the_death_of_their_leader() {
+    let mut cluster = Cluster::start(Options::quick().of(3)).await;
+    let client = cluster.client(ClientOptions::default());
+    let (progress, mut appended) = tokio::sync::watch::channel(0);
+    let mut callers = JoinSet::new();
+    for caller in 0..CALLERS {
+        let (client, progress) = (client.clone(), progress.clone());
+        callers.spawn(async move {
+            let (subject, mut indexes) = (format!("callers/{caller}"), Vec::new());
+            for number in 0..EACH / 2 {
+                let mut append = Append::new([NewOperation::new("x").subject(&subject)])
+                    .unchanged_since(&subject, indexes.last().copied().unwrap_or(0));
+                if caller % 2 == 0 {
+                    append = append.idempotency_key(format!("{caller}/{number}"));
+                }
+                indexes.push(client.append(append).await.unwrap().first_index);
+                progress.send_modify(|count| *count += 1);
+            }
+            (subject, indexes)
+        });
+    }
+    drop(progress);
+    let leader = cluster.leader().await;
+    appended.wait_for(|count| *count >= CALLERS * 5).await.unwrap();
+    cluster.node(leader).kill().await;
+    let log = client.log();
+    for (subject, indexes) in callers.join_all().await {
+        let history = log
+            .read_selected(Selection::new().subject(&subject))
+            .collect()
+            .await
+            .unwrap();
+        let read: Vec<u64> = history
+            .operations
+            .iter()
+            .map(|operation| operation.index)
+            .collect();
+        assert_eq!(
+            (read, history.searched_through),
+            (indexes, CALLERS * EACH / 2),
+            "{subject}"
+        );
+    }
 }
