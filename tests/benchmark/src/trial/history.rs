@@ -29,6 +29,8 @@ pub(crate) const LENGTH_MIN: u64 = PROBES * PROBE_OPERATIONS;
 const SUBMISSIONS: usize = 8;
 /// Number of restarts of a cluster, whose median counts.
 const RESTARTS: u64 = 3;
+/// A restarted node waits for an election timeout. The default, a random time of up to 3 s, would hide the time of its recovery.
+const RESTART_FLAGS: [&str; 2] = ["--election-timeout=50ms..51ms", "--heartbeat-interval=10ms"];
 
 const READ_RATIO_MAX: f64 = 2.0;
 const RESTART_RATIO_MAX: f64 = 2.0;
@@ -62,14 +64,21 @@ struct Found {
 }
 
 pub(crate) async fn run(arguments: &HistoryArgs) -> Result<(), Failure> {
-    let programs = arguments.own.programs.as_deref();
-    let raftlog = Raftlog::find(Kind::Raftlog, programs, ExecutorOutput::Null)
-        .map_err(Failure::new)?
-        .with_node_flags(["--retain-all".into()])
-        .with_replicator_flags(vec![vec!["--retain-all".into()]]);
+    let find = || {
+        let found = Raftlog::find(
+            Kind::Raftlog,
+            arguments.own.programs.as_deref(),
+            ExecutorOutput::Null,
+        );
+        let raftlog = found
+            .map_err(Failure::new)?
+            .with_node_flags(["--retain-all".into()]);
+        Ok::<_, Failure>(raftlog.with_replicator_flags(vec![vec!["--retain-all".into()]]))
+    };
+    let (raftlog, restarted) = (find()?, find()?.with_node_flags(RESTART_FLAGS.map(Into::into)));
     let mut rounds = Vec::new();
     for number in 1..=arguments.rounds {
-        let round = measure_round(&raftlog, arguments).await?;
+        let round = measure_round(&raftlog, &restarted, arguments).await?;
         eprintln!("round {number} of {}: {round:.2?}", arguments.rounds);
         rounds.push(round);
     }
@@ -84,7 +93,11 @@ pub(crate) async fn run(arguments: &HistoryArgs) -> Result<(), Failure> {
     verdict(missed.map(|row| row.what.as_str()))
 }
 
-async fn measure_round(raftlog: &Raftlog, arguments: &HistoryArgs) -> Result<Round, Failure> {
+async fn measure_round(
+    raftlog: &Raftlog,
+    restarted: &Raftlog,
+    arguments: &HistoryArgs,
+) -> Result<Round, Failure> {
     let filled = async |length, has_subjects| Filled::new(raftlog, arguments, length, has_subjects).await;
 
     let log = filled(arguments.read_base, true).await?;
@@ -92,7 +105,7 @@ async fn measure_round(raftlog: &Raftlog, arguments: &HistoryArgs) -> Result<Rou
     log.release(arguments);
 
     let mut log = filled(arguments.restart_base, true).await?;
-    let short_restart = log.restart_milliseconds(raftlog).await?;
+    let short_restart = log.restart_milliseconds(restarted).await?;
     log.release(arguments);
 
     let mut log = filled(arguments.operations, false).await?;
@@ -103,7 +116,7 @@ async fn measure_round(raftlog: &Raftlog, arguments: &HistoryArgs) -> Result<Rou
     let round = Round {
         read_milliseconds: [short_read, log.read_milliseconds().await?],
         peak_mebibytes: [plain_peak, log.peak_mebibytes()?],
-        restart_milliseconds: [short_restart, log.restart_milliseconds(raftlog).await?],
+        restart_milliseconds: [short_restart, log.restart_milliseconds(restarted).await?],
     };
     log.release(arguments);
     Ok(round)
