@@ -63,8 +63,10 @@ pub struct Node {
     random: ChaCha8Rng,
     state: State,
     outputs: Vec<Output>,
-    /// Inputs of clients that wait for the feature level of a new cluster, in order. The runtime bounds the requests in progress.
+    /// Inputs of clients that wait for the feature level, in order. The runtime bounds the requests in progress.
     deferred: Vec<Input>,
+    /// They wait no longer than this, unless the level is being committed.
+    deferred_until: Time,
     stopped: bool,
 }
 
@@ -109,10 +111,7 @@ impl Node {
     pub fn deadline(&self) -> Time {
         match &self.state {
             State::Joining(joining) => joining.deadline(),
-            State::Member(member) if self.deferred.is_empty() => member.deadline(),
-            State::Member(member) => member
-                .deadline()
-                .min(member.raft().founding_until(Time(0)).unwrap_or(Time(0))),
+            State::Member(member) => member.deadline().min(self.deferred_until),
         }
     }
 
@@ -150,7 +149,7 @@ impl Node {
             return;
         };
         let (store, outputs) = (&mut self.store, &mut self.outputs);
-        let is_deferred = || !self.deferred.is_empty() || member.is_founding_leader(now);
+        let is_deferred = || !self.deferred.is_empty() || member.raft().submissions_wait_until(now).is_some();
         match input {
             Input::Submit(_) | Input::Append(_) | Input::StreamClosed(_) if is_deferred() => {
                 self.deferred.push(input);
@@ -218,9 +217,10 @@ impl Node {
     }
 
     fn release_deferred(&mut self, now: Time) {
-        if !self.deferred.is_empty()
-            && matches!(&self.state, State::Member(member) if !member.is_founding_leader(now))
-        {
+        let raft = self.raft().filter(|_| !self.deferred.is_empty());
+        let until = raft.and_then(|raft| raft.submissions_wait_until(now));
+        self.deferred_until = until.unwrap_or(Time::NEVER);
+        if until.is_none() {
             for input in std::mem::take(&mut self.deferred) {
                 self.handle_member(now, input);
             }

@@ -70,6 +70,7 @@ impl Node {
             outputs,
             stopped: false,
             deferred: Vec::new(),
+            deferred_until: Time::NEVER,
         })
     }
 }

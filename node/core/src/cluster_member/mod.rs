@@ -163,11 +163,6 @@ impl ClusterMember {
         event
     }
 
-    /// Whether this member leads a new cluster whose clients wait for its feature level.
-    pub(super) fn is_founding_leader(&self, now: Time) -> bool {
-        self.raft.founding_until(now).is_some() && self.raft.leader() == Some(self.raft.id())
-    }
-
     pub(super) fn submit(&mut self, now: Time, proposals: Vec<Proposal>) {
         self.raft.propose_all(now, proposals);
     }

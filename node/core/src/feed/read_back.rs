@@ -60,10 +60,43 @@ impl ReadBack {
         Err(after + through.since(after).div_ceil(2))
     }
 
-    /// Removes all entries, and returns them if they begin with this entry.
+    /// Removes the entries for one message if they begin with this entry, and otherwise drops all. A read is limited by the bytes on disk,
+    /// where the operations of a submission take much less room than in a message.
     pub(super) fn take_from(&mut self, first: LogIndex) -> Option<Vec<Entry>> {
-        let entries = std::mem::take(&mut self.entries);
-        let begins_there = entries.first().is_some_and(|entry| entry.log_index == first);
-        begins_there.then_some(entries)
+        if self.entries.first().is_none_or(|entry| entry.log_index != first) {
+            self.entries.clear();
+            return None;
+        }
+        let mut bytes = 0;
+        let fitting = self.entries.iter().take_while(|entry| {
+            bytes += entry.weight();
+            bytes <= BATCH_BYTES_MAX
+        });
+        let count = fitting.count().max(1);
+        Some(self.entries.drain(..count).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::attributes::{Envelope, Submitter};
+    use raftlog_raft::entry::{Operations, Payload, Submission};
+    use raftlog_raft::ids::Term;
+    use raftlog_raft::replicated_state::ReplicatedState;
+    use raftlog_time::UnixMicros;
+
+    use super::*;
+
+    #[test]
+    fn submissions_that_are_small_on_disk_take_several_messages() {
+        let operations = Operations::new(&vec![(Envelope::default(), "x".into()); 1_024]).unwrap();
+        let submitter = Submitter::new("c".repeat(400).into()).unwrap();
+        let payload = Payload::Submission(Submission::new(operations, submitter, UnixMicros(1)));
+        let entry = |at| ReplicatedState::default().next_entry(LogIndex(at), Term(1), payload.clone());
+        let mut read_back = ReadBack::default();
+        read_back.finish((1..=5).map(entry).collect(), false);
+        let counts =
+            [1, 3, 5, 6].map(|first| read_back.take_from(LogIndex(first)).map(|entries| entries.len()));
+        assert_eq!(counts, [Some(2), Some(2), Some(1), None]);
     }
 }

@@ -18,6 +18,9 @@ pub use envelope::{
 /// The longest submitter, in bytes: the longest name in a certificate, after `uri:`.
 pub const SUBMITTER_BYTES_MAX: usize = 4 + (4 << 10);
 
+/// Attributes up to this length are hashed without an allocation.
+const COPIED_BYTES_MAX: usize = 256;
+
 /// The identity of the client that submitted an operation, such as `cn:billing`. The default is an anonymous client.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Submitter(Option<Bytes>);
@@ -121,6 +124,14 @@ pub fn attributes_hash(
     fixed[9..].copy_from_slice(&length.to_le_bytes());
     let hash = if submitter.is_empty() && envelope.is_empty() {
         xxh3_64_with_seed(&fixed, previous)
+    } else if let Some(input) =
+        [0; COPIED_BYTES_MAX].get_mut(..fixed.len() + submitter.len() + envelope.len())
+    {
+        let mut rest = &mut *input;
+        for part in [&fixed, submitter, envelope] {
+            rest.put_slice(part);
+        }
+        xxh3_64_with_seed(input, previous)
     } else {
         xxh3_64_with_seed(&[&fixed, submitter, envelope].concat(), previous)
     };

@@ -72,7 +72,7 @@ impl Raft {
         append: &mut Append,
         searched: Option<&Searched>,
     ) -> Result<Outcome, Refusal> {
-        self.check_not_transferring()?;
+        self.check_not_changing()?;
         if self.has(Bug::ConditionBeforeDuplicate)
             && let Some(decision) = self.check_conditions(&append.conditions, searched)?
         {

@@ -83,6 +83,21 @@ impl Raft {
         (now < until && self.committed_feature_level() < self.config.supports.max()).then_some(until)
     }
 
+    /// Until when the runtime should keep submissions from this leader, if at all: for the level of a new cluster, or until a raise is
+    /// committed.
+    pub fn submissions_wait_until(&self, now: Time) -> Option<Time> {
+        if self.is_raising() {
+            return Some(Time::NEVER);
+        }
+        self.founding_until(now).filter(|_| self.is_leader())
+    }
+
+    /// Whether this leader's log raises the level with an uncommitted entry. Until the commit, the upgrade can still be undone, so no entry
+    /// of the new level is appended: an old version could not read it, even after a truncation.
+    pub(super) fn is_raising(&self) -> bool {
+        self.is_leader() && self.feature_level() != self.committed_feature_level()
+    }
+
     /// Why this leader's committed feature level is below the highest of its version; `None` if it is not, and on other members.
     pub fn feature_level_holdback(&self, now: Time) -> Option<Holdback> {
         let leader_state = self.leader_state()?;

@@ -135,7 +135,7 @@ impl Raft {
                 ));
             }
         }
-        self.check_not_transferring()?;
+        self.check_not_changing()?;
         if let Proposed::Operation(operation) = proposed {
             if operation.data.is_empty() || operation.data.len() > OPERATION_BYTES_MAX {
                 return Err(Refusal::InvalidOperation("an operation has 1 byte to 1 MiB"));
@@ -160,7 +160,10 @@ impl Raft {
         Ok(Admission::Append)
     }
 
-    pub(super) fn check_not_transferring(&self) -> Result<(), Refusal> {
+    pub(super) fn check_not_changing(&self) -> Result<(), Refusal> {
+        if self.is_raising() {
+            return Err(Refusal::NotAppended("the feature level is being raised"));
+        }
         if self.transfer.is_some() {
             return Err(Refusal::NotAppended("leadership is being handed over"));
         }

@@ -221,6 +221,11 @@ fn level_is_rewound_with_its_entry() {
         (raft.feature_level(), raft.committed_feature_level()),
         (REHEARSED, FIRST)
     );
+    cluster.submit(old, 2);
+    assert!(
+        matches!(cluster.answers[&2], Err(Refusal::NotAppended(_))),
+        "the older version could not read an entry of the new level"
+    );
     // The other members continue with the older version.
     for n in cluster.followers(old) {
         cluster.install_version(n, Supports::UNSTATED);
