@@ -747,7 +747,8 @@ pub struct ReplicatorStatus {
     /// The replicator drops no operation (--retain-all).
     #[prost(bool, tag = "10")]
     pub retain_all: bool,
-    /// The highest feature level that the replicator supports; 0 while it is not connected, and from nodes of old versions.
+    /// The highest feature level that the replicator supports. 0 from nodes of old versions, and while the replicator is not connected, unless
+    /// it was of an old version when it last connected.
     #[prost(uint32, tag = "11")]
     pub feature_level_max: u32,
 }
