@@ -1,11 +1,15 @@
 //! The codec of all generated clients and servers.
 
+use std::any::TypeId;
 use std::marker::PhantomData;
 
+use bytes::Buf as _;
 use prost::Message;
 use tonic::Status;
-use tonic::codec::{BufferSettings, EncodeBuf};
+use tonic::codec::{BufferSettings, DecodeBuf, EncodeBuf};
 use tonic_prost::{ProstCodec, ProstDecoder};
+
+use crate::{append_parts, v1};
 
 /// Each call begins with two buffers of this size, which grow as needed. The default of 8 KiB is too large for the allocator's caches.
 const BUFFER_BYTES: usize = 512;
@@ -25,14 +29,41 @@ impl<T: Message + 'static, U: Message + Default + 'static> tonic::codec::Codec f
     type Encode = T;
     type Decode = U;
     type Encoder = Encoder<T>;
-    type Decoder = ProstDecoder<U>;
+    type Decoder = Decoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
         Encoder(PhantomData)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
-        ProstCodec::<T, U>::raw_decoder(BufferSettings::new(BUFFER_BYTES, CHUNK_BYTES))
+        Decoder(ProstCodec::<T, U>::raw_decoder(BufferSettings::new(
+            BUFFER_BYTES,
+            CHUNK_BYTES,
+        )))
+    }
+}
+
+/// Checks the parts of an `AppendRequest` before it decodes them. It gets whole messages, after decompression.
+pub(crate) struct Decoder<U>(ProstDecoder<U>);
+
+impl<U: Message + Default + 'static> tonic::codec::Decoder for Decoder<U> {
+    type Item = U;
+    type Error = Status;
+
+    fn decode(&mut self, buffer: &mut DecodeBuf<'_>) -> Result<Option<U>, Status> {
+        if TypeId::of::<U>() == TypeId::of::<v1::AppendRequest>() {
+            assert_eq!(
+                buffer.chunk().len(),
+                buffer.remaining(),
+                "a message is contiguous"
+            );
+            append_parts::check(buffer.chunk())?;
+        }
+        self.0.decode(buffer)
+    }
+
+    fn buffer_settings(&self) -> BufferSettings {
+        self.0.buffer_settings()
     }
 }
 

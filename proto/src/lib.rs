@@ -1,6 +1,8 @@
 //! The wire contract of the Raft Log Replicator, generated from the `.proto` files of this crate.
 
 #[cfg(feature = "grpc")]
+mod append_parts;
+#[cfg(feature = "grpc")]
 mod codec;
 #[cfg(feature = "grpc")]
 pub mod error;
@@ -35,6 +37,8 @@ pub const IDEMPOTENCY_KEY_BYTES_MAX: usize = 256;
 pub const SUBMISSIONS_MAX: usize = 1_024;
 /// Maximum size of the data, subjects and headers of an `AppendRequest`, in bytes.
 pub const APPEND_BYTES_MAX: usize = 4 << 20;
+/// Maximum number of headers in an `AppendRequest`, over all its operations.
+pub const APPEND_HEADERS_MAX: usize = 128 << 10;
 /// Maximum number of subjects and prefixes in a read or watch, together.
 pub const FILTERS_MAX: usize = 64;
 /// Maximum number of conditions in a `LookUpSubjectsRequest`.

@@ -52,6 +52,8 @@ impl Node {
         for corruption in &recovered.corruptions {
             let what = format!("goes on without a snapshot: {corruption}");
             outputs.push(Output::Notice(Notice::Plain { node, what }));
+            let lost = store.lost_history(corruption.index, &recovered.log);
+            outputs.extend(lost.map(|what| Output::Notice(Notice::Plain { node, what })));
         }
         let state = match identity.cluster.filter(|_| identity.formed) {
             Some(cluster) => {

@@ -85,6 +85,17 @@ impl Store {
         first.unwrap_or(*log.base())
     }
 
+    /// For people: what such a node loses with the corrupt snapshot at this index, if its history began there.
+    pub(super) fn lost_history(&self, corrupt: LogIndex, log: &Log) -> Option<String> {
+        self.snapshots.would_be_first(corrupt).then(|| {
+            let index = self.history_start(log).operation_index;
+            format!(
+                "no longer passes on the operations up to index {index}, because the snapshot at which its history began is corrupt: \
+                 if another member has them, replace this member with 'raftctl member replace'; otherwise archive them from a replicator"
+            )
+        })
+    }
+
     /// Whether the last write of either failed because the disk was full.
     pub(super) fn is_full_disk(&self) -> bool {
         self.wal.is_full_disk() || self.snapshots.is_full_disk()

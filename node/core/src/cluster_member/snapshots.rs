@@ -76,6 +76,8 @@ impl ClusterMember {
             SnapshotEvent::Gone { id } => (id, None),
             SnapshotEvent::Corrupt { id, corruption } => {
                 outputs.push(self.notice(format!("goes on without a snapshot: {corruption}")));
+                let lost = store.lost_history(corruption.index, self.raft.log());
+                outputs.extend(lost.map(|line| self.notice(line)));
                 (id, None)
             }
         };

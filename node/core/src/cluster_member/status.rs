@@ -175,7 +175,7 @@ impl ClusterMember {
             retain_all: progress.history_after.is_some(),
             waits_for_history_of: self
                 .raft
-                .history_holder(member_id)
+                .history_holder(now, member_id)
                 .map(|holder| self.membership.node_of(holder)),
         };
         self.raft.progress().map(of).collect()

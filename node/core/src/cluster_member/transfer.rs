@@ -31,7 +31,7 @@ impl ClusterMember {
         store: &Store,
         outputs: &mut Vec<Output>,
     ) {
-        if self.raft.history_holder(member).is_some() {
+        if self.raft.history_holder(now, member).is_some() {
             return;
         }
         let base = self.raft.log().base().position.index;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raftlog_raft::feature::FeatureLevel;
-use raftlog_raft::ids::{NodeNumber, OperationIndex};
+use raftlog_raft::ids::{MemberId, NodeNumber, OperationIndex};
 use raftlog_raft::membership::Member;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_time::UnixMicros;
@@ -278,6 +278,42 @@ fn leader_without_the_history_hands_over() {
 }
 
 #[test]
+fn voter_that_the_quorum_needs_does_not_wait_for_history() {
+    let mut cluster = Cluster::of(pod(1, false));
+    cluster.add_voter(pod(2, true));
+    cluster.add_voter(pod(3, false));
+    let away = cluster.0.remove(&3).unwrap();
+    cluster.submit(50, 100);
+    cluster.run(Duration::from_secs(40));
+    cluster.0.remove(&2);
+    let id = away.node.id();
+    cluster.0.insert(3, restart(away, true));
+    cluster.pod(1).node.handle(Input::PeerStreamBroken(id));
+    cluster.run(Duration::from_secs(20));
+    cluster.submit(1, 100);
+    assert_eq!(cluster.leader().status().commit_index, OperationIndex(51));
+    assert!(first_indexes(cluster.pod(3)).0 > 1);
+}
+
+#[test]
+fn nobody_waits_for_a_voter_that_is_being_replaced() {
+    let mut cluster = Cluster::of(pod(1, false));
+    cluster.add_voter(pod(2, true));
+    cluster.add_voter(pod(3, false));
+    cluster.submit(50, 100);
+    let dead = cluster.0.remove(&2).unwrap();
+    cluster.add_learner(pod(4, true));
+    assert_eq!(cluster.pod(4).status().last_index, OperationIndex(0));
+    cluster.change(Change::AddLearner(Member {
+        id: MemberId::new(77).unwrap(),
+        voter: false,
+        ..dead.node.member()
+    }));
+    assert_eq!(cluster.leader().status().configuration.members().len(), 5);
+    assert_eq!(cluster.pod(4).status().last_index, OperationIndex(50));
+}
+
+#[test]
 fn member_refuses_a_snapshot_that_would_leave_a_gap() {
     let mut cluster = Cluster::of(pod(1, false));
     cluster.add_learner(pod(2, true));
@@ -291,7 +327,8 @@ fn member_refuses_a_snapshot_that_would_leave_a_gap() {
     assert_eq!((status.kept.first_index.0, status.last_index.0), (1, 5));
     let why = status.waiting_for.unwrap();
     assert!(
-        why.contains("has those up to index 5, but its leader offers a snapshot"),
+        why.contains("has those up to index 5, but its leader offers a snapshot")
+            && why.contains("without --retain-all"),
         "{why}"
     );
 }
@@ -320,6 +357,24 @@ fn history_that_began_later_survives_restarts_recovery_and_replacement() {
     }
     let last = restart(cluster.0.remove(&3).unwrap(), false);
     assert_eq!(last.snapshot_files().len(), 2);
+}
+
+#[test]
+fn node_says_which_history_a_corrupt_first_snapshot_costs() {
+    let mut pod = pod(1, false);
+    pod.submit_many(50);
+    let mut pod = restart(pod, true);
+    pod.submit_many(50);
+    let (begins, _) = first_indexes(&pod);
+    pod.corrupt_end(pod.snapshot_files()[0]);
+    let pod = restart(pod, true);
+    let lost = first_indexes(&pod).0 - 1;
+    let expected = format!("no longer passes on the operations up to index {lost},");
+    let notices = &pod.node.notices;
+    assert!(
+        lost >= begins && notices.iter().any(|line| line.contains(&expected)),
+        "{expected} {notices:?}"
+    );
 }
 
 #[test]

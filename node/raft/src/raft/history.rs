@@ -2,7 +2,8 @@
 //! on disk. A leader sends them to followers that keep their whole log as well, instead of its latest snapshot.
 //!
 //! A log that was compacted before its member began to keep everything follows a snapshot. Only a follower that has nothing to lose
-//! starts from such a snapshot, and only if no voter may have older entries: the leader hands over to that voter, or waits for it.
+//! starts from such a snapshot, and only if no voter may have older entries: the leader hands over to that voter, or waits for it
+//! as long as the cluster can commit without the follower.
 
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use super::progress::Progress;
 use super::{Raft, Role};
 use crate::ids::{LogIndex, MemberId, OperationIndex};
 use crate::log::Base;
+use crate::membership::Member;
 use crate::message::LogPosition;
 use crate::planted::Bug;
 use raftlog_time::Time;
@@ -103,9 +105,23 @@ impl Raft {
         !(holds_it || has_nothing && self.history.leader_hands_over)
     }
 
+    /// The voter for whose entries that follower waits. A voter does not wait if nothing can be committed without it, not even the
+    /// removal of the holder.
+    pub fn history_holder(&self, now: Time, member: MemberId) -> Option<MemberId> {
+        let holder = self.voter_with_history_for(member)?;
+        let (peers, configuration) = (&self.leader_state()?.peers, self.configuration());
+        // A new leader gives its followers this long for their first response.
+        let takes_entries = |progress: &Progress| {
+            !progress.needs_snapshot() && now < progress.acknowledged_at + self.config.election_timeout_max
+        };
+        let can_commit =
+            configuration.is_quorum(|id| id == self.config.id || peers.get(&id).is_some_and(takes_entries));
+        (can_commit || !configuration.is_voter(member)).then_some(holder)
+    }
+
     /// If that follower keeps its whole log and needs older entries than this leader has: the voter that has the oldest, or that may
-    /// have some because it has not answered yet. A member that the follower replaces does not count.
-    pub fn history_holder(&self, member: MemberId) -> Option<MemberId> {
+    /// have some because it has not answered yet. Voters that the follower or any learner replaces do not count.
+    fn voter_with_history_for(&self, member: MemberId) -> Option<MemberId> {
         let peers = &self.leader_state()?.peers;
         let needs_history =
             |progress: &&Progress| progress.needs_snapshot() && progress.history_after.is_some();
@@ -115,8 +131,14 @@ impl Raft {
             Some(after) => after < own && !progress.needs_snapshot(),
             None => progress.supports.is_none(),
         };
-        let voters = self.configuration().voters().filter(|voter| voter.node != node);
-        voters
+        let configuration = self.configuration();
+        let is_replaced = |voter: &Member| {
+            let replaces = |other: &Member| other.node == voter.node && !configuration.is_voter(other.id);
+            voter.node == node || configuration.members().iter().any(replaces)
+        };
+        configuration
+            .voters()
+            .filter(|voter| !is_replaced(voter))
             .filter_map(|voter| peers.get_key_value(&voter.id))
             .filter(|(_, progress)| may_have_more(progress))
             .min_by_key(|(_, progress)| (progress.history_after.unwrap_or(own), !progress.can_execute()))
@@ -135,7 +157,7 @@ impl Raft {
         };
         let target = self
             .progress()
-            .find_map(|(id, _)| self.history_holder(id).filter(can_lead));
+            .find_map(|(id, _)| self.voter_with_history_for(id).filter(can_lead));
         if let Some(target) = target {
             self.history.next_handover = now + HANDOVER_INTERVAL;
             self.start_transfer(now, None, target, Some(LACKS_HISTORY));

@@ -96,17 +96,24 @@ where
 /// The message, if the first frame contains it and nothing follows. Otherwise, `body` yields the same data and errors as before.
 async fn take_message<M: Message + Default>(body: &mut Body) -> Option<M> {
     let first = body.frame().await?;
-    let message = first.as_ref().ok().and_then(Frame::data_ref).and_then(decode);
+    let message = first
+        .as_ref()
+        .ok()
+        .and_then(Frame::data_ref)
+        .and_then(short_message);
     let mut second = None;
-    if message.is_some() {
+    if let Some(message) = message {
         // Clients may end their request with an empty frame.
         let is_empty = |frame: &Frame<Bytes>| frame.data_ref().is_some_and(Bytes::is_empty);
         second = body.frame().await;
         if matches!(&second, Some(Ok(frame)) if is_empty(frame)) {
             second = body.frame().await;
         }
-        if second.is_none() {
-            return message;
+        // Only now, so that a client that holds back the end of its request does not hold the larger, decoded message.
+        if second.is_none()
+            && let Ok(message) = M::decode(message)
+        {
+            return Some(message);
         }
     }
     let taken = tokio_stream::iter([first].into_iter().chain(second));
@@ -116,13 +123,14 @@ async fn take_message<M: Message + Default>(body: &mut Body) -> Option<M> {
 }
 
 /// A long operation would share the buffer of the connection, and keep it for as long as the log has the operation in memory.
-fn decode<M: Message + Default>(frame: &Bytes) -> Option<M> {
+/// A short `AppendRequest` has too few bytes for the numbers of operations, conditions and headers that the codec refuses.
+fn short_message(frame: &Bytes) -> Option<Bytes> {
     let (&[compressed, length @ ..], message) = frame.split_first_chunk::<PREFIX_BYTES>()?;
     let is_whole = u32::try_from(message.len()) == Ok(u32::from_be_bytes(length));
     if compressed != 0 || !is_whole || message.len() > COPIED_BYTES_MAX {
         return None;
     }
-    Message::decode(frame.slice(PREFIX_BYTES..)).ok()
+    Some(frame.slice(PREFIX_BYTES..))
 }
 
 fn answer(result: Result<tonic::Response<impl Message>, Status>) -> Response<Body> {

@@ -57,7 +57,7 @@ async fn answer(
     metrics: Metrics,
 ) {
     while let Some(oldest) = queue.recv().await {
-        let (deadline, mut conditions) = (oldest.deadline, oldest.conditions.len());
+        let mut conditions = oldest.conditions.len();
         let mut batch = vec![oldest];
         while conditions < LOOKED_UP_SUBJECTS_MAX
             && let Ok(next) = queue.try_recv()
@@ -65,6 +65,7 @@ async fn answer(
             conditions += next.conditions.len();
             batch.push(next);
         }
+        let waiting = batch.iter().map(|lookup| (lookup.id, lookup.deadline)).collect();
         let search = async {
             let cluster_id = core.published().cluster_id?.get();
             let client = replicator.wait_for(Option::is_some).await.ok()?.clone()?;
@@ -74,14 +75,29 @@ async fn answer(
             };
             search(cluster_id, &mut batch, call).await
         };
-        let found = tokio::time::timeout_at(deadline, search).await.ok().flatten();
-        let mut found = found.into_iter().flatten();
-        for Lookup { id, .. } in batch {
-            let found = found.next();
+        let reply = |id, found: Option<Found>| {
             metrics.subject_lookups.inc();
             metrics.subject_lookup_failures.inc_by(found.is_none().into());
-            core.input(Input::SubjectsFound { id, found }).await;
+            core.input(Input::SubjectsFound { id, found })
+        };
+        reply_in_time(waiting, search, reply).await;
+    }
+}
+
+/// Replies to each lookup, oldest first, when the search ends or at its own deadline. The search goes on for the others.
+async fn reply_in_time<F: Future>(
+    waiting: Vec<(LookupId, Instant)>,
+    search: impl Future<Output = Option<Vec<Found>>>,
+    mut reply: impl FnMut(LookupId, Option<Found>) -> F,
+) {
+    let (mut search, mut answers) = (std::pin::pin!(search), None);
+    for (expired, (id, deadline)) in waiting.into_iter().enumerate() {
+        if answers.is_none()
+            && let Ok(found) = tokio::time::timeout_at(deadline, &mut search).await
+        {
+            answers = Some(found.unwrap_or_default().into_iter().skip(expired));
         }
+        reply(id, answers.as_mut().and_then(Iterator::next)).await;
     }
 }
 
@@ -172,6 +188,28 @@ mod tests {
             searched_through: OperationIndex(10),
         });
         assert_eq!(search(1, &mut batch, call).await.unwrap(), expected);
+    }
+
+    #[tokio::test]
+    async fn expired_lookup_does_not_fail_the_others() {
+        let found = |index| Found {
+            last_indexes: vec![OperationIndex(index)],
+            first_index: OperationIndex(1),
+            searched_through: OperationIndex(9),
+        };
+        let (replied, mut replies) = (tokio::sync::Notify::new(), Vec::new());
+        let search = async {
+            replied.notified().await;
+            Some(vec![found(1), found(2)])
+        };
+        let reply = |id, found| {
+            replies.push((id, found));
+            replied.notify_one();
+            ready(())
+        };
+        let now = Instant::now();
+        reply_in_time(vec![(1, now), (2, now + 30 * ANSWER_MAX)], search, reply).await;
+        assert_eq!(replies, [(1, None), (2, Some(found(2)))]);
     }
 
     #[tokio::test]

@@ -116,7 +116,8 @@ fn log_problems(status: &Status) -> String {
             let node = member.node;
             let _ = write!(
                 problems,
-                "; Node {node} waits for older entries, which Node {holder} may have: make sure that Node {holder} works, or remove it"
+                "; Node {node} waits for older entries, which Node {holder} may have: make sure that Node {holder} works, or remove it \
+                 with 'raftctl member remove', which ends the wait"
             );
         }
     }

@@ -185,6 +185,12 @@ impl Snapshots {
         Some(manifest)
     }
 
+    /// Whether the snapshot at this index would be [`Snapshots::first`], if it were not corrupt.
+    pub fn would_be_first(&self, index: LogIndex) -> bool {
+        self.first_from.is_some_and(|from| from <= index)
+            && self.first().is_none_or(|first| index < first.index)
+    }
+
     /// Removes the newest snapshot.
     pub fn discard_newest(&mut self) {
         let newest = self.kept.pop_last();

@@ -11,7 +11,7 @@ use raftlog_raft::entry::{InvalidOperations, OPERATIONS_MAX, Operations, Session
 use raftlog_raft::ids::OperationIndex;
 use tonic::Status;
 
-use super::key;
+use super::{execution, key};
 use crate::grpc::operation::{self, invalid};
 use crate::grpc::operations::unshared;
 use crate::grpc::origin::Origin;
@@ -19,7 +19,11 @@ use crate::grpc::sessions::Claim;
 use raftlog_core::{Append, Condition};
 
 /// The memory that an operation, a header or a condition takes in addition to its texts, approximately.
-const PART_BYTES: usize = 32;
+const PART_BYTES: usize = 96;
+/// The first node of an operation's map of headers.
+const MAP_BYTES: usize = 544;
+/// The parts of a request count as at most half of the limit on requests in progress, so that a busy node still admits the largest.
+const PARTS_BYTES_MAX: usize = 32 << 20;
 /// Subjects with this beginning are for operations that the cluster appends itself. Clients may read them, and name them in conditions.
 const RESERVED: char = '$';
 
@@ -43,6 +47,7 @@ pub(crate) fn request(request: &v1::AppendRequest) -> Result<usize, Status> {
                 .map(|(name, value)| name.len() + value.len());
             bytes += operation.data.len() + operation.subject.len() + headers.sum::<usize>();
             further += PART_BYTES * (1 + operation.headers.len());
+            further += MAP_BYTES * usize::from(!operation.headers.is_empty());
         }
         let conditions = submission
             .conditions
@@ -55,7 +60,10 @@ pub(crate) fn request(request: &v1::AppendRequest) -> Result<usize, Status> {
             "the request has {bytes} bytes of data, subjects and headers; the maximum is {APPEND_BYTES_MAX}: send several requests"
         )));
     }
-    Ok(bytes + further)
+    if request.wait_for() == v1::WaitFor::Executed {
+        execution::room_for_results(request.submissions.iter().map(|it| it.operations.len()).sum())?;
+    }
+    Ok(bytes + further.min(PARTS_BYTES_MAX))
 }
 
 /// What the submissions of a request have in common.
@@ -195,4 +203,30 @@ fn conditions(conditions: Vec<v1::Condition>) -> Result<Vec<Condition>, Status> 
         unchanged_since: OperationIndex(condition.unchanged_since),
     });
     Ok(conditions.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_count_with_their_map_up_to_a_bound() {
+        let weight = |submissions| {
+            let operation = v1::NewOperation {
+                headers: [("a".to_owned(), String::new())].into(),
+                ..Default::default()
+            };
+            let submission = v1::AppendSubmission {
+                operations: vec![operation; 1_000],
+                ..Default::default()
+            };
+            request(&v1::AppendRequest {
+                submissions: vec![submission; submissions],
+                ..Default::default()
+            })
+            .unwrap()
+        };
+        assert!(weight(1) > 620_000);
+        assert_eq!(weight(50), 50_000 + PARTS_BYTES_MAX);
+    }
 }

@@ -9,12 +9,15 @@ use crate::{
     connection::Connection,
 };
 
+/// Added for each header, so that a message is full before it has [`raftlog_proto::APPEND_HEADERS_MAX`] of them.
+const HEADER_BYTES: usize = 16;
+
 impl Content for AppendSubmission {
     fn bytes(&self) -> usize {
         let conditions = self.conditions.iter().map(|condition| condition.subject.len());
         self.operations
             .iter()
-            .map(operation_bytes)
+            .map(|operation| operation_bytes(operation) + HEADER_BYTES * operation.headers.len())
             .chain(conditions)
             .sum()
     }
@@ -57,5 +60,34 @@ impl Shareable for AppendSubmission {
     fn outcomes(mut response: AppendResponse) -> impl FnMut(u64) -> Result<Self::Final, Option<Status>> {
         let mut outcomes = std::mem::take(&mut response.outcomes).into_iter();
         move |_| outcome::read(outcomes.next().ok_or(None)?, &response).map_err(Some)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_proto::{APPEND_HEADERS_MAX, v1::NewOperation};
+
+    use super::*;
+    use crate::{batches::Queue, session::Sequences};
+
+    #[test]
+    fn shared_request_stays_within_the_limit_on_headers() {
+        let operation = NewOperation {
+            data: "x".into(),
+            headers: ('a'..='p')
+                .map(|name| (name.to_string(), String::new()))
+                .collect(),
+            ..NewOperation::default()
+        };
+        let submission = AppendSubmission {
+            operations: vec![operation; 64],
+            ..AppendSubmission::default()
+        };
+        let mut queue = Queue::default();
+        for caller in 0..200 {
+            queue.push(submission.clone(), caller, |_| false);
+        }
+        let taken = queue.take(&mut Sequences::new(1), |_| false).len();
+        assert!(taken > 1 && taken * 64 * 16 <= APPEND_HEADERS_MAX, "{taken}");
     }
 }

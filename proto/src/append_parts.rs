@@ -1,0 +1,140 @@
+//! Counts the parts of an encoded `AppendRequest`. Decoded, a part takes up to 150 times its bytes, so the limits apply before that.
+
+use prost::encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field};
+use tonic::{Code, Status};
+
+use crate::{APPEND_HEADERS_MAX, SUBMISSIONS_MAX, error, reason};
+
+/// What all submissions may have, and one more: a submission that exceeds its own limit gets an outcome of its own.
+const OPERATIONS_MAX: usize = (SUBMISSIONS_MAX + 1) * 1_024;
+const CONDITIONS_MAX: usize = (SUBMISSIONS_MAX + 1) * 64;
+
+#[derive(Clone, Copy)]
+enum Within {
+    Request,
+    Submission,
+    Operation,
+}
+
+#[derive(Default)]
+struct Parts {
+    submissions: usize,
+    operations: usize,
+    conditions: usize,
+    headers: usize,
+}
+
+impl Parts {
+    /// `None` if the message is malformed.
+    fn count(&mut self, mut message: &[u8], within: Within) -> Option<()> {
+        while !message.is_empty() {
+            let (tag, wire_type) = decode_key(&mut message).ok()?;
+            if wire_type != WireType::LengthDelimited {
+                skip_field(wire_type, tag, &mut message, DecodeContext::default()).ok()?;
+                continue;
+            }
+            let length = usize::try_from(decode_varint(&mut message).ok()?).ok()?;
+            let (field, rest) = message.split_at_checked(length)?;
+            message = rest;
+            match (within, tag) {
+                (Within::Request, 1) => {
+                    self.submissions += 1;
+                    self.count(field, Within::Submission)?;
+                }
+                (Within::Submission, 1) => {
+                    self.operations += 1;
+                    self.count(field, Within::Operation)?;
+                }
+                (Within::Submission, 2) => self.conditions += 1,
+                (Within::Operation, 3) => self.headers += 1,
+                _ => {}
+            }
+        }
+        Some(())
+    }
+}
+
+/// Refuses a request with too many parts.
+pub(crate) fn check(request: &[u8]) -> Result<(), Status> {
+    // A part has at least two bytes.
+    if request.len() <= 2 * SUBMISSIONS_MAX {
+        return Ok(());
+    }
+    let mut parts = Parts::default();
+    // The decoder would read a field that overruns its message before it fails. This is the code that it fails with.
+    parts.count(request, Within::Request).ok_or_else(|| {
+        Status::internal("failed to decode Protobuf message: the AppendRequest is malformed")
+    })?;
+    for (count, what, max) in [
+        (parts.submissions, "submissions", SUBMISSIONS_MAX),
+        (parts.operations, "operations", OPERATIONS_MAX),
+        (parts.conditions, "conditions", CONDITIONS_MAX),
+        (parts.headers, "headers", APPEND_HEADERS_MAX),
+    ] {
+        if count > max {
+            let message =
+                format!("the request has {count} {what}; the maximum is {max}: send several requests");
+            return Err(error::status(
+                Code::InvalidArgument,
+                reason::INVALID_OPERATION,
+                message,
+            ));
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use prost::Message as _;
+
+    use super::*;
+    use crate::v1;
+
+    fn request(submissions: usize, operations: usize, conditions: usize, headers: usize) -> Vec<u8> {
+        let operation = v1::NewOperation {
+            headers: (0..headers)
+                .map(|name| (name.to_string(), String::new()))
+                .collect(),
+            ..Default::default()
+        };
+        let submission = v1::AppendSubmission {
+            operations: vec![operation; operations],
+            conditions: vec![v1::Condition::default(); conditions],
+            sequence: 300,
+            ..Default::default()
+        };
+        let request = v1::AppendRequest {
+            submissions: vec![submission],
+            ..Default::default()
+        };
+        request.encode_to_vec().repeat(submissions)
+    }
+
+    #[test]
+    fn totals_are_limited_and_leave_room_for_an_invalid_submission() {
+        check(&[request(1_023, 1_024, 64, 0), request(1, 1_025, 65, 17)].concat()).unwrap();
+        check(&request(8, 1_024, 0, 16)).unwrap();
+        for (request, what) in [
+            (request(1_025, 0, 0, 0), "1025 submissions"),
+            (request(1_000, 1_100, 0, 0), "1100000 operations"),
+            (request(1_000, 0, 70, 0), "70000 conditions"),
+            (request(129, 1_024, 0, 1), "132096 headers"),
+        ] {
+            let status = check(&request).unwrap_err();
+            assert!(status.message().contains(what), "{status}");
+            assert_eq!(
+                error::reason_of(&status).as_deref(),
+                Some(reason::INVALID_OPERATION)
+            );
+        }
+    }
+
+    #[test]
+    fn field_that_overruns_its_message_is_refused() {
+        let mut request = request(1, 1, 0, 1_000);
+        // The length of the submission, in two bytes.
+        request[1..3].copy_from_slice(&[0x83, 0]);
+        assert_eq!(check(&request).unwrap_err().code(), Code::Internal);
+    }
+}
