@@ -187,6 +187,14 @@ async fn reads_find_the_operations_of_subjects_also_after_the_index_is_damaged()
     let program = Program::start(directory.path());
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     assert_eq!(read(&program, of(&["hot"], &[])).await.unwrap(), (vec![], 0));
+    for (limit, last) in [(1, 0), (0, 1)] {
+        let counted = ReadRequest {
+            limit,
+            last,
+            ..of(&[], &[])
+        };
+        assert_eq!(read(&program, counted).await.unwrap(), (vec![], 0));
+    }
     let (mut log, mut subjects) = (Log::numbered(10), vec![String::new(); 10]);
     for number in 11..=3_000 {
         subjects.push(match number % 4 {

@@ -5,7 +5,7 @@ mod encoded;
 mod lookups;
 mod matches;
 pub(super) mod operation_log;
-mod outlet;
+pub(super) mod outlet;
 mod relayed;
 pub(super) mod replicate_log;
 mod reports;

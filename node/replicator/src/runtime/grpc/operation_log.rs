@@ -1,7 +1,8 @@
 //! The service `OperationLog`: committed operations for clients.
 //!
 //! `Watch` and `Read` return messages of about 256 KiB, with at least one operation each unless they are keep-alive
-//! messages or the call has a filter ([`super::matches`]). The next is read from the log only when the connection has written the previous ([`super::sending`]).
+//! messages or the call has a filter ([`super::matches`]) or a count. The next is read from the log only when the connection has written
+//! the previous ([`super::sending`]).
 //!
 //! * `Watch` starts at any index, even if that is not committed yet, and continues with new operations. With
 //!   `until_current` it ends where a `Read` would, and is as linearizable. It can also resume after a message
@@ -162,7 +163,16 @@ impl OperationLog for OperationLogService {
         };
         let watch = self.watchers.watch(peer, start.index());
         let matching = search.map(|search| (search, None));
-        Ok(self.respond(reader, Some(watch), Wanted { start, end, matching }))
+        Ok(self.respond(
+            reader,
+            Some(watch),
+            Wanted {
+                start,
+                end,
+                matching,
+                is_counted: false,
+            },
+        ))
     }
 
     async fn read(&self, request: Request<ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
@@ -197,6 +207,7 @@ impl OperationLog for OperationLogService {
             start: Start::At(from),
             end: End::At(to),
             matching: search.map(|search| (search, limit)),
+            is_counted: limit.or(last).is_some(),
         };
         Ok(self.respond(reader, None, wanted))
     }

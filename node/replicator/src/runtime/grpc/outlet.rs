@@ -237,7 +237,7 @@ impl Message {
 struct Replacement(Arc<Mutex<Body>>);
 
 /// Gives the response of an [`Outlet`] its body. The generated server would encode each message itself, for each client.
-pub(super) fn connect(mut response: http::Response<Body>) -> http::Response<Body> {
+pub(in crate::runtime) fn connect(mut response: http::Response<Body>) -> http::Response<Body> {
     if let Some(Replacement(body)) = response.extensions_mut().remove()
         && let Ok(mut body) = body.lock()
     {

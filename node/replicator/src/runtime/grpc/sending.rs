@@ -22,6 +22,8 @@ use crate::runtime::handle::Handle;
 
 /// On request, a watch sends a message without operations after this time without any message.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
+/// A call with a filter and an end says this often how far it has searched, because its client has a time limit for each message.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The start of a watch or read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +71,8 @@ pub(super) struct Wanted {
     pub(super) end: End,
     /// The filter, and the maximum number of its matches.
     pub(super) matching: Option<(Search, Option<u64>)>,
+    /// The request has `limit` or `last`. It gets at least one message, which shows that they were not ignored.
+    pub(super) is_counted: bool,
 }
 
 /// A watch or read in progress.
@@ -127,7 +131,13 @@ impl Sending {
         }
     }
 
-    async fn send(&mut self, Wanted { start, end, matching }: Wanted) -> Result<(), Status> {
+    async fn send(&mut self, wanted: Wanted) -> Result<(), Status> {
+        let Wanted {
+            start,
+            end,
+            matching,
+            is_counted,
+        } = wanted;
         let handle = self.handle.clone();
         if let Start::Behind(token) = start {
             if end.index().is_some_and(|to| self.next > to.saturating_add(1)) {
@@ -138,7 +148,12 @@ impl Sending {
             }
         }
         let Some((search, limit)) = matching else {
-            return self.send_all(&end).await;
+            self.send_all(&end).await?;
+            if is_counted && !self.has_sent {
+                let commit = end.index().unwrap_or_default().max(*handle.commit().borrow());
+                self.outlet.begin(None, self.fields(commit));
+            }
+            return Ok(());
         };
         let matches = Matches::new(search, self.next, end.index(), limit);
         Box::pin(self.send_matches(matches, &end)).await
@@ -190,6 +205,10 @@ impl Sending {
     async fn send_matches(&mut self, mut matches: Matches, end: &End) -> Result<(), Status> {
         let (commits, mut dropped) = (self.handle.commit(), self.handle.dropped());
         let keep_alive = matches!(end, End::WithoutContact { keep_alive: true, .. });
+        let silence_max = match end {
+            End::At(_) => Some(PROGRESS_INTERVAL),
+            End::WithoutContact { .. } => keep_alive.then_some(KEEP_ALIVE_INTERVAL),
+        };
         let mut sent_at = Instant::now();
         // A keep-alive message may be on its way.
         self.outlet.flush().await?;
@@ -199,7 +218,7 @@ impl Sending {
             if let Some(watch) = &self.watch {
                 watch.set_next(self.next);
             }
-            let is_due = matches.is_done() || (keep_alive && sent_at.elapsed() >= KEEP_ALIVE_INTERVAL);
+            let is_due = matches.is_done() || silence_max.is_some_and(|max| sent_at.elapsed() >= max);
             let operations = match (step, end) {
                 (Step::Send(selection, lane), _) => Some((selection, lane)),
                 (Step::Passed, _) if !is_due => continue,

@@ -15,7 +15,7 @@ use tracing::{info, warn};
 use super::files::{self, IndexFile, NotWritten};
 use super::format::Coverage;
 use super::parts::Part;
-use super::table::Table;
+use super::table::{Limits, Table};
 use super::{Shared, blocking};
 use crate::core::FetchError;
 use crate::runtime::handle::Stopping;
@@ -30,6 +30,8 @@ const UNWRITTEN_MAX: usize = 3;
 const BUSY_DELAY: Duration = Duration::from_millis(10);
 /// Time until the next attempt to write a file.
 const WRITE_DELAY: Duration = Duration::from_secs(2);
+/// The number of operations at the end of a gap that are indexed first. Later pieces adapt to the size of a table.
+const FIRST_PIECE: u64 = 1_024;
 /// Filling a gap of this many operations takes long enough to be worth a log line.
 const LARGE_GAP: u64 = 1_000_000;
 
@@ -148,9 +150,9 @@ impl Shared {
         }
     }
 
-    /// Fills gaps from the log, the latest first: most conditions need only that.
+    /// Fills gaps from the log, in pieces from the end: most conditions need only the latest operations.
     async fn fill(&self) -> Result<Infallible, Stopping> {
-        let (mut changes, mut is_reported) = (self.loaded.subscribe(), false);
+        let (mut changes, mut is_reported, mut piece) = (self.loaded.subscribe(), false, FIRST_PIECE);
         loop {
             let gap = self.parts().gaps(self.dropped()).last();
             if gap.is_none() && std::mem::take(&mut is_reported) {
@@ -170,7 +172,13 @@ impl Shared {
                     self.node
                 );
             }
-            if let Some(table) = self.table_from(first, last).await? {
+            let from = match (last + 1).saturating_sub(piece) {
+                // The operations before those with attributes are not read.
+                from if from <= self.handle.first_with_attributes() => first,
+                from => from.max(first),
+            };
+            if let Some(table) = self.table_from(from, last).await? {
+                piece = next_piece(piece, &table, self.limits);
                 self.parts_mut().insert(Part::Table(Arc::new(table)));
             }
             self.announce();
@@ -308,6 +316,22 @@ impl Shared {
                 }
             }
         }
+    }
+}
+
+/// The number of operations that should fill most of a table, after a `piece` has given this one.
+fn next_piece(piece: u64, table: &Table, limits: Limits) -> u64 {
+    let operations = table.last.index - table.first + 1;
+    let half = Limits {
+        bytes: limits.bytes / 2,
+        log_bytes: limits.log_bytes / 2,
+    };
+    if table.is_full(limits) {
+        (piece.min(operations) * 3).div_ceil(4)
+    } else if operations == piece && !table.is_full(half) {
+        piece * 2
+    } else {
+        piece
     }
 }
 

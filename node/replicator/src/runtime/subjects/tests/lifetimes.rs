@@ -11,7 +11,7 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use replicate_log::{Operation, OperationPosition};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::{Question, any_subject, append, filter};
@@ -28,12 +28,26 @@ const LONG: Duration = Duration::from_secs(30);
 
 /// All operations are committed.
 #[derive(Default)]
-struct Log {
+pub(super) struct Log {
     operations: Vec<Operation>,
     dropped: usize,
+    /// The time that each read takes.
+    delay: Duration,
 }
 
 impl Log {
+    /// A log that takes seconds to read.
+    pub(super) fn slow(operations: usize, random: &mut ChaCha8Rng) -> Arc<Mutex<Self>> {
+        let mut log = Self {
+            delay: Duration::from_millis(10),
+            ..Self::default()
+        };
+        for subject in subjects(operations, random) {
+            append(&mut log.operations, &subject, random);
+        }
+        Arc::new(Mutex::new(log))
+    }
+
     fn place(&self, count: usize) -> OperationPosition {
         self.operations[..count]
             .last()
@@ -42,14 +56,14 @@ impl Log {
     }
 }
 
-struct Process {
+pub(super) struct Process {
     log: Arc<Mutex<Log>>,
     inbox: Inbox,
-    index: SubjectIndex,
+    pub(super) index: SubjectIndex,
 }
 
 /// Runs a process, and kills it when `test` returns.
-fn live(directory: &Path, log: &Arc<Mutex<Log>>, test: impl AsyncFnOnce(&Process)) {
+pub(super) fn live(directory: &Path, log: &Arc<Mutex<Log>>, test: impl AsyncFnOnce(&Process)) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .build();
@@ -78,12 +92,20 @@ fn live(directory: &Path, log: &Arc<Mutex<Log>>, test: impl AsyncFnOnce(&Process
     });
 }
 
+/// Answers only reads, like a replicator without contact with a leader.
 async fn serve(mut requests: mpsc::Receiver<Request>, log: Arc<Mutex<Log>>) {
-    while let Some(Request::Fetch { from, to, answer, .. }) = requests.recv().await {
+    let delay = log.lock().unwrap().delay;
+    while let Some(request) = requests.recv().await {
+        let Request::Fetch { from, to, answer, .. } = request else {
+            continue;
+        };
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
         let log = log.lock().unwrap();
         let [from, to] = [from, to].map(|index| usize::try_from(index.0).unwrap());
         let first = OperationIndex(log.dropped as u64 + 1);
-        let operations = log.operations[from - 1..to.min(from + 40)].to_vec();
+        let operations = log.operations[from - 1..to.min(from + 40).min(log.operations.len())].to_vec();
         let fetched = (from > log.dropped).then_some((operations, OperationIndex(0)));
         let _ = answer.send(fetched.ok_or(FetchError::Compacted { first }));
     }
@@ -91,7 +113,7 @@ async fn serve(mut requests: mpsc::Receiver<Request>, log: Arc<Mutex<Log>>) {
 
 impl Process {
     /// Commits operations. Those of a snapshot do not pass the driver, and are dropped with all before.
-    fn commit(&self, subjects: &[String], is_snapshot: bool, random: &mut ChaCha8Rng) {
+    pub(super) fn commit(&self, subjects: &[String], is_snapshot: bool, random: &mut ChaCha8Rng) {
         let mut log = self.log.lock().unwrap();
         let before = log.operations.len();
         for subject in subjects {
@@ -316,5 +338,22 @@ fn without_a_disk_memory_is_bounded_and_nothing_counts_as_absent() {
         fs::create_dir(&directory).unwrap();
         process.settled().await;
         assert_eq!(index.look_up(&unused, last).await.unwrap().last_indexes, [None]);
+    });
+}
+
+#[test]
+fn a_gap_is_filled_from_its_end() {
+    let log = Log::slow(16_000, &mut ChaCha8Rng::seed_from_u64(1));
+    let directory = tempfile::tempdir().unwrap();
+    live(directory.path(), &log, async |process| {
+        let (shared, since) = (&process.index.0, OperationIndex(15_500));
+        let mut changes = shared.loaded().await.unwrap();
+        while shared.parts().gaps(since).count() > 0 {
+            changes.changed().await.unwrap();
+        }
+        assert!(shared.metrics.missing.get() > 14_000);
+        let asked = [("unused", since)];
+        let answer = process.index.look_up(&asked, OperationIndex(16_000)).await;
+        assert_eq!(answer.unwrap().last_indexes, [None]);
     });
 }

@@ -1,5 +1,6 @@
 //! Compares the index with a search through all operations.
 
+mod calls;
 mod format;
 mod lifetimes;
 
