@@ -17,8 +17,8 @@ pub trait Source: Sync {
     /// Begins a session: finds the cluster.
     fn cluster(&self) -> impl Future<Output = Result<Found, Error>> + Send;
 
-    /// Whether a replicator of this cluster says that it runs with `--retain-all`.
-    fn retains_all(&self, cluster: u64) -> impl Future<Output = bool> + Send;
+    /// Whether a replicator of this cluster says that it runs with `--retain-all`. `None` if none answers.
+    fn retains_all(&self, cluster: u64) -> impl Future<Output = Option<bool>> + Send;
 
     /// Asks each replicator which operations it has dropped, after [`Next::NoLongerHeld`] instead of the operation `next`.
     fn dropped(&self, cluster: u64, next: u64) -> impl Future<Output = Dropped> + Send;

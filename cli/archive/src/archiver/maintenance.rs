@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::{Backoff, Copying, Event, RETRY_DELAYS, Session};
 use crate::{
     error::Error,
-    names::SnapshotName,
+    names::{self, SnapshotName},
     object::{ArchivePosition, Format},
     retention,
     snapshot::{self, Pending},
@@ -145,10 +145,7 @@ impl<S: Source> Session<'_, S> {
     async fn tidy(&self) -> bool {
         let mut is_tidy = true;
         if let Some(keep) = self.settings.keep {
-            let deleted = match self.note_retain_all().await {
-                Ok(()) => retention::apply(self.store, self.cluster, self.time_before(keep)).await,
-                Err(error) => Err(error),
-            };
+            let deleted = self.delete_older_than(keep).await;
             is_tidy = deleted.is_ok();
             (self.report)(deleted.map_or_else(Event::NotDeleted, Event::Deleted));
         }
@@ -157,6 +154,18 @@ impl<S: Source> Session<'_, S> {
             self.set_size(contents.bytes);
         }
         is_tidy
+    }
+
+    /// Deletes nothing while it is unknown whether the cluster retains all operations: the archive may be their only copy by then.
+    async fn delete_older_than(&self, keep: Duration) -> Result<u64, Error> {
+        if self.note_retain_all().await?.is_none()
+            && !self.store.has(&names::retain_all(self.cluster)).await?
+        {
+            return Err(Error::temporary(
+                "no replicator answers, so it is unknown whether the cluster runs with --retain-all: see 'raftctl status'",
+            ));
+        }
+        retention::apply(self.store, self.cluster, self.time_before(keep)).await
     }
 
     /// The start of the retention period. A wall clock that jumps ahead does not make objects older.

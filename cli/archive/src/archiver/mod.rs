@@ -139,16 +139,18 @@ impl<S> Session<'_, S> {
     }
 
     /// Records in the archive that the cluster retains all operations, if it does. Retention and restores need no cluster to know it then.
-    async fn note_retain_all(&self) -> Result<(), Error>
+    /// Returns what the cluster says.
+    async fn note_retain_all(&self) -> Result<Option<bool>, Error>
     where
         S: Source,
     {
         let name = names::retain_all(self.cluster);
-        if self.source.retains_all(self.cluster).await && !self.store.has(&name).await? {
+        let retains_all = self.source.retains_all(self.cluster).await;
+        if retains_all == Some(true) && !self.store.has(&name).await? {
             let text = "This cluster has run with --retain-all, so --keep deletes none of its operations.\n";
             self.store.create(&name, text.into()).await?;
         }
-        Ok(())
+        Ok(retains_all)
     }
 
     /// Creates the next object of a chain, and continues after it, or else after the object that has its name. Returns that head.
@@ -244,9 +246,9 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
             let contents = self.store.contents(cluster).await?;
             let resume = resume::find(self.store, (cluster, &contents), attributes_from).await?;
             set_back::check(self.source, self.store, (cluster, committed), resume.after).await?;
-            Ok::<_, Error>((cluster, attributes_from, resume, contents))
+            Ok::<_, Error>((cluster, committed, attributes_from, resume, contents))
         };
-        let (cluster, attributes_from, resume, contents) = tokio::select! {
+        let (cluster, committed, attributes_from, resume, contents) = tokio::select! {
             () = &mut *stop => return Ok(Ended::Complete),
             found = find => found?,
         };
@@ -272,6 +274,10 @@ impl<S: Source, W: Fn() -> i64> Archiver<'_, S, W> {
         session.set_size(contents.bytes);
         let mut copying = Copying::new(&session, resume);
         let copy = async {
+            // From here on, the regular check of the archive asks again.
+            if !contents.retains_all && committed.index > 0 {
+                session.note_retain_all().await?;
+            }
             let ended = copying.run().await?;
             if self.settings.once && matches!(ended, Ended::Complete) && copying.end().index > 0 {
                 session.maintain_once(&contents, &mut copying).await?;

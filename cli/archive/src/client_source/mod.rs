@@ -93,7 +93,7 @@ impl Source for ClusterSource {
         })
     }
 
-    async fn retains_all(&self, cluster: u64) -> bool {
+    async fn retains_all(&self, cluster: u64) -> Option<bool> {
         self.replicators().any_retains_all(cluster).await
     }
 

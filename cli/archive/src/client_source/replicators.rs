@@ -48,11 +48,14 @@ impl Replicators {
         }
     }
 
-    /// One replicator is enough: the flag may be missing on the others by mistake.
-    pub(super) async fn any_retains_all(&self, cluster: u64) -> bool {
+    /// One replicator is enough: the flag may be missing on the others by mistake. `None` if none of this cluster answers.
+    pub(super) async fn any_retains_all(&self, cluster: u64) -> Option<bool> {
         let answers = join_all(self.endpoints.iter().map(|replicator| self.status(replicator))).await;
-        let mut answers = answers.into_iter().flatten();
-        answers.any(|status| status.cluster_id == cluster && status.retain_all)
+        let own = answers
+            .into_iter()
+            .flatten()
+            .filter(|status| status.cluster_id == cluster);
+        own.map(|status| status.retain_all).max()
     }
 
     /// Asks all replicators which operations of the cluster they have dropped.

@@ -300,7 +300,7 @@ async fn cluster_that_retains_all_operations_loses_only_snapshots_and_gets_its_h
         let (_, store) = store();
         for hour in 1..=4_i64 {
             let cluster = Cluster {
-                retains_all: true,
+                retains_all: Mutex::new(Some(true)),
                 first: dropped + 1,
                 dropped: Some(dropped),
                 ..cluster(10 * hour.unsigned_abs(), 8, executor)
@@ -319,6 +319,55 @@ async fn cluster_that_retains_all_operations_loses_only_snapshots_and_gets_its_h
         restore.omit_history();
         assert_eq!(replay(&restore).await.0, 40);
     }
+}
+
+#[tokio::test]
+async fn retain_all_is_noted_at_the_start_of_a_session() {
+    let (_, store) = store();
+    archive(&Cluster::new(10, 1, "log"), &store).await;
+    let lost = Cluster {
+        retains_all: Mutex::new(Some(true)),
+        is_lost: true,
+        ..Cluster::new(20, 1, "log")
+    };
+    assert!(failure(&lost, &store).await.contains("no replicator answers"));
+    assert!(store.contents(CLUSTER).await.unwrap().retains_all);
+}
+
+#[tokio::test(start_paused = true)]
+async fn retain_all_is_noted_within_a_minute_of_a_change() {
+    let (_, store) = store();
+    let cluster = Cluster {
+        is_live: true,
+        ..Cluster::new(10, 1, "log")
+    };
+    archive(&cluster, &store).await;
+    let change = async {
+        sleep(Duration::from_secs(150)).await;
+        assert!(!store.contents(CLUSTER).await.unwrap().retains_all);
+        *cluster.retains_all.lock().unwrap() = Some(true);
+        sleep(Duration::from_mins(1)).await;
+        assert!(store.contents(CLUSTER).await.unwrap().retains_all);
+    };
+    Box::pin(join(run(&cluster, &store, settings(false), || 1000), change)).await;
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_while_no_replicator_says_whether_it_retains_all() {
+    let (_, store) = faults::three_hours().await;
+    let silent = Cluster {
+        retains_all: Mutex::new(None),
+        ..Cluster::new(40, 1, "log")
+    };
+    let settings = Settings {
+        keep: Some(Duration::from_hours(1)),
+        ..settings(true)
+    };
+    let events = run(&silent, &store, settings, || 4 * HOUR).await;
+    let says_so =
+        |event: &Event| matches!(event, Event::NotDeleted(why) if why.to_string().contains("--retain-all"));
+    assert!(events.iter().any(says_so), "{events:?}");
+    assert_eq!(verified(&store).await, (40, 4, Vec::new()));
 }
 
 #[tokio::test]

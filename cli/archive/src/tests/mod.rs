@@ -45,7 +45,6 @@ const CLUSTER: u64 = 0xc1;
 const STATE: &[u8] = b"the state of a state machine";
 
 /// A cluster whose replicators hold the operations from `first` on.
-#[expect(clippy::struct_excessive_bools, reason = "tests combine them freely")]
 struct Cluster {
     log: Vec<Operation>,
     first: u64,
@@ -60,7 +59,8 @@ struct Cluster {
     dropped: Option<u64>,
     /// The last operation in a snapshot, if that is not the last of the log.
     snapshot: Option<Operation>,
-    retains_all: bool,
+    /// `None` if no replicator says it.
+    retains_all: Mutex<Option<bool>>,
 }
 
 impl Cluster {
@@ -74,7 +74,7 @@ impl Cluster {
             has_silent_replicator: false,
             dropped: None,
             snapshot: None,
-            retains_all: false,
+            retains_all: Mutex::new(Some(false)),
         }
     }
 
@@ -122,8 +122,8 @@ impl Source for Cluster {
         })
     }
 
-    async fn retains_all(&self, _cluster: u64) -> bool {
-        self.retains_all
+    async fn retains_all(&self, _cluster: u64) -> Option<bool> {
+        *self.retains_all.lock().unwrap()
     }
 
     async fn dropped(&self, _cluster: u64, _next: u64) -> Dropped {
