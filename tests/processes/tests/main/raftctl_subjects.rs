@@ -66,6 +66,7 @@ async fn raftctl_appends_on_conditions_and_reads_by_subject() {
         ("--prefix o/ --last 2 --searched-through", "b c 3000"),
         ("--prefix o/ --subject bulk --from 2 --limit 3", "b c 4"),
         ("--prefix o/ --last 2 --follow --limit 2", "b c"),
+        ("--prefix o/ --last 1 --to 2", "b"),
         ("--subject o/1 --follow --to 100", "a b"),
     ] {
         assert_eq!(

@@ -111,7 +111,8 @@ pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Fa
     let start = match (arguments.resume.clone().or(stored), arguments.last) {
         (Some(token), _) => Start::After(token),
         (None, Some(count)) if arguments.has_filter() => {
-            let mut read = log.read_selected(arguments.selection().last(count));
+            let selection = arguments.selection().to_index(arguments.to.unwrap_or(0));
+            let mut read = log.read_selected(selection.last(count));
             let first = read.next().await?;
             let searched = printer.print(read, first).await?;
             if !arguments.follow || printer.is_done(searched) {
