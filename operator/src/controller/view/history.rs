@@ -33,18 +33,31 @@ impl Observed {
             .is_some_and(|status| status.member_id != member.member_id)
     }
 
-    /// The first operation that the cluster would lose with the volumes of these nodes: no other voter that is up to date has it. A
-    /// voter that has never reported its history may have all of it.
+    /// The start of the history that a member is worth keeping for: a complete history, or else what its node can pass on. Earlier
+    /// operations of its replicator can reach no other member. A voter that has never reported its history may have all of it.
+    fn valuable_from(&self, member: &Member) -> Option<u64> {
+        match self.first_index(member).or(member.voter.then_some(1))? {
+            1 => Some(1),
+            first => Some(first.max(self.status_at(member)?.first_index)),
+        }
+    }
+
+    /// The first such operation that the cluster would lose with the volumes of these nodes: no other voter that is up to date has it.
     pub fn history_only_on(&self, raft: &Raft<'_>, leaves: impl Fn(u32) -> bool) -> Option<u64> {
         let members = raft.members().iter();
         let members = members.filter(|member| !self.has_lost_volume(member));
         let leaving = members.clone().filter(|member| leaves(member.node));
-        let first = leaving
-            .filter_map(|member| self.first_index(member).or(member.voter.then_some(1)))
-            .min()?;
+        let first = leaving.filter_map(|member| self.valuable_from(member)).min()?;
         let mut staying = members
             .filter(|member| !leaves(member.node) && member.voter && raft.is_caught_up(member.member_id));
-        let is_kept = staying.any(|member| self.first_index(member).is_some_and(|other| other <= first));
+        let is_kept = staying.any(|member| {
+            let of_node = self.status_at(member).map(|status| status.first_index);
+            let mut firsts = self
+                .first_index(member)
+                .into_iter()
+                .chain(of_node.filter(|_| first > 1));
+            firsts.any(|other| (1..=first).contains(&other))
+        });
         (!is_kept).then_some(first)
     }
 }

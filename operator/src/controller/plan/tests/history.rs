@@ -25,6 +25,22 @@ fn scaling_down_keeps_a_holder_of_the_retained_history() {
 }
 
 #[test]
+fn scaling_down_waits_only_for_a_partial_history_that_a_node_can_pass_on() {
+    let mut world = World::formed(3);
+    world.set_spec("replicas: 1\nreplicator: {retention: {all: true}}");
+    for (node, first) in [(1, 500), (2, 495), (3, 490)] {
+        world.retain_from(node, first);
+        world.status(node, |status| status.first_index = 900);
+    }
+    assert_eq!(world.next_step(), "remove 102, remove 103");
+    world.status(3, |status| status.first_index = 490);
+    let waits = world.next_step();
+    assert!(waits.contains("has the history from operation 490:"), "{waits}");
+    world.status(1, |status| status.first_index = 400);
+    assert_eq!(world.next_step(), "remove 102, remove 103");
+}
+
+#[test]
 fn a_new_member_that_copies_the_history_does_not_stop_a_rollout() {
     let mut world = World::formed(3);
     world.set_spec("replicas: 5\nreplicator: {retention: {all: true}}");

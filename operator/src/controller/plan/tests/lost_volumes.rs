@@ -34,6 +34,7 @@ fn the_last_holder_of_a_retained_history_is_not_replaced() {
     for (of_lost, of_others, expected) in [
         (Some(1), 1, "replace data-demo-1 of demo-1"),
         (Some(500), 500, "replace data-demo-1 of demo-1"),
+        (Some(490), 500, "replace data-demo-1 of demo-1"),
         (None, 1, "replace data-demo-1 of demo-1"),
         (Some(1), 500, ""),
         (None, 500, ""),
