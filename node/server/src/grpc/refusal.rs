@@ -32,7 +32,7 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
             reason::CONDITION_TOO_OLD,
             format!(
                 "the leader's history begins at operation {first_index}, which is too late to check unchanged_since; give an index from a \
-                 recent read, and start nodes and replicators with --retain-all to keep all history"
+                 recent read; --retain-all on nodes and replicators keeps all future operations, but brings back none"
             ),
             [("first_index", first_index.to_string())],
         ),

@@ -239,7 +239,7 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     format!(
         "{}: operations 1 to {index} of cluster {cluster}{received}.\n\
          Left out: {left}.\n\
-         Forgotten: all sessions, and idempotency keys that are not in a restored snapshot; an operation that a client submits again may be appended twice.\n\
+         Forgotten: all sessions, and all idempotency keys unless a state machine starts from a snapshot that has them; an operation that a client submits again may be appended twice.\n\
          {execution}\n\
          Never start nodes of the old cluster with their old data again: they would continue as the old cluster, next to the new cluster.\n\
          To be done: {} becomes the data directory of node {}, at {} and for clients at {}, the only voter of a new cluster, which \

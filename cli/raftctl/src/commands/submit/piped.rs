@@ -128,6 +128,12 @@ pub(super) async fn run(
         }
     };
     match result {
+        // No condition was checked, so success would be a lie.
+        Ok(None) if tally.operations == 0 && options.is_single() => {
+            return Err(Failure::usage(
+                "standard input has no operation, and a submission needs at least one: nothing was checked or appended",
+            ));
+        }
         Ok(None) => {}
         Ok(Some(signal)) => return Err(with_options(interrupted(signal, &tally, is_raw))),
         Err(error) if tally.operations == 0 => return Err(failed(&error, &tally, is_raw)),

@@ -251,8 +251,8 @@ fn range(
 
 pub(in crate::runtime) fn dropped_status(from: OperationIndex, first: OperationIndex) -> Status {
     let message = format!(
-        "index {from} was dropped: this replicator keeps operations from {first} on, so start there (--from {first}), or ask another; \
-         by default, each keeps up to a quarter of its volume, and its --retain flags change that"
+        "index {from} was dropped: this replicator keeps operations from {first} on, so ask another, or start there (--from {first}) \
+         if a part of the history is enough; --retain-all keeps all future operations, and the other --retain flags set limits"
     );
     error::no_longer_held(first.0, message)
 }
