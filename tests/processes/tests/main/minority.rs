@@ -1,7 +1,8 @@
 //! A node whose log differs from that of the majority stops by itself, and rejoins by `raftctl member replace`.
 
 use processes::cluster::{Cluster, Options};
-use raftlog_raft::entry::{Entry, Payload};
+use raftlog_raft::attributes::Envelope;
+use raftlog_raft::entry::{Entry, Operations, Payload};
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::replicated_state::ReplicatedState;
 use std::path::Path;
@@ -16,10 +17,10 @@ fn forge(directory: &Path, index: u64) -> u64 {
         let mut replicated_state = ReplicatedState::default();
         for entry in entries.iter_mut() {
             let mut payload = entry.payload.clone();
-            if let (true, Payload::Operation(operation)) =
+            if let (true, Payload::Submission(submission)) =
                 (entry.operation_index == OperationIndex(index), &mut payload)
             {
-                operation.data = "forged".into();
+                submission.operations = Operations::new(&[(Envelope::default(), "forged".into())]).unwrap();
             }
             *entry = replicated_state.next_entry(entry.log_index, entry.term, payload);
             replicated_state.apply(entry);
