@@ -8,7 +8,12 @@ use std::{
 
 use async_nats::{
     Client, ConnectOptions,
-    jetstream::{self, Context, context::ContextBuilder, message::PublishMessage, stream::StorageType},
+    jetstream::{
+        self, Context, ErrorCode,
+        context::{ContextBuilder, PublishError},
+        message::PublishMessage,
+        stream::StorageType,
+    },
 };
 use bytes::Bytes;
 use futures::future::{BoxFuture, FutureExt as _, LocalBoxFuture, try_join_all};
@@ -217,12 +222,27 @@ impl Conditional for Publishes {
         if let Some(last) = last {
             message = message.expected_last_subject_sequence(last);
         }
-        let sent = self.0.send_publish(subject.to_owned(), message).await;
-        let acknowledged = sent.map_err(|error| error.to_string())?.await;
-        acknowledged
-            .map(|it| it.sequence)
-            .map_err(|error| error.to_string())
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let sent = self.0.send_publish(subject.to_owned(), message.clone()).await;
+            match sent.map_err(|error| error.to_string())?.await {
+                Ok(acknowledged) => return Ok(acknowledged.sequence),
+                Err(error) if is_subject_busy(&error) && attempts < ATTEMPTS_MAX => {}
+                Err(error) => return Err(error.to_string()),
+            }
+        }
     }
+}
+
+/// Attempts of a conditional write whose subject is busy.
+const ATTEMPTS_MAX: u32 = 1_000;
+
+/// JetStream refuses a condition while it still has the subject's previous write in progress, which can outlast the acknowledgement. A
+/// real conflict has another code.
+fn is_subject_busy(error: &PublishError) -> bool {
+    let cause = std::error::Error::source(error).and_then(|cause| cause.downcast_ref::<jetstream::Error>());
+    cause.is_some_and(|cause| cause.error_code() == ErrorCode::STREAM_WRONG_LAST_SEQUENCE_CONSTANT)
 }
 
 impl Connection for Publishes {
