@@ -19,7 +19,7 @@ pub enum Target {
     Last,
     /// The operation with this index, or the last before its submission if it does not end that.
     Index(u64),
-    /// The last operation up to this time, in microseconds since 1970: see [`moment`].
+    /// The last operation up to this time, in microseconds since 1970, as `moment` gives it.
     Time(i64),
 }
 
