@@ -159,11 +159,6 @@ impl Entry {
         }
     }
 
-    /// Whether it carries operations.
-    pub fn is_operation(&self) -> bool {
-        self.operation_count() > 0
-    }
-
     /// The place of its operations in their session.
     pub fn session(&self) -> Option<&SessionStamp> {
         match &self.payload {
