@@ -1,0 +1,3 @@
+//! Seat reservations that expire unless they are confirmed.
+
+fn main() {}
