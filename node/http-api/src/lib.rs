@@ -1,0 +1,1 @@
+//! The HTTP API on the client port of a node.
