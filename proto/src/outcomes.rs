@@ -20,6 +20,7 @@ impl ExecutionOutcomes {
         match self.of(index) {
             ExecutionOutcome::Executed => Some(false),
             ExecutionOutcome::Skipped => Some(true),
+            ExecutionOutcome::Parked | ExecutionOutcome::Dropped => None,
             ExecutionOutcome::Unspecified | ExecutionOutcome::Elsewhere => (!self.may_skip).then_some(false),
         }
     }

@@ -24,7 +24,7 @@ pub const LEADERSHIP_LOST: &str = "LEADERSHIP_LOST";
 /// The connection to the leader broke during a forwarded request: the outcome is unknown.
 pub const FORWARD_BROKEN: &str = "FORWARD_BROKEN";
 /// The operation is committed, but it was not executed in time, or it is unknown whether it was executed. For a submission, `index` in
-/// the metadata is its index.
+/// the metadata is its index. If waiting longer does not help, `cause` in the metadata is parked, dropped, skipped or unknown.
 pub const NOT_EXECUTED: &str = "NOT_EXECUTED";
 /// The message is for another cluster.
 pub const WRONG_CLUSTER: &str = "WRONG_CLUSTER";
@@ -82,6 +82,8 @@ pub const CONDITION_FAILED: &str = "CONDITION_FAILED";
 pub const CONDITION_TOO_OLD: &str = "CONDITION_TOO_OLD";
 /// The idempotency key was used for other operations, and `index` in the metadata is that of the first. Nothing was appended.
 pub const IDEMPOTENCY_KEY_REUSED: &str = "IDEMPOTENCY_KEY_REUSED";
+/// The command does not apply: the operation is not parked or does not fail, or execution has not stopped. Nothing was changed.
+pub const NOT_APPLICABLE: &str = "NOT_APPLICABLE";
 
 /// The reasons that guarantee that nothing was appended.
 pub const NOTHING_APPENDED: [&str; 13] = [
@@ -145,6 +147,7 @@ pub fn retry(reason: &str) -> Retry {
         | Reason::ConditionFailed
         | Reason::ConditionTooOld
         | Reason::IdempotencyKeyReused
+        | Reason::NotApplicable
         | Reason::Forbidden => Retry::Never,
         Reason::Unspecified
         | Reason::LeadershipLost

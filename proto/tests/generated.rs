@@ -21,10 +21,14 @@ const FILES: [&str; 12] = [
     "raftlog/v1/state_machine.proto",
 ];
 /// Methods that were added after the first release. Servers written before do not have them, so their traits answer for them.
-const LATER_METHODS: [&str; 6] = [
+const LATER_METHODS: [&str; 10] = [
     "announce_addresses",
     "append",
+    "control_execution",
+    "control_own_execution",
     "hash_operations",
+    "list_own_parked",
+    "list_parked",
     "look_up_subjects",
     "raise_feature_level",
     "submit_many",

@@ -67,10 +67,13 @@ impl Audit {
         }
     }
 
-    /// A call while every client may do everything: logs changes of the members, the leader and the feature level.
+    /// A call while every client may do everything: logs changes of the members, the leader, the feature level and execution.
     pub(crate) fn unguarded<B>(request: &http::Request<B>) {
         let method = request.uri().path().strip_prefix("/raftlog.v1.Cluster/");
-        if let Some(method @ ("ChangeMembership" | "RaiseFeatureLevel" | "TransferLeadership")) = method {
+        if let Some(
+            method @ ("ChangeMembership" | "ControlExecution" | "RaiseFeatureLevel" | "TransferLeadership"),
+        ) = method
+        {
             let from = Caller::of(request.extensions()).and_then(Caller::address);
             Self::admitted(method, from, &Identity::Anonymous);
         }

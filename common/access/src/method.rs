@@ -41,7 +41,7 @@ pub fn needs(path: &str) -> Needs {
     Needs::Permission(match (service, method) {
         ("Operations", "GetStatus") => return Needs::Nothing,
         ("Raft" | "Replicator", _) => return Needs::Membership,
-        ("Operations", "Query") | ("OperationLog" | "ResultLog", _) => Read,
+        ("Operations", "Query") | ("Cluster", "ListParked") | ("OperationLog" | "ResultLog", _) => Read,
         ("Operations", _) => Submit,
         // Members without TLS cannot be told from clients. The others change nothing in a cluster that has formed.
         ("Cluster", "Bootstrap" | "WatchStatus") => return Needs::MembershipOr(Admin),
@@ -101,6 +101,8 @@ mod tests {
             ("/raftlog.v1.Cluster/ChangeMembership", Needs::Permission(Admin)),
             ("/raftlog.v1.Cluster/TransferLeadership", Needs::Permission(Admin)),
             ("/raftlog.v1.Cluster/RaiseFeatureLevel", Needs::Permission(Admin)),
+            ("/raftlog.v1.Cluster/ListParked", Needs::Permission(Read)),
+            ("/raftlog.v1.Cluster/ControlExecution", Needs::Permission(Admin)),
             ("/raftlog.v1.Later/Anything", Needs::Permission(Admin)),
             ("/raftlog.v2.Operations/GetStatus", Needs::Permission(Admin)),
             ("/grpc.health.v1.Healthy/Check", Needs::Permission(Admin)),
