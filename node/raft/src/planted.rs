@@ -138,6 +138,22 @@ bugs! {
         "with `executeOn: leader`, a new leader's replicator ignores the progress mark and continues after its own executed index",
     MarkedBeforeExecuted "marked-before-executed"
         "a leader appends a progress mark before its replicator has executed the operations",
+    SubjectTwiceAtATime "subject-twice-at-a-time" "an operation is delivered while an earlier operation of its subject is being delivered",
+    TooManyAttempts "too-many-attempts" "a retry does not wait for one of the `--parallel` attempts to end",
+    ExecutedPassesUnfinished "executed-passes-unfinished" "the executed index passes an operation that waits for its retry",
+    WindowIgnored "window-ignored" "execution runs any distance ahead of the executed index",
+    HalvesSwapped "halves-swapped" "the second half of a rejected batch is delivered first",
+    WholeBatchGivenUp "whole-batch-given-up" "the first operation of a rejected batch is given up without halving the batch",
+    LineAfterFailureCounts "line-after-failure-counts" "a line counts as executed although an earlier line of its subject has failed",
+    RetryAfterIgnored "retry-after-ignored" "an operation is retried before the time that the endpoint has asked for",
+    AttemptAfterStop "attempt-after-stop" "other subjects continue after execution has stopped",
+    ParkedInOutage "parked-in-outage" "an operation is parked although no other subject succeeds",
+    ParkedAfterOutage "parked-after-outage" "an operation is parked for an attempt that began before another subject succeeded",
+    ParkedOvertaken "parked-overtaken" "after a takeover, operations are delivered ahead of the parked operations of their subject",
+    ParkedMaxIgnored "parked-max-ignored" "operations are parked beyond `--parked-max`",
+    DroppedDelivered "dropped-delivered" "after a takeover, a dropped or skipped operation is delivered again",
+    NoLookahead "no-lookahead" "a failing subject that fills the window is never parked",
+    LookaheadOutOfOrder "lookahead-out-of-order" "the search beyond the window passes over an operation, and later takes the next of its subject",
     SentAfterGivingUp "sent-after-giving-up"
         "a shared message takes an operation whose caller was told that it was not sent",
     ResentAfterGivingUp "resent-after-giving-up"
