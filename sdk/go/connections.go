@@ -1,0 +1,205 @@
+package raftlog
+
+import (
+	"context"
+	"crypto/tls"
+	"sync"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/types/known/emptypb"
+)
+
+const (
+	connectionsMax = 64
+	// A connection in use is checked at this interval. gRPC's own pings have a minimum of 10 seconds, which is most of a call's time.
+	checkInterval = time.Second
+	// The checks without a byte after which the server is asked for a sign of life, with calls in progress and with only streams. An
+	// idle watch gets a message every 5 seconds.
+	silentChecksOfCalls, silentChecksOfStreams = 1, 6
+	signOfLifeTimeout                          = 2 * time.Second
+	// A younger connection is not replaced because of a refusal, so that many retries do not cause as many connections.
+	refusedConnectionAgeMin = time.Second
+)
+
+// connections has at most one current connection for each address.
+type connections struct {
+	// open ends when the client is closed, which closes all connections.
+	open       context.Context
+	identities *identities
+	dial       []grpc.DialOption
+
+	mu      sync.Mutex
+	current map[string]*connection
+}
+
+type connection struct {
+	address string
+	tls     *tls.Config
+	// dialed is closed once the following fields are set: either err, or the others.
+	dialed  chan struct{}
+	err     error
+	channel *grpc.ClientConn
+	socket  *socket
+	since   time.Time
+
+	// These belong to connections.mu. A connection that is no longer current is closed when its last user has left.
+	calls, streams int
+}
+
+// A link is the use of a connection by one attempt. It has to be released.
+type link struct {
+	*connection
+	pool     *connections
+	identity identity
+	isStream bool
+}
+
+// link returns a working connection to the address, with the present certificates.
+func (p *connections) link(ctx context.Context, address string, isStream bool) (link, *failure) {
+	id := p.identities.get(fileCheckInterval)
+	p.mu.Lock()
+	c := p.current[address]
+	if c == nil || c.tls != id.tls || c.isBroken() {
+		if c == nil && len(p.current) >= connectionsMax {
+			clear(p.current)
+		}
+		c = &connection{address: address, tls: id.tls, dialed: make(chan struct{})}
+		p.current[address] = c
+		go p.run(c)
+	}
+	l := link{c, p, id, isStream}
+	l.count(1)
+	p.mu.Unlock()
+
+	var f *failure
+	select {
+	case <-c.dialed:
+		if c.err == nil {
+			return l, nil
+		}
+		if f = notConnected(address, c.err); f.class == unusable && p.identities.get(0) != id {
+			f.class = unreached
+		}
+	case <-ctx.Done():
+		f = &failure{class: unreached, address: address, message: "no connection in time"}
+	}
+	l.release()
+	return link{}, f
+}
+
+func (c *connection) isBroken() bool {
+	select {
+	case <-c.dialed:
+		return c.err != nil || c.channel.GetState() != connectivity.Ready
+	default:
+		return false
+	}
+}
+
+// run opens a connection, and closes it when it is no longer needed or its server is silent.
+func (p *connections) run(c *connection) {
+	c.channel, c.socket, c.err = dial(p.open, c.address, c.tls, p.dial)
+	c.since = time.Now()
+	close(c.dialed)
+	if c.err != nil {
+		return
+	}
+	defer c.channel.Close()
+	checks := time.NewTicker(checkInterval)
+	defer checks.Stop()
+	var received uint64
+	for silent := 0; ; silent++ {
+		select {
+		case <-checks.C:
+		case <-p.open.Done():
+			return
+		}
+		p.mu.Lock()
+		calls, streams := c.calls, c.streams
+		if p.current[c.address] == c && c.isBroken() {
+			delete(p.current, c.address)
+		}
+		isCurrent := p.current[c.address] == c
+		p.mu.Unlock()
+		if calls+streams == 0 && !isCurrent {
+			return
+		}
+		if now := c.socket.received.Load(); now != received || calls+streams == 0 {
+			received, silent = now, 0
+		}
+		isSuspect := (calls > 0 && silent >= silentChecksOfCalls) || silent >= silentChecksOfStreams
+		if isSuspect && !c.showsLife(p.open) {
+			return
+		}
+	}
+}
+
+// showsLife makes a call that needs no permission. Any byte counts, because the answer may wait behind others.
+func (c *connection) showsLife(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, signOfLifeTimeout)
+	defer cancel()
+	before := c.socket.received.Load()
+	_ = c.channel.Invoke(ctx, "/grpc.health.v1.Health/Check", &emptypb.Empty{}, &emptypb.Empty{})
+	// A server that shuts down refuses new calls at once, and still answers those in progress.
+	return ctx.Err() == nil || c.socket.received.Load() != before
+}
+
+// count needs connections.mu.
+func (l link) count(change int) {
+	if l.isStream {
+		l.streams += change
+	} else {
+		l.calls += change
+	}
+}
+
+func (l link) release() {
+	l.pool.mu.Lock()
+	defer l.pool.mu.Unlock()
+	l.count(-1)
+}
+
+// authorize adds the token.
+func (l link) authorize(ctx context.Context) context.Context {
+	if l.identity.token == "" {
+		return ctx
+	}
+	return metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+l.identity.token)
+}
+
+// invoke makes one attempt of a unary call.
+func (l link) invoke(ctx context.Context, method string, request, response any) *failure {
+	var server peer.Peer
+	err := l.channel.Invoke(l.authorize(ctx), method, request, response, grpc.Peer(&server))
+	if err == nil {
+		return nil
+	}
+	f := l.failure(ctx, err)
+	if server.Addr == nil && f.class == lost {
+		// gRPC has not begun a stream.
+		f.class = unreached
+	}
+	return f
+}
+
+// failure reads the error of a call. Later attempts get a new connection, with which a load balancer may choose another node.
+func (l link) failure(ctx context.Context, err error) *failure {
+	f := failureOf(l.address, err)
+	if (f.reason == ReasonUnauthenticated || f.reason == ReasonForbidden) && l.pool.identities.get(0) != l.identity {
+		// A token that has expired was replaced in time.
+		f.class = temporary
+	}
+	isOfNode := f.class != refused && f.class != forgotten && f.reason != ReasonBackpressure && f.reason != ReasonNotExecuted
+	if isOfNode && ctx.Err() == nil && time.Since(l.since) >= refusedConnectionAgeMin {
+		l.pool.mu.Lock()
+		defer l.pool.mu.Unlock()
+		if l.pool.current[l.address] == l.connection {
+			delete(l.pool.current, l.address)
+		}
+	}
+	return f
+}

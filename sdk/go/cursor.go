@@ -1,0 +1,93 @@
+package raftlog
+
+import (
+	"fmt"
+
+	"raftlog.io/sdk/go/raftlogv1"
+)
+
+// A cursor is the position of a read or a watch, from which another stream can continue. It is pure.
+type cursor struct {
+	// rest is what remains to be read. Its From is the next index, and 0 only until the first operation after a resume token.
+	rest Selection
+	// searchedThrough is the index up to which all selected operations were returned.
+	searchedThrough uint64
+	// isComplete is set once a limit or the last index is reached.
+	isComplete bool
+}
+
+// A logMessage is a response of Read or Watch.
+type logMessage struct {
+	operations []*raftlogv1.LoggedOperation
+	// searchedThrough is nil from replicators of version 0.1.0.
+	searchedThrough *uint64
+	resumeToken     string
+}
+
+func newCursor(selection Selection) cursor {
+	if selection.ResumeToken == "" {
+		selection.From = max(selection.From, 1)
+	}
+	return cursor{rest: selection}
+}
+
+func (c *cursor) readRequest() *raftlogv1.ReadRequest {
+	s := c.rest
+	return &raftlogv1.ReadRequest{
+		FromIndex:       s.From,
+		ToIndex:         s.To,
+		AllowStale:      s.AllowStale,
+		Subjects:        s.Subjects,
+		SubjectPrefixes: s.Prefixes,
+		Limit:           s.Limit,
+		Last:            s.Last,
+	}
+}
+
+func (c *cursor) watchRequest() *raftlogv1.WatchRequest {
+	s := c.rest
+	request := &raftlogv1.WatchRequest{ResumeToken: s.ResumeToken, KeepAlive: true, Subjects: s.Subjects, SubjectPrefixes: s.Prefixes}
+	if s.ResumeToken == "" {
+		request.FromIndex = s.From
+	}
+	return request
+}
+
+// advance checks that a message continues the previous one, and moves on. hasLimit is set if the request of its stream had a limit.
+func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
+	s := &c.rest
+	var operations []Operation
+	if count := uint64(len(message.operations)); count > 0 {
+		remaining := s.Limit + s.Last
+		if remaining != 0 && count > remaining {
+			return Batch{}, fmt.Errorf("it sent %d operations instead of at most %d", count, remaining)
+		}
+		operations = make([]Operation, count)
+		next, hasGaps := s.From, s.hasFilter() || s.Last != 0
+		for at, logged := range message.operations {
+			index := logged.GetIndex()
+			if index < next || index == 0 || index+1 == 0 || (index > next && next != 0 && !hasGaps) {
+				return Batch{}, fmt.Errorf("it sent operation %d instead of %d", index, next)
+			}
+			operations[at], next = operationOf(logged), index+1
+		}
+		s.From, s.ResumeToken, c.searchedThrough = next, "", max(c.searchedThrough, next-1)
+		if remaining != 0 {
+			// Once the first of the last operations is known, the others follow it.
+			s.Limit, s.Last, c.isComplete = remaining-count, 0, remaining == count
+		}
+	}
+	if message.resumeToken != "" {
+		s.ResumeToken = message.resumeToken
+	}
+	// What follows the last operation of a limit was not returned.
+	if through := message.searchedThrough; through != nil && !(hasLimit && c.isComplete) {
+		c.searchedThrough = max(c.searchedThrough, *through)
+		// A new stream need not search the same operations again. But the last operations of a range can precede what was searched.
+		if s.hasFilter() && s.Last == 0 {
+			s.From = max(s.From, *through+1)
+		}
+	}
+	c.isComplete = c.isComplete || (s.To != 0 && s.From > s.To)
+	return Batch{Operations: operations, SearchedThrough: c.searchedThrough, ResumeToken: s.ResumeToken}, nil
+}

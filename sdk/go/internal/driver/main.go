@@ -1,0 +1,159 @@
+// Driver lets the tests that all SDKs share make calls through the public API of this one.
+//
+//	driver ADDRESS[,ADDRESS...]
+//
+// Each line of the standard input is a call in JSON. Calls run concurrently, and each gets a line with its id on the standard output.
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"log"
+	"os"
+	"sync"
+	"time"
+
+	raftlog "raftlog.io/sdk/go"
+)
+
+type call struct {
+	ID         uint64
+	Call       string
+	TimeoutMs  int64 `json:"timeout_ms"`
+	Operations []struct {
+		Data, Subject string
+		Headers       map[string]string
+	}
+	Conditions []struct {
+		Subject        string
+		UnchangedSince uint64 `json:"unchanged_since"`
+	}
+	Wait               bool
+	Subjects, Prefixes []string
+	From               uint64
+	Count              int
+	Query              string
+}
+
+type object = map[string]any
+
+func main() {
+	if len(os.Args) != 2 {
+		log.Fatal("usage: driver ADDRESS[,ADDRESS...]")
+	}
+	client, err := raftlog.New(os.Args[1])
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+	var calls sync.WaitGroup
+	var writing sync.Mutex
+	input, output := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
+	for {
+		var c call
+		if err := input.Decode(&c); err == io.EOF {
+			break
+		} else if err != nil {
+			log.Fatal(err)
+		}
+		calls.Go(func() {
+			answer, err := c.run(client)
+			if err != nil {
+				answer = c.failure(err)
+			}
+			answer["id"] = c.ID
+			writing.Lock()
+			defer writing.Unlock()
+			if err := output.Encode(answer); err != nil {
+				log.Fatal(err)
+			}
+		})
+	}
+	calls.Wait()
+}
+
+func (c call) run(client *raftlog.Client) (object, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Duration(c.TimeoutMs)*time.Millisecond)
+	defer cancel()
+	selection := raftlog.Selection{Subjects: c.Subjects, Prefixes: c.Prefixes, From: c.From}
+	switch c.Call {
+	case "append":
+		return c.append(ctx, client)
+	case "read":
+		history, err := client.Read(ctx, selection)
+		return object{"operations": describe(history.Operations), "searched_through": history.SearchedThrough}, err
+	case "watch":
+		var operations []raftlog.Operation
+		for operation, err := range client.Watch(ctx, selection) {
+			if err != nil {
+				return nil, err
+			}
+			if operations = append(operations, operation); len(operations) >= c.Count {
+				break
+			}
+		}
+		return object{"operations": describe(operations)}, nil
+	case "query":
+		answer, err := client.Query(ctx, []byte(c.Query))
+		return object{"result": string(answer.Result), "index": answer.Index}, err
+	}
+	return nil, errors.New("unknown call " + c.Call)
+}
+
+func (c call) append(ctx context.Context, client *raftlog.Client) (object, error) {
+	var operations []raftlog.NewOperation
+	for _, o := range c.Operations {
+		operations = append(operations, raftlog.NewOperation{Data: []byte(o.Data), Subject: o.Subject, Headers: o.Headers})
+	}
+	var options []raftlog.AppendOption
+	for _, condition := range c.Conditions {
+		options = append(options, raftlog.IfUnchanged(condition.Subject, condition.UnchangedSince))
+	}
+	if c.Wait {
+		options = append(options, raftlog.WaitForResults())
+	}
+	receipt, err := client.AppendAll(ctx, operations, options...)
+	answer := object{"first_index": receipt.FirstIndex}
+	if c.Wait {
+		results := make([]any, len(receipt.Results))
+		for at, result := range receipt.Results {
+			if result.Available {
+				results[at] = string(result.Data)
+			}
+		}
+		answer["results"] = results
+	}
+	return answer, err
+}
+
+func (c call) failure(err error) object {
+	var failed *raftlog.Error
+	if !errors.As(err, &failed) {
+		log.Fatal(err)
+	}
+	answer := object{"error": failed.Reason, "message": err.Error()}
+	var conflict *raftlog.ConditionFailedError
+	var committed *raftlog.NotExecutedError
+	switch {
+	case errors.As(err, &conflict):
+		answer["subject"], answer["index"] = conflict.Subject, conflict.Index
+	case errors.As(err, &committed):
+		answer["first_index"] = committed.FirstIndex
+	case errors.Is(err, context.DeadlineExceeded):
+		answer["error"] = "TIMED_OUT"
+	}
+	if c.Call == "append" {
+		answer["appended"] = map[raftlog.Outcome]string{raftlog.NotAppended: "no", raftlog.Unknown: "unknown", raftlog.Appended: "yes"}[failed.Outcome]
+	}
+	return answer
+}
+
+func describe(operations []raftlog.Operation) []object {
+	described := make([]object, len(operations))
+	for at, o := range operations {
+		described[at] = object{"index": o.Index, "subject": o.Subject, "data": string(o.Data)}
+	}
+	return described
+}

@@ -1,0 +1,154 @@
+package raftlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"slices"
+	"time"
+
+	"raftlog.io/sdk/go/raftlogv1"
+)
+
+const filtersMax = 64
+
+// An Operation is a committed operation.
+type Operation struct {
+	// Index counts the operations of the log: 1, 2, 3, ...
+	Index   uint64
+	Term    uint64
+	Data    []byte
+	Subject string
+	Headers map[string]string
+	// Time is when the leader appended the operation, and never before that of the previous operation. It is zero for operations from
+	// before feature level 3.
+	Time time.Time
+	// Submitter is the identity of the client, such as "cn:shop", and empty for anonymous clients.
+	Submitter string
+	// SubmissionContinues is set if the next operation of the log was appended together with this one.
+	SubmissionContinues bool
+}
+
+// A Selection says which operations a read or a watch returns. The zero value selects all.
+type Selection struct {
+	// Subjects and Prefixes select the operations that have one of these subjects, or a subject that begins with one of these prefixes.
+	// There can be 64 in all, and none may be empty.
+	Subjects, Prefixes []string
+	// From is the first index; 0 means 1.
+	From uint64
+	// ResumeToken starts after the [Batch] of a watch that had this token, instead of at From. It is not for reads.
+	ResumeToken string
+
+	// The remaining fields are only for reads.
+
+	// To is the last index; 0 means the end of the log.
+	To uint64
+	// Limit selects only the first matches, and Last only the last, in ascending order. 0 means all. Only one of them can be set.
+	Limit, Last uint64
+	// AllowStale ends the read at what one member has, which may lag behind, without asking the leader.
+	AllowStale bool
+}
+
+// History is the whole result of a read.
+type History struct {
+	Operations []Operation
+	// SearchedThrough is the index through which the log was read: the argument for [IfUnchanged].
+	SearchedThrough uint64
+}
+
+// A Batch is a part of a read or a watch. It has no operations if it only reports progress.
+type Batch struct {
+	Operations []Operation
+	// SearchedThrough is the index up to which all selected operations were returned.
+	SearchedThrough uint64
+	// ResumeToken continues a watch after this batch, also in another process: see [Selection.ResumeToken]. It is empty in reads.
+	ResumeToken string
+}
+
+// Read returns the selected operations, including all that were acknowledged before the call. It never returns a part of them: if the
+// cluster has dropped some, it fails with a [*HistoryDroppedError].
+func (c *Client) Read(ctx context.Context, selection Selection) (History, error) {
+	var history History
+	for batch, err := range c.ReadBatches(ctx, selection) {
+		if err != nil {
+			return History{}, err
+		}
+		history.Operations = append(history.Operations, batch.Operations...)
+		history.SearchedThrough = batch.SearchedThrough
+	}
+	return history, nil
+}
+
+// ReadBatches is like [Client.Read] for more operations than should be in memory at once. The iteration ends after an error.
+func (c *Client) ReadBatches(ctx context.Context, selection Selection) iter.Seq2[Batch, error] {
+	return c.batches(ctx, selection, false)
+}
+
+// Watch yields the selected operations in order, and then new operations as they are committed. After a failure it continues at any
+// node, without gaps or repeats. It ends when the loop does, or after an error: the context has ended, no node has answered within the
+// timeout of the client, operations were dropped ([*HistoryDroppedError]), or the cluster has another history ([ReasonOtherPast],
+// [ReasonWrongCluster]).
+func (c *Client) Watch(ctx context.Context, selection Selection) iter.Seq2[Operation, error] {
+	batches := c.WatchBatches(ctx, selection)
+	return func(yield func(Operation, error) bool) {
+		for batch, err := range batches {
+			if err != nil {
+				yield(Operation{}, err)
+				return
+			}
+			for _, operation := range batch.Operations {
+				if !yield(operation, nil) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// WatchBatches is like [Client.Watch], with resume tokens. Also store those of batches without operations, so that the position of a
+// rare subject does not fall out of retention.
+func (c *Client) WatchBatches(ctx context.Context, selection Selection) iter.Seq2[Batch, error] {
+	return c.batches(ctx, selection, true)
+}
+
+func (s Selection) check(isWatch bool) error {
+	filters := slices.Concat(s.Subjects, s.Prefixes)
+	switch {
+	case len(filters) > filtersMax:
+		return fmt.Errorf("there are %d subjects and prefixes: at most %d are allowed", len(filters), filtersMax)
+	case slices.ContainsFunc(filters, func(filter string) bool { return !isText(filter, subjectBytesMax) }):
+		return fmt.Errorf("a subject or prefix must have 1 to %d bytes of UTF-8", subjectBytesMax)
+	case isWatch && (s.To != 0 || s.Limit != 0 || s.Last != 0 || s.AllowStale):
+		return errors.New("only reads can have To, Limit, Last or AllowStale")
+	case s.ResumeToken != "" && (!isWatch || s.From != 0):
+		return errors.New("only watches without From can have a ResumeToken")
+	case s.ResumeToken != "" && !isText(s.ResumeToken, subjectBytesMax):
+		return errors.New("the ResumeToken is not one of a watch")
+	case s.Limit != 0 && s.Last != 0:
+		return errors.New("give either Limit or Last")
+	}
+	return nil
+}
+
+func (s Selection) hasFilter() bool {
+	return len(s.Subjects)+len(s.Prefixes) > 0
+}
+
+// isSelective reports whether the selection has anything that replicators of version 0.1.0 ignore.
+func (s Selection) isSelective() bool {
+	return s.hasFilter() || s.Limit != 0 || s.Last != 0
+}
+
+func operationOf(logged *raftlogv1.LoggedOperation) Operation {
+	return Operation{
+		Index:               logged.GetIndex(),
+		Term:                logged.GetTerm(),
+		Data:                logged.GetData(),
+		Subject:             logged.GetSubject(),
+		Headers:             logged.GetHeaders(),
+		Time:                timeOf(logged.GetTimeMicros()),
+		Submitter:           logged.GetSubmitter(),
+		SubmissionContinues: logged.GetSubmissionContinues(),
+	}
+}

@@ -1,0 +1,202 @@
+package raftlog
+
+import (
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"slices"
+	"time"
+
+	"raftlog.io/sdk/go/raftlogv1"
+)
+
+const (
+	// watchSilenceMin is the least time without a message after which a watch moves on. An idle watch gets one every 5 seconds.
+	watchSilenceMin = 12 * time.Second
+	// A watch that breaks after this time, without a reason, may only have been idle for too long for a proxy.
+	watchIdleMin = time.Second
+)
+
+// A reader runs the streams of one read or watch.
+type reader struct {
+	client  *Client
+	isWatch bool
+	cursor
+	yield func(Batch, error) bool
+
+	// These describe the time since the last progress.
+	tries        attempts
+	failingSince time.Time
+	// dropped is the refusal of the member with the longest history, and askedForDropped the number of attempts since the first.
+	dropped         *failure
+	askedForDropped int
+}
+
+func (c *Client) batches(ctx context.Context, selection Selection, isWatch bool) iter.Seq2[Batch, error] {
+	selection.Subjects, selection.Prefixes = slices.Clone(selection.Subjects), slices.Clone(selection.Prefixes)
+	return func(yield func(Batch, error) bool) {
+		r := reader{client: c, isWatch: isWatch, cursor: newCursor(selection), yield: yield}
+		r.progressed()
+		if problem := selection.check(isWatch); problem != nil {
+			yield(Batch{}, invalid(r.tries.action, ReasonInvalidRequest, problem))
+		} else if err := r.run(ctx); err != nil {
+			yield(Batch{}, err)
+		}
+	}
+}
+
+func (r *reader) progressed() {
+	r.tries = attempts{action: "read", addresses: len(r.client.readers.addresses)}
+	if r.isWatch {
+		r.tries.action = "watch"
+	}
+	r.failingSince, r.dropped, r.askedForDropped = time.Time{}, nil, 0
+}
+
+// run returns nil at the end of a read, and when the caller has left its loop.
+func (r *reader) run(ctx context.Context) *Error {
+	c := r.client
+	if ended := c.ended(ctx); ended != nil {
+		return r.tries.error(ended)
+	}
+	for {
+		address := c.readers.current()
+		f := r.stream(ctx, address)
+		if f == nil {
+			return nil
+		}
+		if ended := c.ended(ctx); ended != nil {
+			return r.tries.error(ended)
+		}
+		c.readers.failed(address)
+		if r.failingSince.IsZero() {
+			r.failingSince = time.Now()
+		}
+		limited, cancel := context.WithDeadline(ctx, r.failingSince.Add(c.options.timeout))
+		err := r.tries.retry(limited, c, r.judge(f))
+		cancel()
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// judge decides whether another member can help.
+func (r *reader) judge(f *failure) *failure {
+	first := f.number("first_index")
+	switch {
+	case f.reason == ReasonOutOfRange && first != 0:
+		if r.dropped == nil || first < r.dropped.number("first_index") {
+			r.dropped = f
+		}
+		f.class = unreached
+	case f.reason == ReasonOutOfRange, f.reason == ReasonOtherPast, f.reason == ReasonWrongCluster, f.reason == ReasonInvalidRequest:
+		f.class = refused
+	case f.class == forgotten:
+		f.class = temporary
+	}
+	if r.dropped != nil && f.class != refused {
+		if r.askedForDropped++; r.askedForDropped >= r.tries.addresses {
+			r.dropped.class = refused
+			return r.dropped
+		}
+	}
+	return f
+}
+
+// stream yields the batches of one stream. It returns nil if no further stream is needed.
+func (r *reader) stream(ctx context.Context, address string) *failure {
+	l, f := r.client.connections.link(ctx, address, true)
+	if f != nil {
+		return f
+	}
+	defer l.release()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	// Only the time in which the stream is waited for counts, not that in the caller's loop.
+	silenceMax := r.client.options.timeout / 2
+	if r.isWatch {
+		silenceMax = max(silenceMax, watchSilenceMin)
+	}
+	silence := time.AfterFunc(silenceMax, cancel)
+	defer silence.Stop()
+
+	began, asked := time.Now(), r.rest
+	receive, err := r.open(l.authorize(ctx), l)
+	for isFirst := true; err == nil; isFirst = false {
+		var message logMessage
+		silence.Reset(silenceMax)
+		message, err = receive()
+		silence.Stop()
+		if isFirst && (err == nil || err == io.EOF) && isIgnored(asked, message) {
+			return &failure{class: unusable, address: address, message: "its version cannot select or resume operations: upgrade the cluster"}
+		}
+		if err != nil {
+			break
+		}
+		before := r.cursor
+		batch, problem := r.advance(message, asked.Limit != 0)
+		if problem != nil {
+			return &failure{class: refused, address: address, message: problem.Error() + ": do not use its answers, and see its log"}
+		}
+		hasMoved := len(batch.Operations) > 0 || r.searchedThrough != before.searchedThrough || r.rest.ResumeToken != before.rest.ResumeToken
+		if hasMoved || r.isWatch {
+			r.progressed()
+		}
+		if hasMoved && !r.yield(batch, nil) {
+			return nil
+		}
+		if ctx.Err() != nil {
+			// gRPC would still deliver the messages that it has buffered.
+			err = ctx.Err()
+		}
+	}
+	switch {
+	case !r.isWatch && (r.isComplete || err == io.EOF):
+		return nil
+	case err == io.EOF:
+		err = errors.New("the server ended the stream")
+	case ctx.Err() != nil:
+		if !r.isWatch && r.failingSince.IsZero() {
+			r.failingSince = time.Now().Add(-silenceMax)
+		}
+		err = errors.New("no answer in time")
+	}
+	f = l.failure(ctx, err)
+	// A watch outlasts the time without a leader, in which there is nothing to send.
+	wasIdle := f.reason == "" && f.class == lost && l.socket.failed.Load() == nil && time.Since(began) >= watchIdleMin
+	if r.isWatch && (f.reason == ReasonNoLeader || wasIdle) {
+		r.failingSince = time.Time{}
+	}
+	return f
+}
+
+// isIgnored reports whether the first message of a stream is from a replicator that does not know a part of the request.
+func isIgnored(asked Selection, first logMessage) bool {
+	lacksToken := asked.ResumeToken != "" && len(first.operations) > 0 && first.resumeToken == ""
+	return lacksToken || (asked.isSelective() && first.searchedThrough == nil)
+}
+
+// open begins a stream at the cursor, and returns the function that receives its messages.
+func (r *reader) open(ctx context.Context, l link) (func() (logMessage, error), error) {
+	log := raftlogv1.NewOperationLogClient(l.channel)
+	if r.isWatch {
+		stream, err := log.Watch(ctx, r.watchRequest())
+		return func() (logMessage, error) {
+			response, err := stream.Recv()
+			if err != nil {
+				return logMessage{}, err
+			}
+			return logMessage{response.Operations, response.SearchedThrough, response.ResumeToken}, nil
+		}, err
+	}
+	stream, err := log.Read(ctx, r.readRequest())
+	return func() (logMessage, error) {
+		response, err := stream.Recv()
+		if err != nil {
+			return logMessage{}, err
+		}
+		return logMessage{response.Operations, response.SearchedThrough, ""}, nil
+	}, err
+}

@@ -1,0 +1,177 @@
+package raftlog
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"time"
+	"unicode/utf8"
+
+	"raftlog.io/sdk/go/raftlogv1"
+)
+
+const (
+	operationsMax      = 1024
+	conditionsMax      = 64
+	headersMax         = 16
+	submissionBytesMax = 1 << 20
+	subjectBytesMax    = 256
+	keyBytesMax        = 256
+	// partBytes is added for each operation, header and condition, so that a request is full before it has too many of them.
+	partBytes = 16
+)
+
+// A NewOperation is an operation to append.
+type NewOperation struct {
+	// Data has at least 1 byte.
+	Data []byte
+	// Subject is what the operation is about, such as "orders/42": up to 256 bytes of UTF-8 without control characters, or empty.
+	// Subjects that begin with "$" are reserved.
+	Subject string
+	// Headers has up to 16 pairs, with 4 KiB in all. Names consist of a-z, 0-9 and "-", and values have no control characters.
+	Headers map[string]string
+}
+
+// A Receipt describes committed operations.
+type Receipt struct {
+	// FirstIndex is the index of the first operation. The others follow it without gaps.
+	FirstIndex uint64
+	// Time is when the leader appended the operations. It is zero if a retry was answered after the leader had forgotten it.
+	Time time.Time
+	// Results has one element for each operation with [WaitForResults], and otherwise none.
+	Results []Result
+}
+
+// A Result is what the leader's executor made of an operation.
+type Result struct {
+	Data []byte
+	// Available is false if the executor gives no results, or the leader no longer has this one.
+	Available bool
+}
+
+// An AppendOption changes one call of [Client.Append] or [Client.AppendAll].
+type AppendOption func(*submission)
+
+// IfUnchanged adds the condition that no operation with this subject has an index above since, which is usually
+// [History.SearchedThrough] of a read. 0 means that the subject was never used. If one of up to 64 conditions does not hold, the call
+// fails with a [*ConditionFailedError].
+func IfUnchanged(subject string, since uint64) AppendOption {
+	return func(s *submission) {
+		s.message.Conditions = append(s.message.Conditions, &raftlogv1.Condition{Subject: subject, UnchangedSince: since})
+	}
+}
+
+// WithIdempotencyKey makes it safe to repeat the call, also in another process: a repeated key of the same identity returns the first
+// receipt. A key has 1 to 256 bytes. The cluster remembers the last 500,000 keys, for at most 24 hours.
+func WithIdempotencyKey(key string) AppendOption {
+	return func(s *submission) { s.message.IdempotencyKey, s.hasKey = key, true }
+}
+
+// WaitForResults waits until the leader's replicator has executed the operations, and fills [Receipt.Results]. If they are committed
+// but not executed, the call fails with a [*NotExecutedError].
+func WaitForResults() AppendOption {
+	return func(s *submission) { s.waits = true }
+}
+
+// A kind is what the submissions of a request have in common.
+type kind struct {
+	hasKey, waits bool
+}
+
+// A submission is the content of an append.
+type submission struct {
+	kind
+	message raftlogv1.AppendSubmission
+	// bytes is its share of a request.
+	bytes int
+}
+
+// fill checks what could make a shared request fail as a whole: sizes and encodings. The cluster checks the rest for each submission.
+// It copies the operations, because a shared request may outlive the call.
+func (s *submission) fill(operations []NewOperation, opts []AppendOption) error {
+	for _, option := range opts {
+		option(s)
+	}
+	if len(operations) < 1 || len(operations) > operationsMax {
+		return fmt.Errorf("there are %d operations: give 1 to %d", len(operations), operationsMax)
+	}
+	parts := len(operations) + len(s.message.Conditions)
+	for _, operation := range operations {
+		size, err := operation.check()
+		if err != nil {
+			return err
+		}
+		s.bytes += size
+		parts += len(operation.Headers)
+	}
+	if s.bytes > submissionBytesMax {
+		return fmt.Errorf("the operations have %d bytes with subjects and headers: at most %d are allowed", s.bytes, submissionBytesMax)
+	}
+	if len(s.message.Conditions) > conditionsMax {
+		return fmt.Errorf("there are %d conditions: at most %d are allowed", len(s.message.Conditions), conditionsMax)
+	}
+	for _, condition := range s.message.Conditions {
+		if !isText(condition.Subject, subjectBytesMax) {
+			return fmt.Errorf("the subject of a condition must have 1 to %d bytes of UTF-8", subjectBytesMax)
+		}
+		s.bytes += len(condition.Subject)
+	}
+	if s.hasKey && !isText(s.message.IdempotencyKey, keyBytesMax) {
+		return fmt.Errorf("the idempotency key must have 1 to %d bytes of UTF-8", keyBytesMax)
+	}
+	s.bytes += parts * partBytes
+	s.message.Operations = make([]*raftlogv1.NewOperation, len(operations))
+	for at, operation := range operations {
+		s.message.Operations[at] = &raftlogv1.NewOperation{
+			Data:    bytes.Clone(operation.Data),
+			Subject: operation.Subject,
+			Headers: maps.Clone(operation.Headers),
+		}
+	}
+	return nil
+}
+
+// check returns the bytes that count towards the limits.
+func (o NewOperation) check() (int, error) {
+	if len(o.Data) == 0 {
+		return 0, errors.New("an operation is empty: it must have at least 1 byte")
+	}
+	if o.Subject != "" && !isText(o.Subject, subjectBytesMax) {
+		return 0, fmt.Errorf("a subject must have at most %d bytes of UTF-8", subjectBytesMax)
+	}
+	if len(o.Headers) > headersMax {
+		return 0, fmt.Errorf("an operation has %d headers: at most %d are allowed", len(o.Headers), headersMax)
+	}
+	size := len(o.Data) + len(o.Subject)
+	for name, value := range o.Headers {
+		if !utf8.ValidString(name) || !utf8.ValidString(value) {
+			return 0, errors.New("a header is not UTF-8: encode it, for example with base64")
+		}
+		size += len(name) + len(value)
+	}
+	return size, nil
+}
+
+func isText(text string, bytesMax int) bool {
+	return text != "" && len(text) <= bytesMax && utf8.ValidString(text)
+}
+
+// timeOf converts a time of the log, in which 0 stands for none.
+func timeOf(micros uint64) time.Time {
+	if micros == 0 {
+		return time.Time{}
+	}
+	return time.UnixMicro(int64(micros)).UTC()
+}
+
+func resultsOf(outcome *raftlogv1.SubmissionOutcome) []Result {
+	if len(outcome.GetResults()) == 0 {
+		return nil
+	}
+	results := make([]Result, len(outcome.GetResults()))
+	for at, result := range outcome.GetResults() {
+		results[at] = Result{Data: result.GetResult(), Available: result.GetResultAvailable()}
+	}
+	return results
+}
