@@ -77,6 +77,13 @@ pub fn committed_index_of(status: &Status) -> Option<u64> {
     index_of(status, reason::NOT_EXECUTED, INDEX)
 }
 
+/// Why waiting longer does not help, from a status with `NOT_EXECUTED`: such as `parked` or `dropped`.
+pub fn cause_of(status: &Status) -> Option<String> {
+    let mut info = status.get_details_error_info()?;
+    let ours = info.domain == ERROR_DOMAIN && info.reason == reason::NOT_EXECUTED;
+    info.metadata.remove("cause").filter(|_| ours)
+}
+
 /// The index of the operation that has used the sequence, from a status of [`sequence_reused`].
 pub fn reused_index_of(status: &Status) -> Option<u64> {
     index_of(status, reason::SEQUENCE_REUSED, INDEX)
