@@ -26,7 +26,7 @@ pub enum ErrorReason {
     /// The connection to the leader broke during a forwarded request: the outcome is unknown.
     ForwardBroken = 10,
     /// The operation is committed, but it was not executed in time, or it is unknown whether it was executed. For a submission, index in
-    /// the metadata is its index.
+    /// the metadata is its index. If waiting longer does not help, cause in the metadata is parked, dropped, skipped or unknown.
     NotExecuted = 11,
     /// The message is for another cluster.
     WrongCluster = 12,
@@ -84,6 +84,8 @@ pub enum ErrorReason {
     ConditionTooOld = 36,
     /// The idempotency key was used for other operations, and index in the metadata is that of the first. Nothing was appended.
     IdempotencyKeyReused = 37,
+    /// The command does not apply: the operation is not parked or does not fail, or execution has not stopped. Nothing was changed.
+    NotApplicable = 38,
 }
 impl ErrorReason {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -130,6 +132,7 @@ impl ErrorReason {
             Self::ConditionFailed => "CONDITION_FAILED",
             Self::ConditionTooOld => "CONDITION_TOO_OLD",
             Self::IdempotencyKeyReused => "IDEMPOTENCY_KEY_REUSED",
+            Self::NotApplicable => "NOT_APPLICABLE",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -173,6 +176,7 @@ impl ErrorReason {
             "CONDITION_FAILED" => Some(Self::ConditionFailed),
             "CONDITION_TOO_OLD" => Some(Self::ConditionTooOld),
             "IDEMPOTENCY_KEY_REUSED" => Some(Self::IdempotencyKeyReused),
+            "NOT_APPLICABLE" => Some(Self::NotApplicable),
             _ => None,
         }
     }
@@ -342,7 +346,7 @@ pub struct ExecutorStatus {
     /// Number of operations that were skipped and recorded as dead letters since the replicator started (http and exec).
     #[prost(uint64, tag = "5")]
     pub skipped_operations: u64,
-    /// The executor has stopped at failure.index, until the replicator is restarted (http and exec).
+    /// The executor has stopped at failure.index, until it is resumed or the replicator is restarted (http and exec).
     #[prost(bool, tag = "6")]
     pub stopped: bool,
     /// The executor runs only while its node is the leader.
@@ -355,8 +359,35 @@ pub struct ExecutorStatus {
     /// What became of the operations up to the replicator's executed index. Absent from old versions.
     #[prost(message, optional, tag = "9")]
     pub outcomes: ::core::option::Option<ExecutionOutcomes>,
+    /// The parked operations that the replicator holds. Absent if it holds none and does not park (--on-failure park).
+    #[prost(message, optional, tag = "10")]
+    pub parking: ::core::option::Option<ParkingStatus>,
+    /// Number of operations that were executed or parked since the replicator started; updated about once a second (http and exec).
+    #[prost(uint64, tag = "11")]
+    pub completed_operations: u64,
 }
-/// The outcomes that a replicator remembers. It keeps them in memory only.
+/// Counts only, since the status needs no permission. With on_leader, all replicators hold the same operations.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ParkingStatus {
+    #[prost(uint64, tag = "1")]
+    pub operations: u64,
+    /// Those of them that wait for a retry or a drop by an administrator.
+    #[prost(uint64, tag = "2")]
+    pub given_up: u64,
+    /// Their size, as it counts towards --parked-max.
+    #[prost(uint64, tag = "3")]
+    pub bytes: u64,
+    /// The lowest of their indexes; 0 if there are none.
+    #[prost(uint64, tag = "4")]
+    pub first_index: u64,
+    /// Execution waits, because another operation would exceed --parked-max or the limit on their number.
+    #[prost(bool, tag = "5")]
+    pub full: bool,
+    /// Why nothing can be parked at the moment, in one line for people; empty otherwise.
+    #[prost(string, tag = "6")]
+    pub unavailable: ::prost::alloc::string::String,
+}
+/// The latest outcomes that a replicator remembers.
 #[derive(Eq, Hash)]
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExecutionOutcomes {
@@ -367,6 +398,9 @@ pub struct ExecutionOutcomes {
     /// The replicator skips operations that it gives up, or has dead letters of an earlier process.
     #[prost(bool, tag = "2")]
     pub may_skip: bool,
+    /// The replicator parks operations that it gives up, or holds parked operations.
+    #[prost(bool, tag = "3")]
+    pub may_park: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct OutcomeRun {
@@ -399,6 +433,105 @@ pub struct RestoreProgress {
     #[prost(uint64, tag = "3")]
     pub total_bytes: u64,
 }
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ListParkedRequest {
+    /// The node whose replicator answers. 0: the leader if only its replicator executes, otherwise the node that is called.
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    /// Absent: all.
+    #[prost(message, optional, tag = "2")]
+    pub selection: ::core::option::Option<ParkedSelection>,
+    /// Only operations with a higher index.
+    #[prost(uint64, tag = "3")]
+    pub after_index: u64,
+    /// At most 1,000, which is also the default.
+    #[prost(uint32, tag = "4")]
+    pub limit: u32,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ListParkedResponse {
+    /// In ascending order.
+    #[prost(message, repeated, tag = "1")]
+    pub operations: ::prost::alloc::vec::Vec<ParkedOperation>,
+    /// More operations are selected: repeat the call with the last index as after_index.
+    #[prost(bool, tag = "2")]
+    pub more: bool,
+    /// The node whose replicator has answered.
+    #[prost(uint32, tag = "3")]
+    pub node: u32,
+    /// Only the leader's replicator executes, so these are the operations of the whole cluster. Otherwise each replicator has its own.
+    #[prost(bool, tag = "4")]
+    pub on_leader: bool,
+}
+/// Exactly one field is set.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ParkedSelection {
+    /// At most 10,000. A list leaves out those that are not parked; a retry or a drop is refused.
+    #[prost(uint64, repeated, tag = "1")]
+    pub indexes: ::prost::alloc::vec::Vec<u64>,
+    /// Empty: the operations without a subject.
+    #[prost(string, optional, tag = "2")]
+    pub subject: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(bool, tag = "3")]
+    pub all: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ParkedOperation {
+    #[prost(uint64, tag = "1")]
+    pub index: u64,
+    #[prost(string, tag = "2")]
+    pub subject: ::prost::alloc::string::String,
+    #[prost(enumeration = "ParkedState", tag = "3")]
+    pub state: i32,
+    /// Failed attempts, and the error of the last in one line for people, as far as this replicator knows them.
+    #[prost(uint64, tag = "4")]
+    pub attempts: u64,
+    #[prost(string, tag = "5")]
+    pub error: ::prost::alloc::string::String,
+    /// As in LoggedOperation.
+    #[prost(uint64, tag = "6")]
+    pub time_micros: u64,
+    /// Its size, as it counts towards --parked-max.
+    #[prost(uint64, tag = "7")]
+    pub bytes: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ControlExecutionRequest {
+    /// As in ListParkedRequest.
+    #[prost(uint32, tag = "1")]
+    pub node: u32,
+    #[prost(oneof = "control_execution_request::Command", tags = "2, 3, 4, 5")]
+    pub command: ::core::option::Option<control_execution_request::Command>,
+}
+/// Nested message and enum types in `ControlExecutionRequest`.
+pub mod control_execution_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Command {
+        /// Try these parked operations again now, in order within each subject.
+        #[prost(message, tag = "2")]
+        Retry(super::ParkedSelection),
+        /// Remove these parked operations without executing them.
+        #[prost(message, tag = "3")]
+        Drop(super::ParkedSelection),
+        /// Continue after execution has stopped, with the operation that was given up. Must be true.
+        #[prost(bool, tag = "4")]
+        Resume(bool),
+        /// Continue without the operation with this index, which fails or was given up. It is recorded as a dead letter.
+        #[prost(uint64, tag = "5")]
+        Skip(u64),
+    }
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ControlExecutionResponse {
+    /// Number of operations that the command has applied to.
+    #[prost(uint64, tag = "1")]
+    pub operations: u64,
+    /// As in ListParkedResponse.
+    #[prost(uint32, tag = "2")]
+    pub node: u32,
+    #[prost(bool, tag = "3")]
+    pub on_leader: bool,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum ExecutionOutcome {
@@ -409,6 +542,10 @@ pub enum ExecutionOutcome {
     Skipped = 2,
     /// The operation was left to another replicator: to that of the leader, or to the origin of a snapshot.
     Elsewhere = 3,
+    /// The operation is parked, and may still be executed.
+    Parked = 4,
+    /// The operation was parked, and an administrator has dropped it.
+    Dropped = 5,
 }
 impl ExecutionOutcome {
     /// String value of the enum field names used in the ProtoBuf definition.
@@ -421,6 +558,8 @@ impl ExecutionOutcome {
             Self::Executed => "EXECUTION_OUTCOME_EXECUTED",
             Self::Skipped => "EXECUTION_OUTCOME_SKIPPED",
             Self::Elsewhere => "EXECUTION_OUTCOME_ELSEWHERE",
+            Self::Parked => "EXECUTION_OUTCOME_PARKED",
+            Self::Dropped => "EXECUTION_OUTCOME_DROPPED",
         }
     }
     /// Creates an enum from field names used in the ProtoBuf definition.
@@ -430,6 +569,8 @@ impl ExecutionOutcome {
             "EXECUTION_OUTCOME_EXECUTED" => Some(Self::Executed),
             "EXECUTION_OUTCOME_SKIPPED" => Some(Self::Skipped),
             "EXECUTION_OUTCOME_ELSEWHERE" => Some(Self::Elsewhere),
+            "EXECUTION_OUTCOME_PARKED" => Some(Self::Parked),
+            "EXECUTION_OUTCOME_DROPPED" => Some(Self::Dropped),
             _ => None,
         }
     }
@@ -462,6 +603,41 @@ impl ExecutorFailureKind {
             "EXECUTOR_FAILURE_KIND_UNSPECIFIED" => Some(Self::Unspecified),
             "EXECUTOR_FAILURE_KIND_UNREACHABLE" => Some(Self::Unreachable),
             "EXECUTOR_FAILURE_KIND_FAILED" => Some(Self::Failed),
+            _ => None,
+        }
+    }
+}
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+#[repr(i32)]
+pub enum ParkedState {
+    Unspecified = 0,
+    /// It waits for an earlier operation of its subject, or for its first attempt after that.
+    Waiting = 1,
+    /// It is retried with backoff.
+    Retrying = 2,
+    /// It waits for a retry or a drop by an administrator.
+    GivenUp = 3,
+}
+impl ParkedState {
+    /// String value of the enum field names used in the ProtoBuf definition.
+    ///
+    /// The values are not transformed in any way and thus are considered stable
+    /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+    pub fn as_str_name(&self) -> &'static str {
+        match self {
+            Self::Unspecified => "PARKED_STATE_UNSPECIFIED",
+            Self::Waiting => "PARKED_STATE_WAITING",
+            Self::Retrying => "PARKED_STATE_RETRYING",
+            Self::GivenUp => "PARKED_STATE_GIVEN_UP",
+        }
+    }
+    /// Creates an enum from field names used in the ProtoBuf definition.
+    pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+        match value {
+            "PARKED_STATE_UNSPECIFIED" => Some(Self::Unspecified),
+            "PARKED_STATE_WAITING" => Some(Self::Waiting),
+            "PARKED_STATE_RETRYING" => Some(Self::Retrying),
+            "PARKED_STATE_GIVEN_UP" => Some(Self::GivenUp),
             _ => None,
         }
     }
@@ -2132,7 +2308,7 @@ pub struct AppendEntriesRequest {
     /// running_hash u64, sequence u64, acknowledged_through u64, length of client_id u16, length of data u32, client_id, data.
     #[prost(bytes = "bytes", tag = "14")]
     pub packed_operations: ::prost::bytes::Bytes,
-    /// Instead of entries and packed_operations, if an entry is a submission of feature level 3. For each entry: its length (u32,
+    /// Instead of entries and packed_operations, if an entry is of a kind of feature level 3. For each entry: its length (u32,
     /// little-endian), and its encoding in the log on disk.
     #[prost(bytes = "bytes", tag = "15")]
     pub packed_entries: ::prost::bytes::Bytes,
@@ -2196,6 +2372,10 @@ pub struct AppendEntriesResponse {
     /// With retain_all: the follower's log on disk begins after this log index.
     #[prost(uint64, tag = "16")]
     pub history_after_log_index: u64,
+    /// The follower's replicator must execute every operation (--on-failure park with --execute-on every-node). While its log is full, the
+    /// leader refuses submissions instead of leaving it behind.
+    #[prost(bool, tag = "17")]
+    pub executes_all: bool,
 }
 /// Where to look for the last common entry (Raft paper, section 5.3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -3469,6 +3649,58 @@ pub mod cluster_client {
                 .insert(GrpcMethod::new("raftlog.v1.Cluster", "RaiseFeatureLevel"));
             self.inner.unary(req, path, codec).await
         }
+        /// Lists parked operations, without their data. Served by any node, which forwards the call, one hop.
+        pub async fn list_parked(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListParkedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListParkedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Cluster/ListParked",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Cluster", "ListParked"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Retries or drops parked operations, or continues an execution that has stopped. Served by any node, which forwards the call, one hop.
+        /// Works while the log is full. Answers once the effect is durable: on the replicator's disk, or committed if only the leader's replicator
+        /// executes.
+        pub async fn control_execution(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ControlExecutionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ControlExecutionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Cluster/ControlExecution",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Cluster", "ControlExecution"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -3561,6 +3793,30 @@ pub mod cluster_server {
             request: tonic::Request<super::RaiseFeatureLevelRequest>,
         ) -> std::result::Result<
             tonic::Response<super::RaiseFeatureLevelResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// Lists parked operations, without their data. Served by any node, which forwards the call, one hop.
+        async fn list_parked(
+            &self,
+            request: tonic::Request<super::ListParkedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListParkedResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// Retries or drops parked operations, or continues an execution that has stopped. Served by any node, which forwards the call, one hop.
+        /// Works while the log is full. Answers once the effect is durable: on the replicator's disk, or committed if only the leader's replicator
+        /// executes.
+        async fn control_execution(
+            &self,
+            request: tonic::Request<super::ControlExecutionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ControlExecutionResponse>,
             tonic::Status,
         > {
             drop(request);
@@ -3960,6 +4216,96 @@ pub mod cluster_server {
                     };
                     Box::pin(fut)
                 }
+                "/raftlog.v1.Cluster/ListParked" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListParkedSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::ListParkedRequest>
+                    for ListParkedSvc<T> {
+                        type Response = super::ListParkedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListParkedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::list_parked(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListParkedSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Cluster/ControlExecution" => {
+                    #[allow(non_camel_case_types)]
+                    struct ControlExecutionSvc<T: Cluster>(pub Arc<T>);
+                    impl<
+                        T: Cluster,
+                    > tonic::server::UnaryService<super::ControlExecutionRequest>
+                    for ControlExecutionSvc<T> {
+                        type Response = super::ControlExecutionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ControlExecutionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Cluster>::control_execution(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ControlExecutionSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
                 _ => {
                     Box::pin(async move {
                         let mut response = http::Response::new(
@@ -4043,7 +4389,7 @@ pub struct LookUpSubjectsResponse {
 pub struct ReplicateLogRequest {
     #[prost(
         oneof = "replicate_log_request::Message",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11"
     )]
     pub message: ::core::option::Option<replicate_log_request::Message>,
 }
@@ -4071,6 +4417,8 @@ pub mod replicate_log_request {
         ResultsWanted(super::ResultsWanted),
         #[prost(message, tag = "10")]
         Leading(super::Leading),
+        #[prost(message, tag = "11")]
+        Parking(super::CommittedParking),
     }
 }
 /// The first message of the stream.
@@ -4255,9 +4603,36 @@ pub struct Leading {
     #[prost(uint64, tag = "3")]
     pub execute_after: u64,
 }
+/// The committed set of operations that are parked, dropped or skipped. It belongs to the Leading that follows, and to later ones until the
+/// next CommittedParking. Sent only to replicators that support feature level 3.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct CommittedParking {
+    /// In the encoding of snapshots. Absent below feature level 3, where the set is not replicated.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub set: ::core::option::Option<::prost::bytes::Bytes>,
+    /// Counts how often the node has begun to lead on this stream.
+    #[prost(uint64, tag = "2")]
+    pub turn: u64,
+    /// The version of the last ParkingReport of this turn that is committed.
+    #[prost(uint64, tag = "3")]
+    pub confirmed_version: u64,
+}
+/// The set that the leader's replicator has arrived at, once it has synced its copies of the operations. The node records the difference
+/// together with the next progress mark. Sent only after a CommittedParking; only the latest matters.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ParkingReport {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub set: ::prost::bytes::Bytes,
+    /// The turn from whose committed set the replicator has started.
+    #[prost(uint64, tag = "2")]
+    pub turn: u64,
+    /// Higher in every report.
+    #[prost(uint64, tag = "3")]
+    pub version: u64,
+}
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReplicateLogResponse {
-    #[prost(oneof = "replicate_log_response::Message", tags = "1, 2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "replicate_log_response::Message", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
     pub message: ::core::option::Option<replicate_log_response::Message>,
 }
 /// Nested message and enum types in `ReplicateLogResponse`.
@@ -4278,6 +4653,8 @@ pub mod replicate_log_response {
         Results(super::Results),
         #[prost(message, tag = "7")]
         Executor(super::ExecutorStatus),
+        #[prost(message, tag = "8")]
+        Parking(super::ParkingReport),
     }
 }
 /// The answer to ResultsWanted. At most 1 MiB in total, unless a single result is longer.
@@ -4300,6 +4677,10 @@ pub struct OperationResult {
     /// Whether the operation was given up instead of executed; absent if that is unknown.
     #[prost(bool, optional, tag = "4")]
     pub skipped: ::core::option::Option<bool>,
+    /// Why the operation does not count as executed: parked, dropped, skipped, or unspecified if it is unknown. Absent if it was executed, and
+    /// from old versions.
+    #[prost(enumeration = "ExecutionOutcome", optional, tag = "5")]
+    pub not_executed: ::core::option::Option<i32>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Place {
@@ -4345,6 +4726,9 @@ pub struct Position {
     /// The replicator drops no operation (--retain-all).
     #[prost(bool, tag = "11")]
     pub retain_all: bool,
+    /// The replicator must not skip operations by restoring a snapshot, as long as its node runs.
+    #[prost(bool, tag = "12")]
+    pub executes_all: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Progress {
@@ -4367,6 +4751,12 @@ pub struct Progress {
     /// The replicator's disk is full. With retain_all, its node then counts as full.
     #[prost(bool, tag = "7")]
     pub disk_full: bool,
+    /// The earliest deadline of the state machine after executed_index, as Unix time in microseconds; 0 if it has none, or that is unknown.
+    #[prost(uint64, tag = "8")]
+    pub wake_at_micros: u64,
+    /// The version of the ParkingReport that belongs to durable_executed_index; 0 if the replicator sends none.
+    #[prost(uint64, tag = "9")]
+    pub parking_version: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {
@@ -4605,6 +4995,55 @@ pub mod replicator_client {
                 .insert(GrpcMethod::new("raftlog.v1.Replicator", "LookUpSubjects"));
             self.inner.unary(req, path, codec).await
         }
+        /// As ListParked and ControlExecution of Cluster, for this replicator.
+        pub async fn list_own_parked(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ListParkedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListParkedResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Replicator/ListOwnParked",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Replicator", "ListOwnParked"));
+            self.inner.unary(req, path, codec).await
+        }
+        pub async fn control_own_execution(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ControlExecutionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ControlExecutionResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = crate::codec::Codec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/raftlog.v1.Replicator/ControlOwnExecution",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("raftlog.v1.Replicator", "ControlOwnExecution"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -4651,6 +5090,27 @@ pub mod replicator_server {
             request: tonic::Request<super::LookUpSubjectsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::LookUpSubjectsResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        /// As ListParked and ControlExecution of Cluster, for this replicator.
+        async fn list_own_parked(
+            &self,
+            request: tonic::Request<super::ListParkedRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ListParkedResponse>,
+            tonic::Status,
+        > {
+            drop(request);
+            Err(tonic::Status::unimplemented("this server does not support the method"))
+        }
+        async fn control_own_execution(
+            &self,
+            request: tonic::Request<super::ControlExecutionRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ControlExecutionResponse>,
             tonic::Status,
         > {
             drop(request);
@@ -4858,6 +5318,97 @@ pub mod replicator_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = LookUpSubjectsSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Replicator/ListOwnParked" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListOwnParkedSvc<T: Replicator>(pub Arc<T>);
+                    impl<
+                        T: Replicator,
+                    > tonic::server::UnaryService<super::ListParkedRequest>
+                    for ListOwnParkedSvc<T> {
+                        type Response = super::ListParkedResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ListParkedRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Replicator>::list_own_parked(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListOwnParkedSvc(inner);
+                        let codec = crate::codec::Codec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/raftlog.v1.Replicator/ControlOwnExecution" => {
+                    #[allow(non_camel_case_types)]
+                    struct ControlOwnExecutionSvc<T: Replicator>(pub Arc<T>);
+                    impl<
+                        T: Replicator,
+                    > tonic::server::UnaryService<super::ControlExecutionRequest>
+                    for ControlOwnExecutionSvc<T> {
+                        type Response = super::ControlExecutionResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ControlExecutionRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Replicator>::control_own_execution(&inner, request)
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ControlOwnExecutionSvc(inner);
                         let codec = crate::codec::Codec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(
@@ -5916,7 +6467,7 @@ pub mod apply_request {
 /// The first message of the replicator.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApplyHello {
-    /// The highest version of this service that the replicator supports; currently 1.
+    /// The highest version of this service that the replicator supports: 1, or 2, which adds timers.
     #[prost(uint32, tag = "1")]
     pub protocol_version: u32,
     /// The container stores the cluster ID with its state and reports it in ApplyPosition.
@@ -5979,7 +6530,7 @@ pub mod apply_response {
 /// The first message of the container, in answer to the hello.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ApplyPosition {
-    /// The version to use on this stream: at most the replicator's version.
+    /// The version to use on this stream: the lower of the replicator's version and the container's.
     #[prost(uint32, tag = "1")]
     pub protocol_version: u32,
     /// The last operation that the state includes, and would still include after a crash if the state is stored; 0 for an empty state.
@@ -5992,6 +6543,9 @@ pub struct ApplyPosition {
     /// are reported as diverged state.
     #[prost(bool, tag = "4")]
     pub results_may_differ: bool,
+    /// The earliest deadline of the state, as Unix time in microseconds; 0 if it has none. Ignored in version 1.
+    #[prost(uint64, tag = "5")]
+    pub wake_at_micros: u64,
 }
 /// The operations up to applied_index are applied. If the state is stored, they would survive a crash.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6002,6 +6556,10 @@ pub struct ApplyResults {
     /// applied_index. The replicator does not keep results of more than 64 KiB.
     #[prost(bytes = "bytes", repeated, tag = "2")]
     pub results: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
+    /// The earliest deadline of the state after applied_index, or after a later operation that is applied already; 0 if it has none. Every
+    /// message replaces the deadline that was reported before. Ignored in version 1.
+    #[prost(uint64, tag = "3")]
+    pub wake_at_micros: u64,
 }
 /// This operation failed. Neither it nor any later operation is applied.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -6086,6 +6644,14 @@ pub mod state_machine_client {
     /// Exactly once: if a container stores the index of the last operation atomically with the operation's effects, and reports it in
     /// ApplyPosition, then every operation takes effect exactly once, whichever processes are killed at any time. A container that keeps its
     /// state in memory reports 0 after a start, and the replicator rebuilds the state from its log or from a snapshot.
+    ///
+    /// Timers (version 2): a container keeps its deadlines in its state, snapshots included, and reports the earliest as wake_at_micros. Before
+    /// it applies an operation, it fires every deadline that is at or before the operation's time_micros, in an order that depends only on the
+    /// state. Nothing else fires a deadline: no query, no restore, and never the container's own clock. When a deadline is due and no operation
+    /// comes, the leader appends a tick: an ordinary operation with the subject "$tick" and the data "tick". Clients cannot submit that subject.
+    /// A tick has no effect of its own, and its result is empty. It may arrive although nothing is due, also on a stream of version 1. The leader
+    /// appends at most 100 ticks a second, and none below feature level 3. While the time of the log's last operation is at or after the
+    /// deadline, it appends one only if its container has applied the whole log.
     #[derive(Debug, Clone)]
     pub struct StateMachineClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -6343,6 +6909,14 @@ pub mod state_machine_server {
     /// Exactly once: if a container stores the index of the last operation atomically with the operation's effects, and reports it in
     /// ApplyPosition, then every operation takes effect exactly once, whichever processes are killed at any time. A container that keeps its
     /// state in memory reports 0 after a start, and the replicator rebuilds the state from its log or from a snapshot.
+    ///
+    /// Timers (version 2): a container keeps its deadlines in its state, snapshots included, and reports the earliest as wake_at_micros. Before
+    /// it applies an operation, it fires every deadline that is at or before the operation's time_micros, in an order that depends only on the
+    /// state. Nothing else fires a deadline: no query, no restore, and never the container's own clock. When a deadline is due and no operation
+    /// comes, the leader appends a tick: an ordinary operation with the subject "$tick" and the data "tick". Clients cannot submit that subject.
+    /// A tick has no effect of its own, and its result is empty. It may arrive although nothing is due, also on a stream of version 1. The leader
+    /// appends at most 100 ticks a second, and none below feature level 3. While the time of the log's last operation is at or after the
+    /// deadline, it appends one only if its container has applied the whole log.
     #[derive(Debug)]
     pub struct StateMachineServer<T> {
         inner: Arc<T>,
