@@ -20,7 +20,7 @@ use raftlog_proto::{
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::{
-    batches::{Answer, Batches, Deduplication, SUBMISSION_BYTES_MAX},
+    batches::{Answer, Batches, Deduplication, Earlier, SUBMISSION_BYTES_MAX},
     channels::Channels,
     connection::Connection,
     credentials::Credentials,
@@ -145,8 +145,24 @@ struct Shared {
     /// Held during an attempt to connect to the leader.
     following: tokio::sync::Mutex<()>,
     batches: Arc<Batches<Bytes>>,
-    appends: Arc<Batches<v1::AppendSubmission>>,
-    appends_with_keys: Arc<Batches<v1::AppendSubmission>>,
+    appends: Appends,
+    appends_with_keys: Appends,
+}
+
+/// A request waits for the same state of all its submissions.
+#[derive(Debug)]
+struct Appends {
+    committed: Arc<Batches<v1::AppendSubmission>>,
+    executed: Arc<Batches<v1::AppendSubmission>>,
+}
+
+impl Appends {
+    fn new(deduplication: Deduplication) -> Self {
+        Self {
+            committed: Batches::new(deduplication, WaitFor::Committed),
+            executed: Batches::new(deduplication, WaitFor::Executed),
+        }
+    }
 }
 
 impl Client {
@@ -178,9 +194,9 @@ impl Client {
                 targets,
                 channels,
                 following,
-                batches: Batches::new(Deduplication::Session),
-                appends: Batches::new(Deduplication::Session),
-                appends_with_keys: Batches::new(Deduplication::Keys),
+                batches: Batches::new(Deduplication::Session, WaitFor::Committed),
+                appends: Appends::new(Deduplication::Session),
+                appends_with_keys: Appends::new(Deduplication::Keys),
             }),
         })
     }
@@ -287,10 +303,7 @@ impl Client {
         };
         let (sequence, maybe_appended) = match answer {
             Ok(Answer::Final(committed)) => return Ok(committed),
-            Ok(Answer::Repeat {
-                sequence,
-                maybe_appended,
-            }) => (Some(sequence), maybe_appended),
+            Ok(Answer::Repeat { sequence, earlier }) => (Some(sequence), earlier != Earlier::NotAppended),
             Ok(Answer::Unsent) => (self.batches().sequence(), false),
             Err(was_sent) => {
                 let verdict = if was_sent {
@@ -723,11 +736,11 @@ impl Client {
     }
 
     /// The appends in progress. A request has either a session or idempotency keys.
-    pub(crate) fn appends(&self, with_keys: bool) -> &Arc<Batches<v1::AppendSubmission>> {
-        if with_keys {
-            &self.shared.appends_with_keys
-        } else {
-            &self.shared.appends
+    pub(crate) fn appends(&self, with_keys: bool, wait_for: WaitFor) -> &Arc<Batches<v1::AppendSubmission>> {
+        let appends = if with_keys { &self.shared.appends_with_keys } else { &self.shared.appends };
+        match wait_for {
+            WaitFor::Committed => &appends.committed,
+            WaitFor::Executed => &appends.executed,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, io::Write as _};
 
 use bytes::Bytes;
-use raftlog_client::{Client, Committed, Error, Session};
+use raftlog_client::{AppendError, Client, Committed, Error, Session};
 use raftlog_trace::TraceContext;
 use serde::Serialize;
 
@@ -134,7 +134,11 @@ async fn append(
             WaitFor::Committed => raftlog_client::WaitFor::Committed,
             WaitFor::Executed => raftlog_client::WaitFor::Executed,
         });
-    let appended = session.append(append).await?;
+    let appended = match session.append(append).await {
+        // As for an operation without a subject, the answer reports it.
+        Err(AppendError::GivenUp { appended, cause, .. }) if cause == "skipped" => *appended,
+        outcome => outcome?,
+    };
     let given = Given {
         subject: options.subject.clone().unwrap_or_default(),
         headers: options.headers(),

@@ -10,8 +10,8 @@ use tonic::{Request, Response, Status};
 
 use super::{Append, AppendError, Appended, outcome};
 use crate::{
-    batches::{Answer, Content as _, SUBMISSION_BYTES_MAX, Shareable as _},
-    client::{Call, Client, FailedAttempt, WaitFor, Writes, wire_wait_for},
+    batches::{Answer, Content as _, Earlier, SUBMISSION_BYTES_MAX, Shareable as _},
+    client::{Call, Client, FailedAttempt, Writes},
     error::Error,
     retry::Verdict,
     session::{Session, Stamp},
@@ -22,8 +22,7 @@ impl Client {
     /// Appends operations atomically if all conditions hold. The cluster has to be at feature level 3.
     ///
     /// Retries until an answer or the timeout, and appends at most once: the client opens a session for that, unless there is an
-    /// idempotency key. Nothing is sent after the call has returned or was dropped. Concurrent calls share requests, unless they wait for
-    /// execution.
+    /// idempotency key. Nothing is sent after the call has returned or was dropped. Concurrent calls share requests.
     pub async fn append(&self, append: Append) -> Result<Appended, AppendError> {
         append.check()?;
         let deadline = Instant::now() + self.options().timeout;
@@ -34,26 +33,22 @@ impl Client {
     }
 
     async fn append_until(&self, append: &Append, deadline: Instant) -> Result<Appended, AppendError> {
-        let batches = self.appends(append.has_key);
-        let can_share =
-            append.wait_for == WaitFor::Committed && append.submission.bytes() <= SUBMISSION_BYTES_MAX;
+        let batches = self.appends(append.has_key, append.wait_for);
+        let can_share = append.submission.bytes() <= SUBMISSION_BYTES_MAX;
         let (_in_progress, shared) = can_share.then(|| batches.begin(self, &append.submission)).unzip();
         let answer = match shared.flatten() {
             Some(shared) => shared.wait(deadline).await,
             None => Ok(Answer::Unsent),
         };
-        let (mut sequence, mut maybe_appended) = match answer {
+        let (mut sequence, mut earlier) = match answer {
             Ok(Answer::Final(outcome)) => return outcome,
-            Ok(Answer::Repeat {
-                sequence,
-                maybe_appended,
-            }) => (Some(sequence), maybe_appended),
-            Ok(Answer::Unsent) => (None, false),
+            Ok(Answer::Repeat { sequence, earlier }) => (Some(sequence), earlier),
+            Ok(Answer::Unsent) => (None, Earlier::NotAppended),
             Err(true) => return Err(self.append_timed_out(Verdict::Unknown)),
             Err(false) => return Err(self.append_timed_out(Verdict::TimedOut)),
         };
         if append.has_key {
-            return Box::pin(self.append_alone(append, Stamp::default(), deadline, maybe_appended)).await;
+            return Box::pin(self.append_alone(append, Stamp::default(), deadline, earlier)).await;
         }
         let mut may_reopen = true;
         loop {
@@ -63,36 +58,39 @@ impl Client {
                     .await
                     .map_err(|_| self.append_timed_out(Verdict::TimedOut))??,
             };
-            match Box::pin(self.append_alone(append, pending.stamp(), deadline, maybe_appended)).await {
+            match Box::pin(self.append_alone(append, pending.stamp(), deadline, earlier)).await {
                 // The session has ended, or belongs to an identity that this client had before. Nothing was appended.
                 Err(AppendError::NotAppended(Error::Refused { reason, .. }))
                     if may_reopen
                         && [reason::SESSION_EXPIRED, reason::FORBIDDEN].contains(&reason.as_str()) =>
                 {
                     batches.forget_session();
-                    (may_reopen, maybe_appended) = (false, false);
+                    (may_reopen, earlier) = (false, Earlier::NotAppended);
                 }
                 outcome => return outcome,
             }
         }
     }
 
-    /// Appends by requests of its own. `maybe_appended` is set if an earlier request may have appended the operations.
+    /// Appends by requests of its own.
     async fn append_alone(
         &self,
         append: &Append,
         stamp: Stamp,
         deadline: Instant,
-        maybe_appended: bool,
+        earlier: Earlier,
     ) -> Result<Appended, AppendError> {
         let submission = std::iter::once((stamp.sequence, append.submission.clone()));
-        let mut message = AppendSubmission::request(stamp.client_id, stamp.acknowledged_through, submission);
-        message.set_wait_for(wire_wait_for(append.wait_for));
+        let message =
+            AppendSubmission::request(stamp.client_id, stamp.acknowledged_through, append.wait_for, submission);
         // What failed attempts have told: where the operations are committed, and where the history begins.
         let (committed_at, history_from) = (&AtomicU64::new(0), &AtomicU64::new(0));
+        if let Earlier::Committed(first_index) = earlier {
+            committed_at.store(first_index, Relaxed);
+        }
         let answer = self.call_until(
             deadline,
-            maybe_appended,
+            earlier != Earlier::NotAppended,
             self.append_call(),
             |channel, remaining| {
                 let mut request = Request::new(message.clone());
@@ -157,7 +155,7 @@ impl Session {
             None => Stamp::default(),
         };
         let deadline = Instant::now() + self.client().options().timeout;
-        let appending = self.client().append_alone(&append, stamp, deadline, false);
+        let appending = self.client().append_alone(&append, stamp, deadline, Earlier::NotAppended);
         Box::pin(traced::submit(appending, position)).await
     }
 }

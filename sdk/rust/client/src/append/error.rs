@@ -3,6 +3,7 @@
 use raftlog_proto::reason;
 use thiserror::Error;
 
+use super::Appended;
 use crate::error::Error;
 
 /// The error of [`Client::append`](crate::Client::append). The message is one line: what failed, and what to do next.
@@ -53,6 +54,17 @@ pub enum AppendError {
         /// The error message.
         message: String,
     },
+    /// The operations are committed, but the executor has given up at least one of them. Do not append them again.
+    #[error("{message}")]
+    #[non_exhaustive]
+    GivenUp {
+        /// Their position, and the results that are known.
+        appended: Box<Appended>,
+        /// What became of the first such operation: `skipped`, `parked` or `dropped`. Later versions may add causes.
+        cause: String,
+        /// The error message.
+        message: String,
+    },
     /// The operations may have been appended, or may still be. It is safe to repeat the call if it has an idempotency key, or a
     /// condition on a subject of its own operations.
     #[error(transparent)]
@@ -68,7 +80,7 @@ impl AppendError {
             | Self::IdempotencyKeyReused { .. }
             | Self::FeatureUnavailable(_)
             | Self::NotAppended(_) => Some(false),
-            Self::NotExecuted { .. } => Some(true),
+            Self::NotExecuted { .. } | Self::GivenUp { .. } => Some(true),
             Self::Unknown(_) => None,
         }
     }
@@ -99,7 +111,7 @@ impl From<AppendError> for Error {
                 refused(reason::IDEMPOTENCY_KEY_REUSED, message)
             }
             AppendError::FeatureUnavailable(message) => refused(reason::FEATURE_UNAVAILABLE, message),
-            AppendError::NotExecuted { message, .. } => Self::Unknown {
+            AppendError::NotExecuted { message, .. } | AppendError::GivenUp { message, .. } => Self::Unknown {
                 reason: reason::NOT_EXECUTED.to_owned(),
                 message,
             },

@@ -43,26 +43,20 @@ pub(crate) fn read(
     response: &AppendResponse,
 ) -> Result<Result<Appended, AppendError>, Status> {
     let message = || refusal_message(&outcome);
-    // With results, the executor has skipped an operation. They say which, and a retry would change nothing.
-    let failure = match outcome.error_reason.as_str() {
-        reason::NOT_EXECUTED if !outcome.results.is_empty() => "",
-        failure => failure,
-    };
-    match failure {
-        "" if outcome.first_index == 0 => Err(Status::internal("the node answered without an index")),
-        "" => {
-            let results = outcome.results.into_iter().map(|executed| Execution {
-                result: executed.result_available.then_some(executed.result),
-                skipped: executed.skipped,
-            });
-            Ok(Ok(Appended {
-                first_index: outcome.first_index,
-                term: outcome.term,
-                time_micros: Some(outcome.time_micros).filter(|&time| time != 0),
-                results: results.collect(),
-                not_compared: outcome.not_compared,
-                leader_node: response.leader_node,
-                leader_address: response.leader_address.clone(),
+    match outcome.error_reason.as_str() {
+        "" | reason::NOT_EXECUTED if outcome.first_index == 0 => {
+            Err(Status::internal("the node answered without an index"))
+        }
+        "" => Ok(Ok(appended(outcome, response))),
+        reason::NOT_EXECUTED => {
+            let Some(cause) = outcome.error_metadata.get("cause").cloned() else {
+                return Err(without_results(outcome.first_index, &outcome.error_message));
+            };
+            let text = one_line(&outcome.error_message, MESSAGE_CHARS_MAX);
+            Ok(Err(AppendError::GivenUp {
+                appended: Box::new(appended(outcome, response)),
+                cause,
+                message: format!("{text} [{}]", reason::NOT_EXECUTED),
             }))
         }
         reason::CONDITION_FAILED => {
@@ -86,6 +80,27 @@ pub(crate) fn read(
         // An outcome has no code. With this one, a reason of a later version is retried as an unknown outcome.
         reason => Err(status(Code::Unknown, reason, outcome.error_message.clone())),
     }
+}
+
+fn appended(outcome: SubmissionOutcome, response: &AppendResponse) -> Appended {
+    let results = outcome.results.into_iter().map(|executed| Execution {
+        result: executed.result_available.then_some(executed.result),
+        skipped: executed.skipped,
+    });
+    Appended {
+        first_index: outcome.first_index,
+        term: outcome.term,
+        time_micros: Some(outcome.time_micros).filter(|&time| time != 0),
+        results: results.collect(),
+        not_compared: outcome.not_compared,
+        leader_node: response.leader_node,
+        leader_address: response.leader_address.clone(),
+    }
+}
+
+/// The failure of an attempt that has committed a submission. Another attempt may get its results.
+pub(crate) fn without_results(first_index: u64, message: &str) -> Status {
+    raftlog_proto::error::committed_not_executed(Code::Unknown, first_index, message)
 }
 
 /// A number in the metadata; 0 if it is absent.

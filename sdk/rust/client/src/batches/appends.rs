@@ -6,11 +6,15 @@ use tonic::{Request, Response, Status};
 use super::{Content, Shareable};
 use crate::{
     append::{AppendError, Appended, operation_bytes, outcome},
+    client::{WaitFor, wire_wait_for},
     connection::Connection,
 };
 
 /// Added for each header, so that a message is full before it has [`raftlog_proto::APPEND_HEADERS_MAX`] of them.
 const HEADER_BYTES: usize = 16;
+
+/// A node leaves out results beyond 3 MiB in a response. From this size on, a missing result may be one of those.
+const CROWDED_BYTES: usize = 2 << 20;
 
 impl Content for AppendSubmission {
     fn bytes(&self) -> usize {
@@ -31,6 +35,7 @@ impl Shareable for AppendSubmission {
     fn request(
         client_id: String,
         acknowledged_through: u64,
+        wait_for: WaitFor,
         submissions: impl ExactSizeIterator<Item = (u64, Self)>,
     ) -> AppendRequest {
         let in_session = |number| if client_id.is_empty() { 0 } else { number };
@@ -42,7 +47,7 @@ impl Shareable for AppendSubmission {
             submissions: submissions.collect(),
             acknowledged_through: in_session(acknowledged_through),
             client_id,
-            ..AppendRequest::default()
+            wait_for: wire_wait_for(wait_for).into(),
         }
     }
 
@@ -58,8 +63,17 @@ impl Shareable for AppendSubmission {
     }
 
     fn outcomes(mut response: AppendResponse) -> impl FnMut(u64) -> Result<Self::Final, Option<Status>> {
+        let results = response.outcomes.iter().flat_map(|outcome| &outcome.results);
+        let is_crowded = results.map(|it| it.result.len()).sum::<usize>() >= CROWDED_BYTES;
         let mut outcomes = std::mem::take(&mut response.outcomes).into_iter();
-        move |_| outcome::read(outcomes.next().ok_or(None)?, &response).map_err(Some)
+        move |_| {
+            let outcome = outcomes.next().ok_or(None)?;
+            if is_crowded && outcome.results.iter().any(|it| !it.result_available) {
+                let message = "the response had no room for its results";
+                return Err(Some(outcome::without_results(outcome.first_index, message)));
+            }
+            outcome::read(outcome, &response).map_err(Some)
+        }
     }
 }
 

@@ -24,7 +24,7 @@ use tokio::sync::oneshot;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    client::Client,
+    client::{Client, WaitFor},
     connection::Connection,
     error::Error,
     session::{Sequences, Stamp},
@@ -46,6 +46,7 @@ pub(crate) trait Shareable: Content + Clone + Send + 'static {
     fn request(
         client_id: String,
         acknowledged_through: u64,
+        wait_for: WaitFor,
         submissions: impl ExactSizeIterator<Item = (u64, Self)>,
     ) -> Self::Request;
 
@@ -68,6 +69,7 @@ pub(crate) struct Batches<T: Shareable> {
     /// Held while the session is opened.
     opening: tokio::sync::Mutex<()>,
     deduplication: Deduplication,
+    wait_for: WaitFor,
 }
 
 /// What makes it safe to repeat a submission.
@@ -125,10 +127,16 @@ pub(crate) enum Answer<T: Shareable> {
     /// It was not sent: the caller submits it by itself.
     Unsent,
     /// It was refused, or its answer was lost: the caller submits it again under the same sequence.
-    Repeat {
-        sequence: PendingSequence,
-        maybe_appended: bool,
-    },
+    Repeat { sequence: PendingSequence, earlier: Earlier },
+}
+
+/// What the attempts of a submission have achieved so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Earlier {
+    NotAppended,
+    MaybeAppended,
+    /// It is committed from this index on, and its results are missing.
+    Committed(u64),
 }
 
 /// Counts a submission as in progress, until it is dropped.
@@ -199,12 +207,13 @@ impl<T: Shareable> std::fmt::Debug for Batches<T> {
 }
 
 impl<T: Shareable> Batches<T> {
-    pub(crate) fn new(deduplication: Deduplication) -> Arc<Self> {
+    pub(crate) fn new(deduplication: Deduplication, wait_for: WaitFor) -> Arc<Self> {
         Arc::new(Self {
             state: Mutex::default(),
             in_progress: AtomicUsize::new(0),
             opening: tokio::sync::Mutex::new(()),
             deduplication,
+            wait_for,
         })
     }
 

@@ -6,7 +6,7 @@ use tonic::{Code, Request, Response, Status};
 
 use super::Shareable;
 use crate::{
-    client::{Committed, operations},
+    client::{Committed, WaitFor, operations},
     connection::Connection,
 };
 
@@ -18,8 +18,10 @@ impl Shareable for Bytes {
     fn request(
         client_id: String,
         acknowledged_through: u64,
+        wait_for: WaitFor,
         submissions: impl ExactSizeIterator<Item = (u64, Self)>,
     ) -> SubmitManyRequest {
+        assert_eq!(wait_for, WaitFor::Committed, "SubmitMany has no results");
         let (sequences, operations) = submissions.unzip();
         SubmitManyRequest {
             client_id,

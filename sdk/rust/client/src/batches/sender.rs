@@ -1,6 +1,7 @@
 //! The tasks that send shared messages and distribute their answers.
 
 use std::{
+    pin::pin,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -8,8 +9,8 @@ use std::{
 use raftlog_proto::{error, reason};
 use tonic::{Code, Request, Status};
 
-use super::{Answer, Batches, Caller, PendingSequence, Shareable, SharedSession, State};
-use crate::{client::Client, connection::Connection, endpoint::Endpoint, error::Class, retry::Failure};
+use super::{Answer, Batches, Caller, Earlier, PendingSequence, Shareable, SharedSession, State};
+use crate::{client::{Client, WaitFor}, connection::Connection, endpoint::Endpoint, error::Class, retry::Failure};
 
 /// Maximum number of messages in progress.
 const MESSAGES_MAX: usize = 4;
@@ -17,6 +18,8 @@ const MESSAGES_MAX: usize = 4;
 const PARTIAL_MESSAGES_MAX: usize = 2;
 /// That limit ends at this round trip, as between regions: waiting for an earlier message would cost far more than an fsync.
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(25);
+/// A message waits this long for executions, so that a slow operation does not hold up the others. Its caller then waits by itself.
+const EXECUTION_MAX: Duration = Duration::from_secs(1);
 /// A message waits for at most this many turns of the runtime's other tasks.
 const GATHERING_TURNS_MAX: usize = 16;
 /// Time limit for opening the session.
@@ -68,7 +71,17 @@ impl<T: Shareable> Sender<T> {
             if let Ok(channel) = self.client.connect(&target, self.client.options().timeout).await {
                 let message = self.take(&session);
                 self.hand_over(Self::stop_gathering);
-                self.send(message, (&target, channel)).await;
+                let (client, batches) = (self.client.clone(), Arc::clone(&self.batches));
+                let mut sending = pin!(batches.send(&client, message, (&target, channel)));
+                if batches.wait_for == WaitFor::Executed {
+                    if tokio::time::timeout(LONG_ROUND_TRIP, &mut sending).await.is_err() {
+                        // Later submissions do not wait for a slow execution.
+                        self.hand_over(Self::leave);
+                        sending.await;
+                    }
+                } else {
+                    sending.await;
+                }
             } else {
                 self.client.targets().failed(&target);
                 self.give_back();
@@ -153,23 +166,23 @@ impl<T: Shareable> Sender<T> {
             batch.push((sequence, taken.caller));
             (taken.sequence, taken.operation)
         });
-        let request = T::request(session.client_id.clone(), acknowledged_through, submissions);
+        let request = T::request(session.client_id.clone(), acknowledged_through, self.batches.wait_for, submissions);
         (request, batch)
     }
+}
 
-    async fn send(&self, (message, batch): (T::Request, Batch<T>), to: (&Endpoint, Connection)) {
+impl<T: Shareable> Batches<T> {
+    async fn send(&self, client: &Client, (message, batch): (T::Request, Batch<T>), to: (&Endpoint, Connection)) {
         if batch.is_empty() {
             return;
         }
-        match self.call(to, message).await {
+        match self.call(client, to, message).await {
             Ok(response) => self.distribute(batch, response),
-            Err(maybe_appended) => {
+            Err(earlier) => {
                 for (sequence, caller) in batch {
                     // The caller may have given up.
                     let _ = caller.send(Answer::Repeat {
-                        sequence,
-                        maybe_appended,
-                    });
+                        sequence, earlier });
                 }
             }
         }
@@ -178,11 +191,14 @@ impl<T: Shareable> Sender<T> {
     /// Sends a message. The error tells whether its operations may have been appended.
     async fn call(
         &self,
+        client: &Client,
         (target, channel): (&Endpoint, Connection),
         message: T::Request,
-    ) -> Result<T::Response, bool> {
-        let client = &self.client;
-        let timeout = client.options().timeout;
+    ) -> Result<T::Response, Earlier> {
+        let timeout = match self.wait_for {
+            WaitFor::Committed => client.options().timeout,
+            WaitFor::Executed => client.options().timeout.min(EXECUTION_MAX),
+        };
         let mut request = Request::new(message);
         request.set_timeout(timeout);
         let identity = channel.identity().clone();
@@ -190,27 +206,27 @@ impl<T: Shareable> Sender<T> {
         let answer = tokio::time::timeout(timeout, T::send(channel, request)).await;
         let status = match answer {
             Ok(Ok(response)) => {
-                self.batches.lock().round_trip = sent.elapsed();
+                self.lock().round_trip = sent.elapsed();
                 let response = response.into_inner();
                 client.consider_leader(target, T::leader_address(&response));
                 return Ok(response);
             }
             Ok(Err(status)) if status.code() == Code::Unimplemented => {
-                self.batches.lock().alone_until = Some(Instant::now() + UNSUPPORTED_FOR);
-                return Err(false);
+                self.lock().alone_until = Some(Instant::now() + UNSUPPORTED_FOR);
+                return Err(Earlier::NotAppended);
             }
             Ok(Err(status)) => status,
             Err(_) => {
                 client.targets().failed(target);
-                return Err(true);
+                return Err(Earlier::MaybeAppended);
             }
         };
         let failed = client.attempt_failed_as(&identity, target, &status);
         client.targets().failed(target);
-        Err(matches!(
-            failed.failure,
-            Failure::Unanswered | Failure::Answered(Class::Unknown { .. })
-        ))
+        Err(match failed.failure {
+            Failure::Unanswered | Failure::Answered(Class::Unknown { .. }) => Earlier::MaybeAppended,
+            _ => Earlier::NotAppended,
+        })
     }
 
     /// Gives each caller its answer.
@@ -230,14 +246,15 @@ impl<T: Shareable> Sender<T> {
     fn refused(&self, sequence: PendingSequence, status: Option<Status>) -> Answer<T> {
         if status.as_ref().and_then(error::reason_of).as_deref() == Some(reason::SESSION_EXPIRED) {
             // The cluster has evicted the session. This was the first attempt in it.
-            self.batches.forget_session();
+            self.forget_session();
             return Answer::Unsent;
         }
-        let maybe_appended = status.is_none_or(|status| !error::nothing_appended(&status));
+        let earlier = match status {
+            Some(status) if error::nothing_appended(&status) => Earlier::NotAppended,
+            status => status.as_ref().and_then(error::committed_index_of).map_or(Earlier::MaybeAppended, Earlier::Committed),
+        };
         Answer::Repeat {
-            sequence,
-            maybe_appended,
-        }
+            sequence, earlier }
     }
 }
 
