@@ -163,7 +163,7 @@ impl FromReplicator {
                 durable_executed_index: progress.durable_executed_index.0,
                 leading_term: progress.leading_term.unwrap_or(Term(0)).0,
                 first_index: progress.first_index.0,
-                disk_full: progress.disk_full,
+                disk_full: progress.disk_full,parking_version: 0,wake_at_micros: 0,
             }),
             Self::Executor(status) => Message::Executor(status),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
@@ -207,6 +207,7 @@ impl FromReplicator {
                 .message
                 .ok_or(Malformed("the message is empty, or of a newer version"))?
             {
+                Message::Parking(_) => return Err(Malformed("the message is of a newer version")),
                 Message::Position(position) => Self::Position(Position::decode(&position)),
                 Message::Progress(progress) => Self::Progress(Progress {
                     last_index: OperationIndex(progress.last_index),
@@ -264,7 +265,7 @@ impl Position {
             on_leader: self.on_leader,
             client_port: self.client_port.into(),
             feature_level_max: self.feature_level.get().into(),
-            retain_all: self.retain_all,
+            retain_all: self.retain_all,executes_all: false,
         }
     }
 
@@ -292,7 +293,7 @@ impl OperationResult {
             index: self.index.0,
             available: self.result.is_some(),
             result: self.result.unwrap_or_default(),
-            skipped: self.skipped,
+            skipped: self.skipped,not_executed: None,
         }
     }
 

@@ -148,6 +148,7 @@ impl ToReplicator {
             .message
             .ok_or(Malformed("an empty message, or a message of a newer version"))?;
         Ok(match message {
+            Message::Parking(_) => return Err(Malformed("the message is of a newer version")),
             Message::Hello(_) => return Err(Malformed("hello is the first message of ReplicateLog only")),
             Message::Start(start) => Self::Start {
                 action: StartAction::decode(start.action)?,
