@@ -53,7 +53,7 @@ impl Outcomes {
         let mut outcomes = Self {
             known: ExecutionOutcomes {
                 runs: Vec::new(),
-                may_skip,
+                may_skip,may_park: false,
             },
             through: executed,
             // A restored state contains the effects of all its operations.

@@ -276,6 +276,7 @@ impl ApplyStream {
         let ApplyResults {
             applied_index,
             results,
+            ..
         } = results;
         let applied_index = OperationIndex(applied_index);
         let before = std::mem::replace(&mut self.applied, applied_index);
