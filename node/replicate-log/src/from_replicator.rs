@@ -163,7 +163,9 @@ impl FromReplicator {
                 durable_executed_index: progress.durable_executed_index.0,
                 leading_term: progress.leading_term.unwrap_or(Term(0)).0,
                 first_index: progress.first_index.0,
-                disk_full: progress.disk_full,parking_version: 0,wake_at_micros: 0,
+                disk_full: progress.disk_full,
+                parking_version: 0,
+                wake_at_micros: 0,
             }),
             Self::Executor(status) => Message::Executor(status),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
@@ -265,7 +267,8 @@ impl Position {
             on_leader: self.on_leader,
             client_port: self.client_port.into(),
             feature_level_max: self.feature_level.get().into(),
-            retain_all: self.retain_all,executes_all: false,
+            retain_all: self.retain_all,
+            executes_all: false,
         }
     }
 
@@ -293,7 +296,8 @@ impl OperationResult {
             index: self.index.0,
             available: self.result.is_some(),
             result: self.result.unwrap_or_default(),
-            skipped: self.skipped,not_executed: None,
+            skipped: self.skipped,
+            not_executed: None,
         }
     }
 

@@ -766,7 +766,11 @@ fn operation_is_executed_only_where_a_replicator_says_so() {
                 first_index: 1,
                 outcome: outcome.into(),
             }];
-            let outcomes = (letter != 'o').then_some(ExecutionOutcomes { runs, may_skip });
+            let outcomes = (letter != 'o').then_some(ExecutionOutcomes {
+                runs,
+                may_skip,
+                may_park: false,
+            });
             executor(node, |view| {
                 (view.on_leader, view.outcomes) = (on_leader, outcomes);
             })

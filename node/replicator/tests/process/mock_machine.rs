@@ -115,6 +115,7 @@ impl Machine {
         apply_response::Message::Results(ApplyResults {
             applied_index: state.index,
             results,
+            wake_at_micros: 0,
         })
     }
 }
@@ -144,6 +145,7 @@ impl StateMachine for Machine {
                 applied_index: state.index,
                 cluster_id: state.cluster_id,
                 results_may_differ: false,
+                wake_at_micros: 0,
             };
             state.cluster_id = hello.cluster_id;
             position

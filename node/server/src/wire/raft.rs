@@ -347,7 +347,8 @@ pub(crate) fn append_response_to_wire(
         execution_fails: response.execution_fails,
         history_after_log_index: response.history_after.map_or(0, u64::from),
         replicator_feature_level: level_to_wire(response.replicator_level),
-        retain_all: response.history_after.is_some(),executes_all: false,
+        retain_all: response.history_after.is_some(),
+        executes_all: false,
     }
 }
 

@@ -737,7 +737,11 @@ impl Client {
 
     /// The appends in progress. A request has either a session or idempotency keys.
     pub(crate) fn appends(&self, with_keys: bool, wait_for: WaitFor) -> &Arc<Batches<v1::AppendSubmission>> {
-        let appends = if with_keys { &self.shared.appends_with_keys } else { &self.shared.appends };
+        let appends = if with_keys {
+            &self.shared.appends_with_keys
+        } else {
+            &self.shared.appends
+        };
         match wait_for {
             WaitFor::Committed => &appends.committed,
             WaitFor::Executed => &appends.executed,

@@ -70,7 +70,8 @@ fn position_message(begun: &Begun) -> apply_response::Message {
         protocol_version: PROTOCOL_VERSION,
         applied_index: begun.position.applied_index,
         cluster_id: begun.position.cluster_id,
-        results_may_differ: begun.results_may_differ,wake_at_micros: 0,
+        results_may_differ: begun.results_may_differ,
+        wake_at_micros: 0,
     })
 }
 
@@ -188,7 +189,8 @@ fn messages(before: u64, applied_index: u64, results: Vec<Vec<u8>>) -> Vec<Apply
         let results = Vec::new();
         return vec![ApplyResults {
             applied_index,
-            results,wake_at_micros: 0,
+            results,
+            wake_at_micros: 0,
         }];
     }
     let (mut messages, mut message, mut bytes) = (Vec::new(), ApplyResults::default(), 0);

@@ -53,7 +53,8 @@ impl Outcomes {
         let mut outcomes = Self {
             known: ExecutionOutcomes {
                 runs: Vec::new(),
-                may_skip,may_park: false,
+                may_skip,
+                may_park: false,
             },
             through: executed,
             // A restored state contains the effects of all its operations.
@@ -151,6 +152,8 @@ mod tests {
             ExecutionOutcome::Executed => 'x',
             ExecutionOutcome::Skipped => 's',
             ExecutionOutcome::Elsewhere => '-',
+            ExecutionOutcome::Parked => 'p',
+            ExecutionOutcome::Dropped => 'd',
         };
         (1..=outcomes.through.0).map(letter).collect()
     }

@@ -81,8 +81,12 @@ impl Client {
         earlier: Earlier,
     ) -> Result<Appended, AppendError> {
         let submission = std::iter::once((stamp.sequence, append.submission.clone()));
-        let message =
-            AppendSubmission::request(stamp.client_id, stamp.acknowledged_through, append.wait_for, submission);
+        let message = AppendSubmission::request(
+            stamp.client_id,
+            stamp.acknowledged_through,
+            append.wait_for,
+            submission,
+        );
         // What failed attempts have told: where the operations are committed, and where the history begins.
         let (committed_at, history_from) = (&AtomicU64::new(0), &AtomicU64::new(0));
         if let Earlier::Committed(first_index) = earlier {
@@ -155,7 +159,9 @@ impl Session {
             None => Stamp::default(),
         };
         let deadline = Instant::now() + self.client().options().timeout;
-        let appending = self.client().append_alone(&append, stamp, deadline, Earlier::NotAppended);
+        let appending = self
+            .client()
+            .append_alone(&append, stamp, deadline, Earlier::NotAppended);
         Box::pin(traced::submit(appending, position)).await
     }
 }

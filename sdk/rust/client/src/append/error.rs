@@ -111,10 +111,12 @@ impl From<AppendError> for Error {
                 refused(reason::IDEMPOTENCY_KEY_REUSED, message)
             }
             AppendError::FeatureUnavailable(message) => refused(reason::FEATURE_UNAVAILABLE, message),
-            AppendError::NotExecuted { message, .. } | AppendError::GivenUp { message, .. } => Self::Unknown {
-                reason: reason::NOT_EXECUTED.to_owned(),
-                message,
-            },
+            AppendError::NotExecuted { message, .. } | AppendError::GivenUp { message, .. } => {
+                Self::Unknown {
+                    reason: reason::NOT_EXECUTED.to_owned(),
+                    message,
+                }
+            }
             AppendError::NotAppended(error) | AppendError::Unknown(error) => error,
         }
     }

@@ -127,7 +127,10 @@ pub(crate) enum Answer<T: Shareable> {
     /// It was not sent: the caller submits it by itself.
     Unsent,
     /// It was refused, or its answer was lost: the caller submits it again under the same sequence.
-    Repeat { sequence: PendingSequence, earlier: Earlier },
+    Repeat {
+        sequence: PendingSequence,
+        earlier: Earlier,
+    },
 }
 
 /// What the attempts of a submission have achieved so far.

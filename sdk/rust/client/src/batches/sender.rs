@@ -10,7 +10,13 @@ use raftlog_proto::{error, reason};
 use tonic::{Code, Request, Status};
 
 use super::{Answer, Batches, Caller, Earlier, PendingSequence, Shareable, SharedSession, State};
-use crate::{client::{Client, WaitFor}, connection::Connection, endpoint::Endpoint, error::Class, retry::Failure};
+use crate::{
+    client::{Client, WaitFor},
+    connection::Connection,
+    endpoint::Endpoint,
+    error::Class,
+    retry::Failure,
+};
 
 /// Maximum number of messages in progress.
 const MESSAGES_MAX: usize = 4;
@@ -166,13 +172,23 @@ impl<T: Shareable> Sender<T> {
             batch.push((sequence, taken.caller));
             (taken.sequence, taken.operation)
         });
-        let request = T::request(session.client_id.clone(), acknowledged_through, self.batches.wait_for, submissions);
+        let request = T::request(
+            session.client_id.clone(),
+            acknowledged_through,
+            self.batches.wait_for,
+            submissions,
+        );
         (request, batch)
     }
 }
 
 impl<T: Shareable> Batches<T> {
-    async fn send(&self, client: &Client, (message, batch): (T::Request, Batch<T>), to: (&Endpoint, Connection)) {
+    async fn send(
+        &self,
+        client: &Client,
+        (message, batch): (T::Request, Batch<T>),
+        to: (&Endpoint, Connection),
+    ) {
         if batch.is_empty() {
             return;
         }
@@ -181,8 +197,7 @@ impl<T: Shareable> Batches<T> {
             Err(earlier) => {
                 for (sequence, caller) in batch {
                     // The caller may have given up.
-                    let _ = caller.send(Answer::Repeat {
-                        sequence, earlier });
+                    let _ = caller.send(Answer::Repeat { sequence, earlier });
                 }
             }
         }
@@ -251,10 +266,12 @@ impl<T: Shareable> Batches<T> {
         }
         let earlier = match status {
             Some(status) if error::nothing_appended(&status) => Earlier::NotAppended,
-            status => status.as_ref().and_then(error::committed_index_of).map_or(Earlier::MaybeAppended, Earlier::Committed),
+            status => status
+                .as_ref()
+                .and_then(error::committed_index_of)
+                .map_or(Earlier::MaybeAppended, Earlier::Committed),
         };
-        Answer::Repeat {
-            sequence, earlier }
+        Answer::Repeat { sequence, earlier }
     }
 }
 
