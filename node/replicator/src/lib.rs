@@ -1,10 +1,12 @@
 //! raft-replicator: holds the committed operations of its node and executes them in order.
 //!
 //! [`core`] is a pure state machine over the log of [`raftlog_storage`]. `runtime` runs it: gRPC for the node
-//! and for clients, a thread for the disk, the executor, health and metrics.
+//! and for clients, a thread for the disk, the executor, health and metrics. [`scheduler`] is the pure core of
+//! the executors `http` and `exec`.
 
 pub mod core;
 mod runtime;
+pub mod scheduler;
 
 #[cfg(feature = "fuzzing")]
 pub use runtime::fuzzing;

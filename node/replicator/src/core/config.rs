@@ -9,6 +9,10 @@ use super::execution::executor_state::ExecutorKind;
 use super::execution::leadership::ExecuteOn;
 use super::log::retention::Retention;
 
+/// Limits for the operations that are handed to the executor at a time.
+const RUN_OPERATIONS_MAX: usize = 4096;
+const RUN_BYTES_MAX: usize = 1 << 20;
+
 /// Settings of a [`Replicator`](super::Replicator).
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -71,8 +75,8 @@ impl Config {
             write_bytes: 1 << 20,
             write_delay: Duration::from_millis(100),
             full_disk_delay: Duration::from_secs(1),
-            executing_bytes_max: 2 << 20,
-            executing_operations_max: 8192,
+            executing_bytes_max: 2 * RUN_BYTES_MAX,
+            executing_operations_max: 2 * RUN_OPERATIONS_MAX,
             unexecuted_bytes_max: None,
             fetches_max: 192,
             read_indexes_max: 1024,
@@ -82,5 +86,19 @@ impl Config {
             segment_bytes: None,
             planted: Planted::default(),
         }
+    }
+
+    /// Lets the executor have more than this many operations and bytes, so that it can tell when its window holds others back.
+    pub fn feed_window(&mut self, operations: usize, bytes: usize) {
+        self.executing_operations_max = operations + 2 * RUN_OPERATIONS_MAX;
+        self.executing_bytes_max = bytes + 2 * RUN_BYTES_MAX;
+    }
+
+    /// The operations and bytes that the executor gets at a time: a run costs less than single operations.
+    pub(super) fn run_max(&self) -> (usize, usize) {
+        (
+            (self.executing_operations_max / 2).min(RUN_OPERATIONS_MAX),
+            (self.executing_bytes_max / 2).min(RUN_BYTES_MAX),
+        )
     }
 }

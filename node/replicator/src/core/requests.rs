@@ -26,7 +26,7 @@ impl Fetches {
         Self {
             pending: BTreeMap::new(),
             pending_max: config.fetches_max,
-            operations_max: config.executing_operations_max as u64,
+            operations_max: 2 * config.run_max().0 as u64,
             last_read: 0,
         }
     }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use raftlog_net::address;
 
 use super::executor::http::url::SecretUrl;
-use super::executor::{CommandLine, OnFailure, Policy};
+use super::executor::CommandLine;
 use super::executor_flags::{ExecMode, Executor, ExecutorFlags, KeyFormat};
 use crate::core::ExecutorKind;
+use crate::scheduler::{self, OnFailure, Policy};
 
 /// Port of the state machine on this host, unless an address is given.
 const STATE_MACHINE_PORT: u16 = 7001;
@@ -60,7 +61,7 @@ pub(super) struct HttpConfig {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct CallingConfig {
     pub(super) attempt_timeout: Duration,
-    pub(super) policy: Policy,
+    pub(super) schedule: scheduler::Config,
     pub(super) dead_letters_bytes_max: u64,
 }
 
@@ -75,14 +76,17 @@ impl ExecutorConfig {
         }
     }
 
+    /// The settings of the scheduler, for the executors that have one.
+    pub(super) fn schedule(&self) -> Option<&scheduler::Config> {
+        match self {
+            Self::Log | Self::StateMachine { .. } => None,
+            Self::Http { calling, .. } | Self::Exec { calling, .. } => Some(&calling.schedule),
+        }
+    }
+
     /// Whether operations that are given up are skipped.
     pub(super) fn skips(&self) -> bool {
-        match self {
-            Self::Log | Self::StateMachine { .. } => false,
-            Self::Http { calling, .. } | Self::Exec { calling, .. } => {
-                calling.policy.on_failure == OnFailure::Skip
-            }
-        }
+        self.schedule().is_some_and(|schedule| schedule.policy.on_failure == OnFailure::Skip)
     }
 
     /// The error is one line with the flag and a valid value.
@@ -126,16 +130,34 @@ fn calling(flags: &ExecutorFlags) -> Result<CallingConfig, String> {
             "--dead-letters-max has no effect without --on-failure skip: give both or neither".to_owned(),
         );
     }
+    for (given, flag) in [
+        (flags.park_after.is_some(), "--park-after"),
+        (flags.parked_max.is_some(), "--parked-max"),
+    ] {
+        if given && on_failure != OnFailure::Park {
+            return Err(format!("{flag} has no effect without --on-failure park: give both or neither"));
+        }
+    }
+    if flags.batch.is_some() && flags.executor == Executor::Exec && flags.exec_mode != Some(ExecMode::Lines) {
+        return Err("--batch has no effect with --exec-mode operation: leave it out, or give --exec-mode lines".to_owned());
+    }
     let (wait_first, wait_longest) = flags.retry_backoff.map_or((WAIT_FIRST, WAIT_LONGEST), |backoff| {
         (backoff.first, backoff.longest)
     });
+    let defaults = scheduler::Config::new(Policy {
+        wait_first,
+        wait_longest,
+        attempts_max: flags.attempts_max,
+        on_failure,
+    });
     Ok(CallingConfig {
         attempt_timeout: flags.attempt_timeout.unwrap_or(ATTEMPT_TIMEOUT),
-        policy: Policy {
-            wait_first,
-            wait_longest,
-            attempts_max: flags.attempts_max,
-            on_failure,
+        schedule: scheduler::Config {
+            parallel: flags.parallel.map_or(defaults.parallel, usize::from),
+            batch: flags.batch.map(usize::from),
+            park_after: flags.park_after.unwrap_or(defaults.park_after),
+            parked_bytes_max: flags.parked_max.unwrap_or(defaults.parked_bytes_max),
+            ..defaults
         },
         dead_letters_bytes_max: flags.dead_letters_max.unwrap_or(DEAD_LETTERS_BYTES_MAX),
     })
@@ -170,6 +192,10 @@ fn refuse_flags_without_effect(flags: &ExecutorFlags) -> Result<(), String> {
         (flags.attempts_max.is_some(), "--attempts-max", CALLING),
         (flags.on_failure.is_some(), "--on-failure", CALLING),
         (flags.dead_letters_max.is_some(), "--dead-letters-max", CALLING),
+        (flags.parallel.is_some(), "--parallel", CALLING),
+        (flags.batch.is_some(), "--batch", CALLING),
+        (flags.park_after.is_some(), "--park-after", CALLING),
+        (flags.parked_max.is_some(), "--parked-max", CALLING),
     ] {
         if given && !executors.contains(&flags.executor) {
             let names: Vec<_> = executors
@@ -225,14 +251,15 @@ mod tests {
         );
         let calling = CallingConfig {
             attempt_timeout: Duration::from_secs(30),
-            policy: Policy {
+            schedule: scheduler::Config::new(Policy {
                 wait_first: Duration::from_millis(100),
                 wait_longest: Duration::from_secs(30),
                 attempts_max: None,
                 on_failure: OnFailure::Stop,
-            },
+            }),
             dead_letters_bytes_max: 16 << 20,
         };
+        assert!(calling.schedule.is_serial());
         assert_eq!(
             config("--executor http --http-url https://h/p"),
             Ok(ExecutorConfig::Http {
@@ -282,12 +309,17 @@ mod tests {
             on_failure: OnFailure::Skip,
         };
         assert_eq!(
-            (calling.attempt_timeout, calling.policy),
+            (calling.attempt_timeout, calling.schedule.policy),
             (Duration::from_secs(2), policy)
         );
         assert_eq!(calling.dead_letters_bytes_max, 4 << 20);
         // Without a limit of attempts, only permanent failures are skipped.
         assert!(config("--executor http --http-url http://h --on-failure skip").is_ok());
+        let line = "--executor http --http-url http://h --parallel 64 --batch 100 --on-failure park --park-after 2 --parked-max 1MiB";
+        let schedule = *config(line).unwrap().schedule().unwrap();
+        assert!(schedule.parks());
+        assert_eq!((schedule.parallel, schedule.batch), (64, Some(100)));
+        assert_eq!((schedule.park_after, schedule.parked_bytes_max), (2, 1 << 20));
     }
 
     #[test]
@@ -326,6 +358,15 @@ mod tests {
                 "--executor http or exec",
             ),
             ("--attempt-timeout 1s", "--executor http or exec"),
+            ("--parallel 2", "--executor http or exec"),
+            ("--batch 2", "--executor http or exec"),
+            ("--executor exec --parallel 0 -- do", "--parallel"),
+            ("--executor exec --parallel 1025 -- do", "--parallel"),
+            ("--executor exec --batch 2 -- do", "--exec-mode lines"),
+            ("--executor exec --exec-mode lines --batch 0 -- do", "--batch"),
+            ("--executor exec --park-after 2 -- do", "--on-failure park"),
+            ("--executor exec --parked-max 1GiB -- do", "--on-failure park"),
+            ("--executor exec --on-failure park --parked-max 0 -- do", "--parked-max"),
             ("--on-failure stop", "--executor http or exec"),
             ("--retry-backoff 1s..2s", "--executor http or exec"),
             ("--dead-letters-max 16MiB", "--executor http or exec"),

@@ -11,8 +11,9 @@ use raftlog_process::quantity;
 
 use super::executor::http::headers;
 use super::executor::http::url::{self, SecretUrl};
-use super::executor::{CommandLine, DEAD_LETTERS_MIN, OnFailure};
+use super::executor::{CommandLine, DEAD_LETTERS_MIN};
 use crate::core::ExecutorKind;
+use crate::scheduler::OnFailure;
 
 /// The executor and its settings.
 #[derive(Debug, Clone, Args)]
@@ -93,6 +94,15 @@ pub(super) struct ExecutorFlags {
     )]
     pub(super) exec_command: Option<CommandLine>,
 
+    /// Attempts at a time, from 1 to 1024, with --executor http or exec. The operations of a subject stay in order [default: 1]
+    #[arg(long, env = "REPLICATOR_PARALLEL", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    pub(super) parallel: Option<u16>,
+
+    /// Waiting operations in one request, with --executor http, or unanswered lines, with --exec-mode lines: from 1 to 10000 [default: no
+    /// batches]
+    #[arg(long, env = "REPLICATOR_BATCH", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    pub(super) batch: Option<u16>,
+
     /// Timeout of an attempt to execute an operation, with --executor http or exec [default: 30s]
     #[arg(long, env = "REPLICATOR_ATTEMPT_TIMEOUT", value_name = "DURATION", value_parser = attempt_timeout)]
     pub(super) attempt_timeout: Option<Duration>,
@@ -115,6 +125,14 @@ pub(super) struct ExecutorFlags {
     /// 16MiB]
     #[arg(long, env = "REPLICATOR_DEAD_LETTERS_MAX", value_name = "SIZE", value_parser = dead_letters_max)]
     pub(super) dead_letters_max: Option<u64>,
+
+    /// Failed attempts after which an operation is parked if other subjects succeed, with --on-failure park [default: 5]
+    #[arg(long, env = "REPLICATOR_PARK_AFTER", value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(super) park_after: Option<u64>,
+
+    /// Size limit of the parked operations, with --on-failure park; at the limit, execution waits [default: 256MiB]
+    #[arg(long, env = "REPLICATOR_PARKED_MAX", value_name = "SIZE", value_parser = parked_max)]
+    pub(super) parked_max: Option<usize>,
 
     /// Command that executes operations, with --executor exec
     #[arg(last = true, value_name = "COMMAND")]
@@ -169,10 +187,12 @@ pub(super) enum KeyFormat {
 /// See [`OnFailure`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(super) enum OnFailureFlag {
-    /// Stops executing until the replicator is restarted
+    /// Stops executing until raftctl executor resume or skip, or until the replicator is restarted
     Stop,
     /// Records the operation in the data directory, and continues with the next
     Skip,
+    /// Sets the operation and the later operations of its subject aside, and continues with other subjects
+    Park,
 }
 
 impl From<OnFailureFlag> for OnFailure {
@@ -180,6 +200,7 @@ impl From<OnFailureFlag> for OnFailure {
         match flag {
             OnFailureFlag::Stop => Self::Stop,
             OnFailureFlag::Skip => Self::Skip,
+            OnFailureFlag::Park => Self::Park,
         }
     }
 }
@@ -238,6 +259,14 @@ fn attempt_timeout(text: &str) -> Result<Duration, String> {
         return Err("give a duration from 1ms to 24h".to_owned());
     }
     Ok(timeout)
+}
+
+fn parked_max(text: &str) -> Result<usize, String> {
+    let bytes = quantity::bytes(text)?;
+    if bytes < 1 << 10 {
+        return Err("give at least 1KiB".to_owned());
+    }
+    Ok(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 fn dead_letters_max(text: &str) -> Result<u64, String> {

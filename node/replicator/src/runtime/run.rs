@@ -28,7 +28,7 @@ use super::config::Config;
 use super::driver::disk_thread::DiskThread;
 use super::driver::{Driver, Stories};
 use super::executor::{
-    self, ByLines, CallMetrics, CallingSetup, DeadLetters, Executor, Http, OnFailure, Outcomes, PerOperation,
+    self, ByLines, CallMetrics, CallingSetup, DeadLetters, Executor, Http, Outcomes, PerOperation,
     StateMachine,
 };
 use super::executor_config::{CallingConfig, ExecutorConfig};
@@ -42,6 +42,7 @@ use super::subjects::SubjectIndex;
 use super::telemetry::metrics::Metrics;
 use super::telemetry::probe::ReplicatorProbe;
 use crate::core::{self, Replicator};
+use crate::scheduler::OnFailure;
 
 /// The file in the data directory with the latest keys for tokens of clients.
 const TOKEN_KEYS: &str = "token-keys.json";
@@ -61,7 +62,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     // that clients go elsewhere.
     drop(Listeners::bind(&config).await?);
     resume_quarantine(&config)?;
-    let core_config = core::Config {
+    let mut core_config = core::Config {
         client_port: config.listen.port(),
         executor: config.executor.kind(),
         execute_on: config.execute_on.rule(),
@@ -69,6 +70,9 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         retain_all: config.retain_all,
         ..core::Config::new(config.node)
     };
+    if let Some(schedule) = config.executor.schedule().filter(|schedule| !schedule.is_serial()) {
+        core_config.feed_window(schedule.window, schedule.window_bytes);
+    }
     let runs_max = core_config.executing_operations_max;
     let core =
         Replicator::open(core_config, &mut disk, &mut rand::rng()).map_err(|error| error.to_string())?;
@@ -317,17 +321,17 @@ fn start_executor(
         ExecutorConfig::Http {
             http: config,
             calling,
-        } => executor::start_calling(Http::new(config)?, link, setup(calling)),
+        } => executor.calling = Some(executor::start_calling(Http::new(config)?, link, setup(calling))),
         ExecutorConfig::Exec {
             mode,
             command,
             calling,
         } => {
             let (command, setup) = (command.clone(), setup(calling));
-            match mode {
+            executor.calling = Some(match mode {
                 ExecMode::Operation => executor::start_calling(PerOperation::new(command), link, setup),
                 ExecMode::Lines => executor::start_calling(ByLines::new(command), link, setup),
-            }
+            });
         }
         ExecutorConfig::StateMachine { url } => {
             let (url, directory) = (url.clone(), config.data_dir.clone());
@@ -347,8 +351,8 @@ fn calling_setup(
     registry: &mut Registry,
 ) -> CallingSetup {
     let directory = &config.data_dir;
-    let dead_letters = match calling.policy.on_failure {
-        OnFailure::Stop => None,
+    let dead_letters = match calling.schedule.policy.on_failure {
+        OnFailure::Stop | OnFailure::Park => None,
         OnFailure::Skip => {
             let letters = DeadLetters::open(directory, calling.dead_letters_bytes_max);
             // The replicator starts nevertheless: it can serve its operations until a dead letter has to be
@@ -370,11 +374,11 @@ fn calling_setup(
     metrics.register(registry);
     CallingSetup {
         attempt_timeout: calling.attempt_timeout,
-        policy: calling.policy,
+        schedule: calling.schedule,
         dead_letters,
         dead_letters_at: (directory.clone(), calling.dead_letters_bytes_max),
         metrics,
         random: Box::new(StdRng::from_rng(&mut rand::rng())),
-        stop: handle.stopping.clone(),
+        handle: handle.clone(),
     }
 }

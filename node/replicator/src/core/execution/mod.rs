@@ -24,7 +24,7 @@ use leadership::{ExecuteOn, Leadership};
 use submission_end::SubmissionEnd;
 use window::Window;
 
-/// Operations for the executor, which executes them in order and one at a time.
+/// Operations for the executor, in log order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Run {
     /// Never empty.
@@ -150,8 +150,9 @@ impl Execution {
     }
 
     fn is_full(&self) -> bool {
-        self.window.bytes() > self.config.executing_bytes_max / 2
-            || self.window.operations() > self.config.executing_operations_max / 2
+        let (count, bytes) = self.config.run_max();
+        self.window.bytes() + bytes > self.config.executing_bytes_max
+            || self.window.operations() + count > self.config.executing_operations_max
     }
 
     /// Hands out committed operations while the executor has room.
@@ -161,9 +162,7 @@ impl Execution {
         } else {
             log.commit()
         };
-        // Hands out up to half of the limit at a time: a run costs less than single operations.
-        let bytes = self.config.executing_bytes_max / 2;
-        let count = self.config.executing_operations_max / 2;
+        let (count, bytes) = self.config.run_max();
         while self.may_execute(log.commit()) {
             let first = self.window.given().index + 1;
             // A state machine may acknowledge only whole submissions, so it always gets the rest of one.

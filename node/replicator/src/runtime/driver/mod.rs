@@ -1,5 +1,6 @@
 //! The core's task: it passes events to the core and carries out its effects.
 
+mod calling;
 pub(super) mod disk_thread;
 mod notices;
 mod snapshot_chunks;
@@ -140,6 +141,7 @@ impl Driver {
                 () = self.executor.held_runs.released(), if self.executor.held_runs.is_revoked() => self.operations_released(),
                 Ok(()) = self.executor.status.changed() => self.send_executor_status(),
                 Some(message) = next_message(&mut self.executor.machine) => self.take_from_machine(message),
+                Some(message) = calling::next_message(&mut self.executor.calling) => self.take_from_calling(message),
                 Some(request) = self.inbox.requests.recv() => self.take_request(request),
                 Some(message) = self.inbox.feed.recv(), if self.core.takes_feed() => self.take_from_node(message),
                 () = &mut self.wake, if self.wake_set => {
@@ -168,6 +170,7 @@ impl Driver {
 
     /// Takes further events that are already queued, so that the core handles many at a time.
     fn take_more(&mut self) {
+        self.take_all_from_calling();
         for _ in 0..BATCH_EVENTS {
             let mut some = false;
             if let Ok((id, outcome)) = self.completions.try_recv() {
@@ -191,6 +194,9 @@ impl Driver {
     }
 
     fn take_executed(&mut self) {
+        if self.executor.calling.is_some() {
+            return self.take_all_from_calling();
+        }
         let through = *self.executor.executed.borrow_and_update();
         self.advance_executed(through);
     }
@@ -199,6 +205,7 @@ impl Driver {
     fn operations_released(&mut self) {
         self.take_executed();
         self.executor.outcomes.released();
+        self.executor.results.released();
         self.core.handle(Event::Released);
         self.executor
             .spans

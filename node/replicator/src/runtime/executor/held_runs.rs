@@ -10,23 +10,34 @@ use tokio_util::sync::CancellationToken;
 
 use crate::core::{self, Operation};
 
-/// Consecutive operations, to be executed in order and one at a time.
+/// Consecutive operations to be executed.
 #[derive(Debug)]
 pub(in crate::runtime) struct Run {
     /// Never empty.
     pub(super) operations: Vec<Operation>,
     /// The term in which the node leads, with `--execute-on leader`. Every call to an endpoint carries it.
     pub(super) leader_term: Option<Term>,
+    pub(super) lease: Lease,
+}
+
+/// The permission to execute. Dropping it releases what it came with. The executor reports the executed operations before that.
+#[derive(Debug)]
+pub(in crate::runtime) struct Lease {
     revoked: CancellationToken,
-    /// Dropping the run releases it. The executor reports the executed operations before that.
     _held: mpsc::Sender<Infallible>,
+}
+
+impl Lease {
+    pub(super) fn revoked(&self) -> &CancellationToken {
+        &self.revoked
+    }
 }
 
 impl Run {
     /// Cancelled when the run is revoked: the executor begins no further operation of it, and aborts the
     /// current operation where it can.
     pub(super) fn revoked(&self) -> &CancellationToken {
-        &self.revoked
+        self.lease.revoked()
     }
 }
 
@@ -60,6 +71,13 @@ impl HeldRuns {
         Some(Run {
             operations,
             leader_term,
+            lease: self.lease()?,
+        })
+    }
+
+    /// A lease that is revoked with the runs; `None` while the executor still holds revoked leases.
+    pub(in crate::runtime) fn lease(&self) -> Option<Lease> {
+        Some(Lease {
             revoked: self.revoked.clone(),
             _held: self.held.clone()?,
         })

@@ -1,4 +1,4 @@
-//! Executors: each kind is a task that executes the operations that the core hands out, in order, and reports
+//! Executors: each kind is a task that executes the operations that the core hands out, and reports
 //! its progress. Results bypass the core: they go straight to the node's stream that waits for them.
 
 mod calling;
@@ -19,7 +19,7 @@ use raftlog_telemetry::logging::LogFormat;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-pub(super) use calling::{CallMetrics, CallingSetup, DEAD_LETTERS_MIN, DeadLetters, OnFailure, Policy};
+pub(super) use calling::{CallMetrics, Calling, CallingSetup, DEAD_LETTERS_MIN, DeadLetters, FromCalling, Order};
 pub(super) use exec::{ByLines, CommandLine, PerOperation, guard};
 pub(super) use held_runs::{HeldRuns, Run};
 pub(super) use http::Http;
@@ -34,7 +34,6 @@ use super::telemetry::spans::RunSpans;
 use crate::core::ExecutorKind;
 use calling::{CallingExecutor, Endpoint};
 use log::LogExecutor;
-use outcomes::Skips;
 
 /// The driver's side of an executor.
 pub(super) struct Executor {
@@ -57,6 +56,8 @@ pub(super) struct Executor {
     pub(super) ended: CancellationToken,
     /// Present for the executor `state-machine`.
     pub(super) machine: Option<Machine>,
+    /// Present for the executors `http` and `exec`, which report their progress here instead of in `executed`.
+    pub(super) calling: Option<Calling>,
 }
 
 /// The executor's side.
@@ -68,7 +69,6 @@ pub(super) struct Link {
     pub(super) status: watch::Sender<ExecutorStatus>,
     /// Filled before `executed` advances, so that an executed operation has its result.
     pub(super) results: Results,
-    skips: Skips,
     pub(super) hashes: ResultHashes,
     /// Cancelled by an executor that may take long for an operation, once it executes nothing more.
     pub(super) ended: CancellationToken,
@@ -95,7 +95,6 @@ pub(super) fn link(
     });
     let (results, ended) = (Results::default(), CancellationToken::new());
     let hashes = ResultHashes::default();
-    let skips = outcomes.skips();
     let executor = Executor {
         runs,
         held_runs: HeldRuns::default(),
@@ -108,6 +107,7 @@ pub(super) fn link(
         hashes: hashes.clone(),
         ended: ended.clone(),
         machine: None,
+        calling: None,
     };
     let link = Link {
         node,
@@ -116,7 +116,6 @@ pub(super) fn link(
         queries: query_queue,
         status: status_sender,
         results,
-        skips,
         hashes,
         ended,
         cluster: handle.cluster(),
@@ -145,6 +144,8 @@ pub(super) fn start_log(link: Link, format: LogFormat, lines: Lines, handle: Han
 }
 
 /// Starts an executor that calls an endpoint or a command for each operation.
-pub(super) fn start_calling(endpoint: impl Endpoint, link: Link, setup: CallingSetup) {
-    tokio::spawn(CallingExecutor::new(endpoint, link, setup).run());
+pub(super) fn start_calling(endpoint: impl Endpoint, link: Link, setup: CallingSetup) -> Calling {
+    let (executor, calling) = CallingExecutor::new(endpoint, link, setup);
+    tokio::spawn(executor.run());
+    calling
 }

@@ -15,7 +15,7 @@ pub(in crate::runtime) struct Skips(Arc<Mutex<BTreeSet<OperationIndex>>>);
 
 impl Skips {
     /// Call it before the operation is reported as executed.
-    pub(super) fn add(&self, index: OperationIndex) {
+    pub(in crate::runtime) fn add(&self, index: OperationIndex) {
         self.indexes().insert(index);
     }
 
@@ -77,7 +77,7 @@ impl Outcomes {
         outcomes
     }
 
-    pub(super) fn skips(&self) -> Skips {
+    pub(in crate::runtime) fn skips(&self) -> Skips {
         self.skips.clone()
     }
 

@@ -1,8 +1,10 @@
 //! Results of operations, for clients that wait for them: kept in memory by operation index, at most 64 KiB
 //! each and 64 MiB in all, and dropped oldest first. A restarted replicator has none, as it does not execute
 //! operations again for their results.
+//!
+//! The executors `http` and `exec` may finish operations ahead of the executed index. Their clients are answered at once.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -43,10 +45,54 @@ raftlog_metrics::declare! {
 #[derive(Debug, Default)]
 struct RecentResults {
     results: VecDeque<(OperationIndex, Bytes)>,
+    /// Operations after the executed index that are done: at most the window of the scheduler.
+    early: BTreeMap<OperationIndex, Early>,
+    /// Of `results` and `early`.
     bytes: usize,
 }
 
+#[derive(Debug)]
+enum Early {
+    Executed(Option<Bytes>),
+    /// The outcomes say what has become of it.
+    Settled,
+}
+
+impl Early {
+    fn into_result(self) -> Option<Bytes> {
+        match self {
+            Self::Executed(result) => result,
+            Self::Settled => None,
+        }
+    }
+}
+
 impl RecentResults {
+    /// Takes the result of an operation that is no longer early out of the count.
+    fn uncount(&mut self, early: Option<Early>) -> Option<Bytes> {
+        let result = early?.into_result()?;
+        self.bytes -= result.len() + FIXED_BYTES;
+        Some(result)
+    }
+
+    /// Drops early results, oldest first, until a quarter of the room is free after `bytes` more: each call passes over those that are
+    /// dropped already. Returns their number.
+    fn drop_early(&mut self, bytes: usize) -> u64 {
+        let mut dropped = 0;
+        for early in self.early.values_mut() {
+            if self.bytes + bytes <= KEPT_BYTES_MAX / 4 * 3 {
+                break;
+            }
+            if let Early::Executed(result) = early
+                && let Some(result) = result.take()
+            {
+                self.bytes -= result.len() + FIXED_BYTES;
+                dropped += 1;
+            }
+        }
+        dropped
+    }
+
     fn drop_first(&mut self) -> bool {
         let Some((_, result)) = self.results.pop_front() else {
             return false;
@@ -91,32 +137,90 @@ impl Results {
                 self.metrics.dropped.inc();
             }
         }
-        let bytes = i64::try_from(kept.bytes).unwrap_or(i64::MAX);
-        self.metrics.bytes.set(bytes);
+        self.publish(&kept);
     }
 
-    /// Responses to the requests in `wanted` for operations up to `executed`, in messages of a bounded size.
+    fn publish(&self, kept: &RecentResults) {
+        self.metrics.bytes.set(i64::try_from(kept.bytes).unwrap_or(i64::MAX));
+    }
+
+    /// Keeps the results of operations that were executed in any order. `executed` is the new executed index, if it has moved.
+    pub(in crate::runtime) fn finish(
+        &self,
+        results: Vec<(OperationIndex, Option<Bytes>)>,
+        executed: Option<OperationIndex>,
+    ) {
+        let mut kept = self.kept();
+        for (index, mut result) in results {
+            if result.take_if(|result| result.len() > RESULT_BYTES_MAX).is_some() {
+                self.metrics.too_long.inc();
+            }
+            let bytes = result.as_ref().map_or(0, |result| result.len() + FIXED_BYTES);
+            while kept.bytes + bytes > KEPT_BYTES_MAX && kept.drop_first() {
+                self.metrics.dropped.inc();
+            }
+            if kept.bytes + bytes > KEPT_BYTES_MAX {
+                // Early results fill the room. The oldest make way, as their clients have most likely been answered.
+                self.metrics.dropped.inc_by(kept.drop_early(bytes));
+            }
+            kept.bytes += bytes;
+            let replaced = kept.early.insert(index, Early::Executed(result));
+            kept.uncount(replaced);
+        }
+        while let Some(first) = kept.early.first_entry().filter(|first| Some(*first.key()) <= executed) {
+            let (index, early) = first.remove_entry();
+            if let Some(result) = kept.uncount(Some(early)) {
+                kept.put(index, result);
+            }
+        }
+        self.publish(&kept);
+    }
+
+    /// The outcome of an operation that is not executed is known, although the executed index may not have reached it.
+    pub(in crate::runtime) fn settle(&self, index: OperationIndex) {
+        let mut kept = self.kept();
+        let replaced = kept.early.insert(index, Early::Settled);
+        kept.uncount(replaced);
+    }
+
+    /// The executor holds no operations: another replicator decides about those after the executed index.
+    pub(in crate::runtime) fn released(&self) {
+        let mut kept = self.kept();
+        while let Some((_, early)) = kept.early.pop_first() {
+            kept.uncount(Some(early));
+        }
+        self.publish(&kept);
+    }
+
+    /// Responses to the requests in `wanted` for operations that are done, such as all up to `executed`, in messages of a bounded size.
     pub(in crate::runtime) fn answers(
         &self,
         wanted: &mut Wanted,
         executed: OperationIndex,
         outcomes: &ExecutionOutcomes,
     ) -> Vec<Vec<OperationResult>> {
-        let due = wanted.take(executed);
-        if due.is_empty() {
+        let mut due = wanted.take(executed);
+        if due.is_empty() && wanted.unchecked.is_empty() {
             return Vec::new();
         }
         let kept = self.kept();
+        let early = wanted.unchecked.drain(..).filter(|index| kept.early.contains_key(index));
+        due.extend(early.filter(|index| wanted.indexes.remove(index)));
+        if due.is_empty() {
+            return Vec::new();
+        }
         let (mut messages, mut message, mut bytes) = (Vec::new(), Vec::new(), 0);
         for index in due {
-            let result = kept.get(index);
+            let (result, skipped) = match kept.early.get(&index) {
+                Some(Early::Executed(result)) => (result.clone(), Some(false)),
+                _ => (kept.get(index), outcomes.is_skipped(index.0)),
+            };
             let result_bytes = result.as_ref().map_or(0, Bytes::len);
             bytes += result_bytes + FIXED_BYTES;
             if bytes > MESSAGE_BYTES && !message.is_empty() {
                 messages.push(std::mem::take(&mut message));
                 bytes = result_bytes + FIXED_BYTES;
             }
-            let skipped = outcomes.is_skipped(index.0);
             message.push(OperationResult {
                 index,
                 result,
@@ -136,6 +240,8 @@ impl Results {
 #[derive(Debug, Default)]
 pub(in crate::runtime) struct Wanted {
     indexes: BTreeSet<OperationIndex>,
+    /// Those of them that may be done ahead of the executed index, until the next answers.
+    unchecked: Vec<OperationIndex>,
 }
 
 impl Wanted {
@@ -144,8 +250,15 @@ impl Wanted {
 
     /// Returns whether the limit still holds.
     pub(in crate::runtime) fn add(&mut self, indexes: impl IntoIterator<Item = OperationIndex>) -> bool {
-        self.indexes.extend(indexes);
+        let added = indexes.into_iter().filter(|index| self.indexes.insert(*index));
+        self.unchecked.extend(added);
         self.indexes.len() <= Self::MAX
+    }
+
+    /// These operations are done, perhaps ahead of the executed index.
+    pub(in crate::runtime) fn check(&mut self, done: impl IntoIterator<Item = OperationIndex>) {
+        let wanted = done.into_iter().filter(|index| self.indexes.contains(index));
+        self.unchecked.extend(wanted);
     }
 
     pub(in crate::runtime) fn len(&self) -> usize {
@@ -199,6 +312,38 @@ mod tests {
         assert_eq!(results.kept().get(OperationIndex(10)), None);
         assert!(results.kept().get(OperationIndex(11)).is_some() && results.kept().get(last).is_some());
         assert!(results.kept().bytes <= KEPT_BYTES_MAX);
+    }
+
+    #[test]
+    fn an_operation_ahead_of_the_executed_index_is_answered_at_once() {
+        let (results, mut wanted) = (Results::default(), Wanted::default());
+        let answers = |wanted: &mut Wanted, executed| -> Vec<_> {
+            let messages = results.answers(wanted, OperationIndex(executed), &ExecutionOutcomes::default());
+            let answers = messages.into_iter().flatten();
+            answers.map(|it| (it.index.0, it.result.map(|result| result.len()))).collect()
+        };
+        assert!(wanted.add([1, 3].map(OperationIndex)));
+        assert_eq!(answers(&mut wanted, 0), []);
+        let done = [3, 2].map(OperationIndex);
+        results.finish(vec![(done[0], Some(result(3))), (done[1], Some(result(2)))], None);
+        wanted.check(done);
+        assert_eq!(answers(&mut wanted, 0), [(3, Some(3))]);
+        assert!(wanted.add([OperationIndex(2)]));
+        assert_eq!(answers(&mut wanted, 0), [(2, Some(2))]);
+        results.finish(vec![(OperationIndex(1), None)], Some(OperationIndex(3)));
+        assert!(wanted.add([OperationIndex(3)]));
+        assert_eq!(answers(&mut wanted, 3), [(1, None), (3, Some(3))]);
+    }
+
+    #[test]
+    fn early_results_count_towards_the_limit() {
+        let (results, longest) = (Results::default(), result(RESULT_BYTES_MAX));
+        let early = (2..3_000).map(|index| (OperationIndex(index), Some(longest.clone())));
+        results.finish(early.collect(), None);
+        assert!(results.kept().bytes <= KEPT_BYTES_MAX);
+        results.finish(Vec::new(), Some(OperationIndex(2_999)));
+        assert!(results.kept().get(OperationIndex(2)).is_none());
+        assert!(results.kept().get(OperationIndex(2_999)).is_some());
     }
 
     #[test]

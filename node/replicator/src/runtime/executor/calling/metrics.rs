@@ -6,6 +6,8 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 
+use crate::scheduler::Status;
+
 raftlog_metrics::declare! {
     pub(in crate::runtime) struct CallMetrics {
         /// Attempts at executing an operation, by the executors http and exec
@@ -14,6 +16,14 @@ raftlog_metrics::declare! {
         failures: Counter = "raft_replicator_attempts_failed",
         /// Attempts after a failed attempt at the same operation
         retries: Counter = "raft_replicator_retries",
+        /// Attempts in progress, at most --parallel
+        running: Gauge = "raft_replicator_attempts_running",
+        /// Batches that were halved to find the operations that fail
+        halved: Counter = "raft_replicator_batches_halved",
+        /// Operations that this replicator has parked
+        parked: Counter = "raft_replicator_operations_parked",
+        /// 1 while execution waits because no further operation can be parked
+        parking_full: Gauge = "raft_replicator_parking_full",
         /// Operations that were given up and recorded as dead letters
         skipped: Counter = "raft_replicator_operations_skipped",
         /// Files of dead letters that were deleted to make room for newer letters
@@ -48,11 +58,17 @@ impl CallMetrics {
         self.skipped.inc();
     }
 
-    pub(super) fn resumed(&self) {
-        self.stopped.set(0);
+    pub(super) fn halved(&self) {
+        self.halved.inc();
     }
 
-    pub(super) fn stopped(&self) {
-        self.stopped.set(1);
+    pub(super) fn parked(&self, operations: u64) {
+        self.parked.inc_by(operations);
+    }
+
+    pub(super) fn show(&self, status: &Status<'_>) {
+        self.running.set(i64::try_from(status.running).unwrap_or(i64::MAX));
+        self.stopped.set(status.is_stopped.into());
+        self.parking_full.set(status.is_parking_full.into());
     }
 }

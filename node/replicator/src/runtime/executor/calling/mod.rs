@@ -1,76 +1,48 @@
-//! Executors that call an [`Endpoint`] for each operation: one operation at a time, in order, until it is
-//! executed or given up. The policy decides the reaction to a failure.
+//! The runtime of the [scheduler](crate::scheduler), for executors that call an [`Endpoint`].
 
+mod attempt;
 mod dead_letters;
+mod endpoint;
+mod link;
 mod metrics;
-mod policy;
+mod reporter;
 
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus};
-use raftlog_raft::ids::{ClusterId, NodeNumber, Term};
-use raftlog_trace::TraceContext;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_time::Time;
 use rand::{Rng, RngExt as _};
 use tokio::sync::mpsc;
-use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep};
+use tokio::task::{JoinError, JoinSet, spawn_blocking};
+use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
-use tracing::{error, info, warn};
 
+use super::held_runs::Lease;
 use super::{Link, Run};
 use crate::core::Operation;
-use crate::runtime::query::{Answer, Query, Refused};
-use crate::runtime::telemetry::spans;
+use crate::runtime::handle::Handle;
+use crate::runtime::query::{self, Query};
+use crate::scheduler::{self, AttemptId, BatchLimit, Effect, Event, Failure, Refused, Report, Scheduler, Takeover};
+pub(in crate::runtime) use crate::scheduler::{Answer, Executed, Failed, Kind, Outcome, RETRY_AFTER_MAX};
+use attempt::Attempt;
 pub(in crate::runtime) use dead_letters::{BYTES_MIN as DEAD_LETTERS_MIN, DeadLetters};
+pub(in crate::runtime) use endpoint::{Call, Endpoint, printable_line};
+use link::ToDriver;
+pub(in crate::runtime) use link::{Calling, FromCalling, Order};
 pub(in crate::runtime) use metrics::CallMetrics;
-use policy::Next;
-pub(in crate::runtime) use policy::{Executed, Failed, Kind, Outcome, RETRY_AFTER_MAX};
-pub(in crate::runtime) use policy::{OnFailure, Policy};
+use reporter::Reporter;
 
-/// How long the current attempt may take when the process stops: an attempt that succeeds is not repeated
+/// How long the current attempts may take when the process stops: an attempt that succeeds is not repeated
 /// after the restart.
 const STOP_GRACE: Duration = Duration::from_secs(2);
-/// Characters that log lines and statuses take from the output of an endpoint or command.
-const LINE_CHARS_MAX: usize = 500;
-
-/// A URL or a command that executes operations.
-pub(in crate::runtime) trait Endpoint: fmt::Display + Send + 'static {
-    /// Makes a single attempt. No part of it runs on after its end, except on the other side of a connection.
-    fn attempt(&mut self, call: &Call<'_>) -> impl Future<Output = Outcome> + Send;
-
-    /// Ends an attempt that was dropped, and everything else that still runs.
-    fn end(&mut self) -> impl Future<Output = ()> + Send;
-}
-
-/// An operation to be executed.
-#[derive(Debug)]
-pub(in crate::runtime) struct Call<'a> {
-    pub(super) node: NodeNumber,
-    /// The cluster that committed the operation.
-    pub(in crate::runtime) cluster: ClusterId,
-    pub(in crate::runtime) operation: &'a Operation,
-    /// The term in which the node leads, with `--execute-on leader`: an endpoint that has seen a higher term
-    /// may refuse the call.
-    pub(in crate::runtime) leader_term: Option<Term>,
-    /// Timeout of an attempt.
-    pub(in crate::runtime) timeout: Duration,
-    /// The context of this attempt's span, if the operation is traced.
-    pub(in crate::runtime) trace: Option<TraceContext>,
-}
-
-impl Call<'_> {
-    /// The idempotency key: the same in every attempt and from every replicator, and unique to the operation.
-    pub(in crate::runtime) fn key(&self) -> String {
-        format!("{}/{}", self.cluster, self.operation.index)
-    }
-}
+/// Bytes of operations that are read at a time beyond the window.
+const LOOKAHEAD_BYTES: usize = 1 << 20;
 
 /// Everything that the executor needs in addition to its endpoint and its link.
 pub(in crate::runtime) struct CallingSetup {
     pub(in crate::runtime) attempt_timeout: Duration,
-    pub(in crate::runtime) policy: Policy,
+    pub(in crate::runtime) schedule: scheduler::Config,
     /// Present where the policy is to skip operations, unless the files cannot be used.
     pub(in crate::runtime) dead_letters: Option<DeadLetters>,
     /// Directory and size limit, to open the dead letters again after an error.
@@ -78,35 +50,57 @@ pub(in crate::runtime) struct CallingSetup {
     pub(in crate::runtime) metrics: CallMetrics,
     /// Source of the jitter of waits.
     pub(in crate::runtime) random: Box<dyn Rng + Send>,
-    pub(in crate::runtime) stop: CancellationToken,
+    pub(in crate::runtime) handle: Handle,
 }
 
 pub(super) struct CallingExecutor<E> {
-    endpoint: E,
+    /// Makes no attempts: the other endpoints are made from it.
+    model: E,
+    /// The last has been used last.
+    idle: Vec<E>,
+    tasks: JoinSet<Finished<E>>,
+    /// Absent while this replicator does not execute.
+    tenure: Option<Tenure>,
     link: Link,
+    driver: ToDriver,
+    reporter: Reporter,
     setup: CallingSetup,
+    /// Time 0 of the scheduler.
+    started: Instant,
 }
 
-/// How the execution of an operation ended.
-enum Done {
-    Executed,
-    /// Given up, and recorded as a dead letter.
-    Skipped,
-    /// Given up, and execution has stopped.
-    GivenUp,
-    /// The run was revoked.
-    Revoked,
-    /// The process stops.
-    Stopping,
+/// A period in which this replicator executes without interruption.
+struct Tenure {
+    scheduler: Scheduler,
+    leader_term: Option<Term>,
+    /// Ends the attempts. It is cancelled with the lease, or before.
+    abort: CancellationToken,
+    _lease: Lease,
+}
+
+/// The result of a task.
+enum Finished<E> {
+    /// An attempt that was aborted has no answer.
+    Attempt(AttemptId, E, Option<Answer>),
+    LookAhead(Vec<Operation>),
 }
 
 impl<E: Endpoint> CallingExecutor<E> {
-    pub(super) fn new(endpoint: E, link: Link, setup: CallingSetup) -> Self {
-        Self {
-            endpoint,
+    pub(super) fn new(endpoint: E, link: Link, setup: CallingSetup) -> (Self, Calling) {
+        let (calling, driver) = link::channels();
+        let whose = (link.node, endpoint.to_string());
+        let executor = Self {
+            reporter: Reporter::new(whose, &setup.schedule, link.status.clone(), setup.metrics.clone()),
+            model: endpoint,
+            idle: Vec::new(),
+            tasks: JoinSet::new(),
+            tenure: None,
             link,
+            driver,
             setup,
-        }
+            started: Instant::now(),
+        };
+        (executor, calling)
     }
 
     /// Executes until the process stops, and then releases all runs that are not executed.
@@ -114,268 +108,243 @@ impl<E: Endpoint> CallingExecutor<E> {
         let (_, no_queries) = mpsc::channel(1);
         let queries = std::mem::replace(&mut self.link.queries, no_queries);
         tokio::spawn(refuse(queries, self.link.status.borrow().kind.clone()));
-        let stop = self.setup.stop.clone();
         self.execute_all().await;
-        // After execution has stopped, runs that arrive still have to be released.
-        let runs = &mut self.link.runs;
-        let release_runs = async { while runs.recv().await.is_some() {} };
-        tokio::select! {
-            () = stop.cancelled() => {}
-            () = release_runs => stop.cancelled().await,
-        }
-        self.endpoint.end().await;
+        self.end_tenure().await;
         self.link.ended.cancel();
         // The driver may have sent more runs, and now takes them back.
         while self.link.runs.recv().await.is_some() {}
     }
 
     async fn execute_all(&mut self) {
-        let stop = self.setup.stop.clone();
+        let stop = self.setup.handle.stopping.clone();
+        let mut grace_ends = None;
         loop {
-            let run = tokio::select! {
-                run = self.link.runs.recv() => run,
-                () = stop.cancelled() => return,
-            };
-            // The cluster is set before the first operation arrives; it is absent only where the driver has
-            // ended.
-            let cluster = *self.link.cluster.borrow();
-            let (Some(run), Some(cluster)) = (run, cluster) else {
+            if stop.is_cancelled() {
+                grace_ends.get_or_insert_with(|| Instant::now() + STOP_GRACE);
+                self.handle(Event::Stop);
+            }
+            let wake_at = self.carry_out().await;
+            if grace_ends.is_some_and(|end| self.tasks.is_empty() || end <= Instant::now()) {
                 return;
-            };
-            for operation in &run.operations {
-                match self.execute(cluster, &run, operation).await {
-                    Done::Executed | Done::Skipped => {
-                        self.link.executed.send_replace(operation.index);
-                    }
-                    Done::Revoked => {
-                        self.clear_status().await;
-                        break;
-                    }
-                    Done::GivenUp if run.leader_term.is_some() => {
-                        // The next leader may succeed. When this node leads again, it continues after the
-                        // operations that were executed by then.
-                        tokio::select! {
-                            () = run.revoked().cancelled() => {}
-                            () = stop.cancelled() => return,
-                        }
-                        self.setup.metrics.resumed();
-                        self.clear_status().await;
-                        break;
-                    }
-                    Done::GivenUp | Done::Stopping => return,
-                }
             }
-        }
-    }
-
-    /// Clears the failure: another leader's replicator is responsible for the operation now.
-    async fn clear_status(&mut self) {
-        self.endpoint.end().await;
-        self.link.status.send_modify(|status| {
-            status.connected = true;
-            status.stopped = false;
-            status.failure = None;
-        });
-    }
-
-    async fn execute(&mut self, cluster: ClusterId, run: &Run, operation: &Operation) -> Done {
-        let stop = self.setup.stop.clone();
-        let mut call = Call {
-            node: self.link.node,
-            cluster,
-            operation,
-            leader_term: run.leader_term,
-            timeout: self.setup.attempt_timeout,
-            trace: None,
-        };
-        let revoked = run.revoked();
-        let (mut attempts, mut counted) = (0, 0);
-        while !stop.is_cancelled() {
-            if revoked.is_cancelled() {
-                return Done::Revoked;
-            }
-            self.setup.metrics.attempt_begins(attempts > 0);
-            let span = spans::execution(operation);
-            call.trace = span.as_ref().map(|span| span.context().clone());
-            let begin = Instant::now();
-            let outcome = tokio::select! {
-                outcome = self.endpoint.attempt(&call) => outcome,
-                () = stop_grace(&stop) => return Done::Stopping,
-                () = revoked.cancelled() => return Done::Revoked,
-            };
-            self.setup.metrics.attempt_took(begin.elapsed(), outcome.is_err());
-            if let Some(mut span) = span {
-                span.number("raftlog.attempt", attempts + 1);
-                match &outcome {
-                    Ok(_) => span.succeed(),
-                    Err(failed) => span.fail(&failed.why),
-                }
-            }
-            let failed = match outcome {
-                Ok(executed) => {
-                    let result = executed.result.map(|result| (operation.index, result));
-                    self.link.results.put(result);
-                    self.clear_failure();
-                    return Done::Executed;
-                }
-                Err(failed) => failed,
-            };
-            // The next leader decides whether the operation is given up.
-            if revoked.is_cancelled() {
-                return Done::Revoked;
-            }
-            attempts += 1;
-            counted += u64::from(failed.kind.is_counted());
-            self.report_failure(operation, attempts, &failed);
-            let random = self.setup.random.random();
-            let wait = match self.setup.policy.after(failed.kind, attempts, counted, random) {
-                Next::RetryIn(wait) => wait,
-                Next::GiveUp(OnFailure::Stop) => return self.stop_execution(&call, attempts, &failed.why),
-                Next::GiveUp(OnFailure::Skip) => return self.skip(&call, attempts, failed.why).await,
-            };
+            let wake_at = [wake_at, grace_ends, self.reporter.due()].into_iter().flatten().min();
+            let abort = self.tenure.as_ref().map(|tenure| &tenure.abort);
             tokio::select! {
-                () = sleep(wait) => {}
-                () = revoked.cancelled() => {}
-                () = stop.cancelled() => {}
+                biased;
+                Some(()) = async { abort?.cancelled().await; Some(()) } => {
+                    self.end_tenure().await;
+                    // Another leader's replicator is responsible for the operations now.
+                    self.reporter.clear();
+                }
+                Some(order) = self.driver.orders.recv() => self.take_order(order).await,
+                run = self.link.runs.recv() => match run {
+                    Some(run) => self.take_run(run).await,
+                    None => return,
+                },
+                Some(finished) = self.tasks.join_next() => self.take_finished(finished),
+                () = stop.cancelled(), if grace_ends.is_none() => {}
+                Some(()) = async { sleep_until(wake_at?).await; Some(()) } => {}
+            }
+            // The more the scheduler knows, the fuller its batches and the fewer its reports.
+            while let Some(finished) = self.tasks.try_join_next() {
+                self.take_finished(finished);
+            }
+            while let Ok(run) = self.link.runs.try_recv() {
+                self.take_run(run).await;
             }
         }
-        Done::Stopping
     }
 
-    /// Shows a failure in the status, and logs the first failure of an operation.
-    fn report_failure(&self, operation: &Operation, attempts: u64, failed: &Failed) {
-        let (node, index, why) = (self.link.node, operation.index, &failed.why);
-        if attempts == 1 {
-            warn!(
-                index = index.0,
-                term = operation.term.0,
-                attempts,
-                error = why,
-                "Node {node}: {} fails at operation {index}: {why}",
-                self.endpoint
-            );
-        }
-        self.link.status.send_modify(|status| {
-            status.connected = !matches!(failed.kind, Kind::Unsent | Kind::Unreached);
-            let kind = if status.connected {
-                ExecutorFailureKind::Failed
-            } else {
-                ExecutorFailureKind::Unreachable
-            };
-            status.failure = Some(ExecutorFailure {
-                kind: kind.into(),
-                index: index.0,
-                message: why.clone(),
-                attempts,
-            });
-        });
+    fn now(&self) -> Time {
+        Time::default() + self.started.elapsed()
     }
 
-    fn clear_failure(&self) {
-        let resumed = |status: &mut ExecutorStatus| {
-            let was_connected = std::mem::replace(&mut status.connected, true);
-            status.failure.take().is_some() || !was_connected
-        };
-        if self.link.status.send_if_modified(resumed) {
-            info!("Node {}: {} goes on", self.link.node, self.endpoint);
+    fn handle(&mut self, event: Event) {
+        let now = self.now();
+        if let Some(tenure) = &mut self.tenure {
+            tenure.scheduler.handle(now, event);
         }
     }
 
-    fn stop_execution(&self, call: &Call<'_>, attempts: u64, why: &str) -> Done {
-        let until = if call.leader_term.is_some() {
-            "transfer leadership, or start this replicator again"
-        } else {
-            "start this replicator again"
-        };
-        error!(
-            index = call.operation.index.0,
-            term = call.operation.term.0,
-            leader_term = call.leader_term.map(u64::from),
-            attempts,
-            error = why,
-            "Node {}: nothing more is executed: {} fails at operation {}, attempt {attempts}: {why}; correct the cause, and {until}",
-            self.link.node,
-            self.endpoint,
-            call.operation.index
-        );
-        self.setup.metrics.stopped();
-        self.link.status.send_modify(|status| {
-            status.connected = false;
-            status.stopped = true;
-        });
-        Done::GivenUp
+    async fn take_order(&mut self, order: Order) {
+        match order {
+            Order::TakeOver {
+                takeover,
+                leader_term,
+                lease,
+            } => self.begin_tenure(takeover, leader_term, lease).await,
+            Order::MayPark(may_park) => self.handle(Event::MayPark(may_park)),
+            Order::Command { id, .. } if self.tenure.is_none() => {
+                let answers = vec![(id, Err(Refused::NotExecuting))];
+                let report = Report {
+                    answers,
+                    ..Report::default()
+                };
+                self.send(FromCalling::Report(report)).await;
+            }
+            Order::Command { id, command } => self.handle(Event::Command(id, command)),
+            Order::Loaded(operations) => self.handle(Event::Loaded(operations)),
+        }
     }
 
-    async fn skip(&mut self, call: &Call<'_>, attempts: u64, why: String) -> Done {
-        let operation = call.operation;
-        let letters = self.setup.dead_letters.take();
-        let place = self.setup.dead_letters_at.clone();
-        let recorded = record(letters, place, operation.clone(), attempts, why.clone()).await;
-        match recorded {
-            Ok((letters, deletes_oldest)) => {
-                self.setup.dead_letters = Some(letters);
-                if deletes_oldest {
-                    self.setup.metrics.dead_letters_dropped();
-                    warn!(
-                        "Node {}: the older half of the dead letters was deleted to make room: process dead letters sooner, or \
-                         raise --dead-letters-max",
-                        self.link.node
-                    );
+    async fn take_run(&mut self, run: Run) {
+        // Orders that were sent before the run may have arrived after the last look.
+        while let Ok(order) = self.driver.orders.try_recv() {
+            self.take_order(order).await;
+        }
+        if run.revoked().is_cancelled() {
+            return;
+        }
+        match &mut self.tenure {
+            Some(tenure) => tenure.leader_term = run.leader_term,
+            None => self.begin_tenure(Takeover::default(), run.leader_term, run.lease).await,
+        }
+        self.handle(Event::Committed(run.operations));
+    }
+
+    fn take_finished(&mut self, finished: Result<Finished<E>, JoinError>) {
+        match finished.expect("no task is aborted, and none panics") {
+            Finished::Attempt(id, endpoint, answer) => {
+                self.idle.push(endpoint);
+                if let Some(answer) = answer {
+                    let random = self.setup.random.random();
+                    self.handle(Event::Answered { id, answer, random });
                 }
             }
-            Err(error) => {
-                let why = format!("{why}; and it cannot be recorded as a dead letter: {error}");
-                self.link.status.send_modify(|status| {
-                    if let Some(failure) = &mut status.failure {
-                        failure.message.clone_from(&why);
-                    }
-                });
-                return self.stop_execution(call, attempts, &why);
+            Finished::LookAhead(operations) => self.handle(Event::LookedAhead(operations)),
+        }
+    }
+
+    async fn begin_tenure(&mut self, takeover: Takeover, leader_term: Option<Term>, lease: Lease) {
+        self.end_attempts().await;
+        let batch_limit = BatchLimit {
+            bytes: E::batch_bytes,
+            bytes_max: E::BATCH_BYTES_MAX,
+        };
+        self.tenure = Some(Tenure {
+            scheduler: Scheduler::new(self.setup.schedule, batch_limit, takeover),
+            leader_term,
+            abort: lease.revoked().child_token(),
+            _lease: lease,
+        });
+    }
+
+    /// Ends the tenure and its attempts. Returns it, so that the caller decides when its lease ends.
+    async fn end_attempts(&mut self) -> Option<Tenure> {
+        let tenure = self.tenure.take()?;
+        tenure.abort.cancel();
+        while let Some(finished) = self.tasks.join_next().await {
+            self.take_finished(finished);
+        }
+        Some(tenure)
+    }
+
+    /// Ends everything that runs, and then the lease.
+    async fn end_tenure(&mut self) {
+        let _tenure = self.end_attempts().await;
+        let endings = self.idle.drain(..).map(|mut endpoint| async move { endpoint.end().await });
+        endings.collect::<JoinSet<()>>().join_all().await;
+    }
+
+    async fn send(&mut self, message: FromCalling) {
+        // Fails only where the driver has ended.
+        let _ = self.driver.reports.send(message).await;
+    }
+
+    /// Carries out effects until there are none, and reports the progress. Returns when the scheduler has more to do.
+    async fn carry_out(&mut self) -> Option<Instant> {
+        loop {
+            let now = self.now();
+            // The next leader decides whether operations are given up.
+            let tenure = self.tenure.as_mut().filter(|tenure| !tenure.abort.is_cancelled())?;
+            let (effects, report) = (tenure.scheduler.effects(now), tenure.scheduler.report());
+            let wake_at = tenure.scheduler.wake_at(now);
+            let mut has_recorded = false;
+            for effect in effects {
+                has_recorded |= matches!(effect, Effect::Record { .. });
+                self.act(effect).await;
+            }
+            // The status changes first: whoever sees the progress also sees that a failure is over.
+            self.reporter.show(self.tenure.as_ref()?.scheduler.status(), report.as_ref());
+            if let Some(report) = report {
+                self.send(FromCalling::Report(report)).await;
+            }
+            if !has_recorded {
+                return wake_at.map(|time| self.started + (time - Time::default()));
             }
         }
-        warn!(
-            index = operation.index.0,
-            term = operation.term.0,
-            attempts,
-            error = why,
-            "Node {}: operation {} is skipped and recorded as a dead letter, after attempt {attempts}: {why}",
-            self.link.node,
-            operation.index
-        );
-        self.setup.metrics.skipped();
-        self.link.skips.add(operation.index);
-        self.link.status.send_modify(|status| {
-            status.failure = None;
-            status.skipped_operations = status.skipped_operations.saturating_add(1);
-        });
-        Done::Skipped
     }
-}
 
-/// Records a dead letter; returns whether the oldest letters were deleted to make room.
-async fn record(
-    letters: Option<DeadLetters>,
-    (directory, bytes_max): (PathBuf, u64),
-    operation: Operation,
-    attempts: u64,
-    why: String,
-) -> Result<(DeadLetters, bool), String> {
-    let recording = spawn_blocking(move || {
-        let mut letters = match letters {
-            Some(letters) => letters,
-            None => DeadLetters::open(&directory, bytes_max)?,
+    async fn act(&mut self, effect: Effect) {
+        match effect {
+            Effect::Attempt { id, operations, number } => self.begin_attempt(id, operations, number),
+            Effect::Load(indexes) => self.send(FromCalling::Load { indexes }).await,
+            Effect::LookAhead(from) => {
+                let handle = self.setup.handle.clone();
+                self.tasks.spawn(async move {
+                    let fetched = handle.fetch(from, OperationIndex(u64::MAX), LOOKAHEAD_BYTES).await;
+                    let operations = fetched.ok().and_then(Result::ok).map(|(operations, _)| operations);
+                    Finished::LookAhead(operations.unwrap_or_default())
+                });
+            }
+            Effect::Record { operation, failure } => {
+                let index = operation.index;
+                let result = self.record(operation, failure).await;
+                self.handle(Event::Recorded { index, result });
+            }
+            Effect::Notice(notice) => {
+                let leader_term = self.tenure.as_ref().and_then(|tenure| tenure.leader_term);
+                self.reporter.note(&notice, leader_term);
+            }
+        }
+    }
+
+    fn begin_attempt(&mut self, id: AttemptId, operations: Vec<Operation>, number: u64) {
+        let tenure = self.tenure.as_ref().expect("only a tenure has effects");
+        let attempt = Attempt {
+            node: self.link.node,
+            cluster: *self.link.cluster.borrow(),
+            operations,
+            number,
+            is_batch: self.setup.schedule.batch.is_some(),
+            leader_term: tenure.leader_term,
+            timeout: self.setup.attempt_timeout,
         };
-        let deletes_oldest = letters.record(&operation, attempts, &why)?;
-        Ok::<_, std::io::Error>((letters, deletes_oldest))
-    });
-    let recorded = recording.await.map_err(|error| error.to_string())?;
-    recorded.map_err(|error| error.to_string())
-}
+        let mut endpoint = self.idle.pop().unwrap_or_else(|| self.model.another());
+        let (abort, metrics) = (tenure.abort.clone(), self.setup.metrics.clone());
+        self.tasks.spawn(async move {
+            let answer = tokio::select! {
+                biased;
+                () = abort.cancelled() => None,
+                answer = attempt.make(&mut endpoint, &metrics) => Some(answer),
+            };
+            if answer.is_none() {
+                endpoint.end().await;
+            }
+            Finished::Attempt(id, endpoint, answer)
+        });
+    }
 
-/// Resolves once the process has been stopping for [`STOP_GRACE`].
-async fn stop_grace(stop: &CancellationToken) {
-    stop.cancelled().await;
-    sleep(STOP_GRACE).await;
+    /// Records a dead letter.
+    async fn record(&mut self, operation: Operation, failure: Failure) -> Result<(), String> {
+        let letters = self.setup.dead_letters.take();
+        let (directory, bytes_max) = self.setup.dead_letters_at.clone();
+        let recording = spawn_blocking(move || {
+            let mut letters = match letters {
+                Some(letters) => letters,
+                None => DeadLetters::open(&directory, bytes_max)?,
+            };
+            let deletes_oldest = letters.record(&operation, failure.attempts, &failure.failed.why)?;
+            Ok::<_, std::io::Error>((letters, deletes_oldest))
+        });
+        let recorded = recording.await.map_err(|error| error.to_string())?;
+        let (letters, deletes_oldest) = recorded.map_err(|error| error.to_string())?;
+        self.setup.dead_letters = Some(letters);
+        if deletes_oldest {
+            self.reporter.dead_letters_dropped();
+        }
+        Ok(())
+    }
 }
 
 /// Refuses all queries: endpoints and commands have no state to query.
@@ -385,15 +354,7 @@ async fn refuse(mut queries: mpsc::Receiver<Query>, kind: String) {
         let why = format!(
             "the executor {kind} answers no queries: query the application that it calls, or use --executor state-machine"
         );
-        let result = Err(Refused::Invalid(why));
-        query.asker.answer(Answer { executed, result });
+        let result = Err(query::Refused::Invalid(why));
+        query.asker.answer(query::Answer { executed, result });
     }
-}
-
-/// The first line that is not blank, without control characters, and truncated.
-pub(in crate::runtime) fn printable_line(text: &[u8]) -> String {
-    let text = String::from_utf8_lossy(text);
-    let line = text.lines().map(str::trim).find(|line| !line.is_empty());
-    let chars = line.unwrap_or_default().chars();
-    chars.filter(|it| !it.is_control()).take(LINE_CHARS_MAX).collect()
 }

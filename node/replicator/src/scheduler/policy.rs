@@ -6,30 +6,57 @@ use bytes::Bytes;
 use raftlog_time::{Backoff, jitter};
 
 /// The longest wait that an endpoint can ask for.
-pub(in crate::runtime) const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
+pub const RETRY_AFTER_MAX: Duration = Duration::from_mins(5);
 
 /// The result of an attempt.
-pub(in crate::runtime) type Outcome = Result<Executed, Failed>;
+pub type Outcome = Result<Executed, Failed>;
+
+/// The result of an attempt at one or more operations.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Answer {
+    /// All operations have this outcome. A result counts only if there is a single operation.
+    Whole(Outcome),
+    /// The outcomes of the first operations, and of at least one. The others were not attempted.
+    Each(Vec<Outcome>),
+}
+
+impl Answer {
+    /// The outcome of the operation at this position; `None` if it was not attempted.
+    pub fn of(&self, position: usize) -> Option<&Outcome> {
+        match self {
+            Self::Whole(outcome) => Some(outcome),
+            Self::Each(outcomes) => outcomes.get(position),
+        }
+    }
+
+    /// Whether any operation has failed.
+    pub fn has_failure(&self) -> bool {
+        match self {
+            Self::Whole(outcome) => outcome.is_err(),
+            Self::Each(outcomes) => outcomes.iter().any(Result::is_err),
+        }
+    }
+}
 
 /// The operation is executed.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(in crate::runtime) struct Executed {
+pub struct Executed {
     /// Absent where it is not known.
-    pub(in crate::runtime) result: Option<Bytes>,
+    pub result: Option<Bytes>,
 }
 
 /// The operation is not executed, as far as is known.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(in crate::runtime) struct Failed {
+pub struct Failed {
     /// One line, for users.
-    pub(in crate::runtime) why: String,
+    pub why: String,
     /// Whether another attempt can succeed.
-    pub(in crate::runtime) kind: Kind,
+    pub kind: Kind,
 }
 
 /// Whether another attempt can succeed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) enum Kind {
+pub enum Kind {
     /// The attempt was not made, because local configuration is missing or invalid: the operation is tried again
     /// until that is fixed.
     Unsent,
@@ -49,17 +76,30 @@ impl Kind {
     pub(super) fn is_counted(self) -> bool {
         !matches!(self, Self::Unsent | Self::Fenced)
     }
+
+    /// Whether an endpoint or command has answered.
+    pub fn is_answered(self) -> bool {
+        !matches!(self, Self::Unsent | Self::Unreached)
+    }
+
+    /// The wait that the endpoint has asked for, up to its limit.
+    pub(super) fn retry_after(self) -> Duration {
+        match self {
+            Self::Later(retry_after) => retry_after.min(RETRY_AFTER_MAX),
+            _ => Duration::ZERO,
+        }
+    }
 }
 
 impl Failed {
     /// Local configuration is missing or invalid.
-    pub(in crate::runtime) fn unsent(why: impl Into<String>) -> Self {
+    pub fn unsent(why: impl Into<String>) -> Self {
         let (why, kind) = (why.into(), Kind::Unsent);
         Self { why, kind }
     }
 
     /// No endpoint or command has answered.
-    pub(in crate::runtime) fn unreached(why: impl Into<String>) -> Self {
+    pub fn unreached(why: impl Into<String>) -> Self {
         let why = why.into();
         Self {
             why,
@@ -67,17 +107,20 @@ impl Failed {
         }
     }
 
-    pub(in crate::runtime) fn later(why: impl Into<String>) -> Self {
+    /// Another attempt may succeed.
+    pub fn later(why: impl Into<String>) -> Self {
         let (why, kind) = (why.into(), Kind::Later(Duration::ZERO));
         Self { why, kind }
     }
 
-    pub(in crate::runtime) fn fenced(why: impl Into<String>) -> Self {
+    /// The endpoint has seen a later leader.
+    pub fn fenced(why: impl Into<String>) -> Self {
         let (why, kind) = (why.into(), Kind::Fenced);
         Self { why, kind }
     }
 
-    pub(in crate::runtime) fn never(why: impl Into<String>) -> Self {
+    /// No further attempt can succeed.
+    pub fn never(why: impl Into<String>) -> Self {
         let (why, kind) = (why.into(), Kind::Never);
         Self { why, kind }
     }
@@ -85,24 +128,27 @@ impl Failed {
 
 /// How failed operations are handled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(in crate::runtime) struct Policy {
+pub struct Policy {
     /// The first wait, approximately. Each further wait is twice as long.
-    pub(in crate::runtime) wait_first: Duration,
+    pub wait_first: Duration,
     /// The longest wait, unless the endpoint asks for a longer wait.
-    pub(in crate::runtime) wait_longest: Duration,
+    pub wait_longest: Duration,
     /// Failed attempts after which an operation is given up; absent: no limit.
-    pub(in crate::runtime) attempts_max: Option<u64>,
-    pub(in crate::runtime) on_failure: OnFailure,
+    pub attempts_max: Option<u64>,
+    /// The reaction to an operation that is given up.
+    pub on_failure: OnFailure,
 }
 
 /// The reaction to an operation that is given up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(in crate::runtime) enum OnFailure {
-    /// Execution stops until the replicator is restarted.
+pub enum OnFailure {
+    /// Execution stops until it is resumed, or the replicator is restarted.
     #[default]
     Stop,
     /// The operation is recorded as a dead letter, and execution continues.
     Skip,
+    /// The operation and the later operations of its subject are set aside, and execution continues.
+    Park,
 }
 
 /// The next step after a failure.
@@ -116,16 +162,11 @@ impl Policy {
     /// `attempts` have failed. Only `counted` of them count towards the limit, see [`Kind::is_counted`].
     /// `random` is in 0.0..1.0.
     pub(super) fn after(&self, kind: Kind, attempts: u64, counted: u64, random: f64) -> Next {
-        let retry_after = match kind {
-            Kind::Never => return Next::GiveUp(self.on_failure),
-            Kind::Unsent | Kind::Fenced => return Next::RetryIn(self.wait(attempts, random)),
-            Kind::Unreached => Duration::ZERO,
-            Kind::Later(retry_after) => retry_after.min(RETRY_AFTER_MAX),
-        };
-        if self.attempts_max.is_some_and(|max| counted >= max) {
+        let is_last = kind.is_counted() && self.attempts_max.is_some_and(|max| counted >= max);
+        if kind == Kind::Never || is_last {
             return Next::GiveUp(self.on_failure);
         }
-        Next::RetryIn(self.wait(attempts, random).max(retry_after))
+        Next::RetryIn(self.wait(attempts, random).max(kind.retry_after()))
     }
 
     fn wait(&self, attempts: u64, random: f64) -> Duration {

@@ -1,0 +1,178 @@
+//! Commands of administrators, and skipping.
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::Time;
+use replicate_log::Operation;
+
+use super::backlog::Hold;
+use super::deliveries::Phase;
+use super::{
+    Change, Command, CommandId, Effect, Failed, Failure, Notice, ParkedState, ParkedStatus, Refused, Scheduler,
+    Selection,
+};
+
+/// A dead letter that is not on disk yet.
+#[derive(Debug)]
+pub(super) struct Letter {
+    operation: Operation,
+    failure: Failure,
+    /// The command that has skipped the operation.
+    command: Option<CommandId>,
+    /// Present while execution has stopped because the letter could not be written.
+    pub(super) unrecorded: Option<Failure>,
+}
+
+impl Letter {
+    fn record(&mut self) -> Effect {
+        self.unrecorded = None;
+        Effect::Record {
+            operation: self.operation.clone(),
+            failure: self.failure.clone(),
+        }
+    }
+}
+
+impl Scheduler {
+    pub(super) fn command(&mut self, id: CommandId, command: Command) {
+        let answer = match command {
+            Command::Retry(selection) => self.select(selection).map(|held| self.retry_held(&held)),
+            Command::Drop(selection) => self.select(selection).map(|held| self.drop_parked(held)),
+            Command::Resume => self.resume(),
+            Command::Skip(index) => match self.skip_failing(id, index) {
+                // The answer follows the dead letter.
+                Ok(()) => return,
+                Err(refused) => Err(refused),
+            },
+        };
+        self.report.answers.push((id, answer));
+    }
+
+    /// Operations of held queues, in log order.
+    fn select(&self, selection: Selection) -> Result<Vec<OperationIndex>, Refused> {
+        match selection {
+            Selection::All => Ok(self.backlog.held(None)),
+            Selection::Subject(subject) => Ok(self.backlog.held(Some(&subject))),
+            Selection::Indexes(mut indexes) => {
+                indexes.sort_unstable();
+                indexes.dedup();
+                let unknown = indexes.iter().copied().find(|index| !self.backlog.is_parked(*index));
+                unknown.map_or(Ok(indexes), |index| Err(Refused::NotParked(index)))
+            }
+        }
+    }
+
+    /// An operation is retried after the earlier operations of its subject, so these are retried as well.
+    fn retry_held(&mut self, held: &[OperationIndex]) -> u64 {
+        for &index in held {
+            if let Some((first, hold)) = self.backlog.hold_of(index)
+                && hold.status.state != ParkedState::Waiting
+            {
+                let status = ParkedStatus {
+                    state: ParkedState::Waiting,
+                    ..hold.status.clone()
+                };
+                let hold = Hold {
+                    status,
+                    ..Hold::default()
+                };
+                self.backlog.hold(first, hold, &mut self.report.changes);
+            }
+        }
+        held.iter().filter(|index| self.backlog.is_parked(**index)).count() as u64
+    }
+
+    fn drop_parked(&mut self, mut held: Vec<OperationIndex>) -> u64 {
+        held.retain(|index| self.backlog.is_parked(*index));
+        for &index in &held {
+            self.backlog.remove(index);
+            self.report.changes.push(Change::Dropped(index));
+        }
+        held.len() as u64
+    }
+
+    fn resume(&mut self) -> Result<u64, Refused> {
+        let mut resumed = 0;
+        while let Some(id) = self.deliveries.first_given_up() {
+            let mut delivery = self.deliveries.remove(id);
+            (delivery.phase, delivery.first, delivery.failing) = (Phase::Due(Time::default()), None, None);
+            self.deliveries.insert(delivery);
+            resumed += 1;
+        }
+        for letter in self.letters.values_mut().filter(|letter| letter.unrecorded.is_some()) {
+            self.effects.push(letter.record());
+            resumed += 1;
+        }
+        if resumed == 0 { Err(Refused::NotStopped) } else { Ok(resumed) }
+    }
+
+    fn skip_failing(&mut self, command: CommandId, index: OperationIndex) -> Result<(), Refused> {
+        if let Some(letter) = self.letters.get_mut(&index).filter(|letter| letter.unrecorded.is_some()) {
+            letter.command = Some(command);
+            self.effects.push(letter.record());
+            return Ok(());
+        }
+        if !self.backlog.is_open(index) {
+            return Err(Refused::NotFailing(index));
+        }
+        let failure = self.take_failure(index).or_else(|| self.failure_without_room(index));
+        self.skip(failure.ok_or(Refused::NotFailing(index))?, Some(command));
+        Ok(())
+    }
+
+    /// Ends the failing delivery that begins with this operation. An attempt that runs is left to its end.
+    fn take_failure(&mut self, index: OperationIndex) -> Option<Failure> {
+        let begins_with_it = |id: &_| self.deliveries.get(*id).claims[0].operation.index == index;
+        let id = self.deliveries.failing().map(|(_, id)| id).find(begins_with_it)?;
+        let delivery = self.deliveries.get(id);
+        let failure = delivery.failing.as_ref()?.last.clone();
+        if delivery.phase != Phase::Running {
+            let delivery = self.deliveries.remove(id);
+            self.dissolve(delivery);
+        }
+        Some(failure)
+    }
+
+    /// The failure of an operation that waits for room to be parked.
+    fn failure_without_room(&self, index: OperationIndex) -> Option<Failure> {
+        let (_, hold) = self.backlog.hold_of(index).filter(|(first, _)| *first == index)?;
+        Some(Failure {
+            index,
+            term: self.backlog.operation(index)?.term,
+            attempts: hold.status.attempts,
+            failed: Failed::never(&hold.status.error),
+        })
+    }
+
+    /// Replaces an operation that is not parked by a dead letter.
+    pub(super) fn skip(&mut self, failure: Failure, command: Option<CommandId>) {
+        let index = failure.index;
+        let mut letter = Letter {
+            operation: *self.backlog.remove(index).expect("the operation is not parked"),
+            failure,
+            command,
+            unrecorded: None,
+        };
+        self.effects.push(letter.record());
+        self.letters.insert(index, letter);
+    }
+
+    pub(super) fn recorded(&mut self, index: OperationIndex, result: Result<(), String>) {
+        let mut letter = self.letters.remove(&index).expect("the letter was to be written");
+        let command = letter.command.take();
+        let (notice, answer) = match result {
+            Ok(()) => {
+                self.report.changes.push(Change::Skipped(index));
+                (Notice::Skipped(letter.failure), Ok(1))
+            }
+            Err(error) => {
+                let mut failure = letter.failure.clone();
+                failure.failed.why += &format!("; and it cannot be recorded as a dead letter: {error}");
+                letter.unrecorded = Some(failure.clone());
+                self.letters.insert(index, letter);
+                (Notice::Stopped(failure), Err(Refused::NotRecorded(index, error)))
+            }
+        };
+        self.effects.push(Effect::Notice(notice));
+        self.report.answers.extend(command.map(|id| (id, answer)));
+    }
+}

@@ -1,0 +1,196 @@
+//! Operations and batches from their first attempt until they are executed, parked or skipped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftlog_time::Time;
+
+use super::backlog::Claim;
+use super::messages::{AttemptId, Failure};
+
+/// Numbers the operations of all attempts in the order in which the attempts begin. It tells which of two attempts came later.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(super) struct Turn(pub(super) u64);
+
+/// The beginning of an attempt.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Beginning {
+    /// Of its first operation.
+    pub(super) turn: Turn,
+    pub(super) time: Time,
+    /// The latest turn that had succeeded by then.
+    pub(super) succeeded: Turn,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Role {
+    /// It takes one of the `parallel` places, also between its attempts: a failing endpoint gets no further operations.
+    Ordinary,
+    /// It is parked if it fails while other subjects succeed. So it leaves its place to them.
+    Suspect,
+    /// A single attempt at a held operation that has failed before.
+    ParkedRetry,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Phase {
+    Due(Time),
+    Running,
+    /// With `--on-failure stop`.
+    GivenUp,
+}
+
+/// The failed attempts of a delivery.
+#[derive(Debug)]
+pub(super) struct Failing {
+    pub(super) last: Failure,
+    /// The attempts that count towards the limits.
+    pub(super) counted: u64,
+    /// The next turn at the time of the last failure.
+    pub(super) next_turn: Turn,
+    /// The earliest time for the next attempt that the endpoint accepts.
+    pub(super) not_before: Time,
+}
+
+#[derive(Debug)]
+pub(super) struct Delivery {
+    /// The operations of the next attempt, in log order. Never empty.
+    pub(super) claims: Vec<Claim>,
+    /// The second halves of a halved batch. The last is next.
+    pub(super) halves: Vec<Vec<Claim>>,
+    /// The batch that this is a part of has failed too often: parts are halved at their first failure.
+    pub(super) is_halving: bool,
+    pub(super) role: Role,
+    pub(super) phase: Phase,
+    /// Of the first attempt; absent before it.
+    pub(super) first: Option<Beginning>,
+    /// Of the last attempt.
+    pub(super) last: Beginning,
+    pub(super) failing: Option<Failing>,
+    /// A suspect that is tried again early when a later attempt of another subject succeeds.
+    pub(super) awaits_success: bool,
+}
+
+impl Delivery {
+    pub(super) fn new(claims: Vec<Claim>, role: Role) -> Self {
+        assert!(!claims.is_empty(), "a delivery has operations");
+        Self {
+            claims,
+            halves: Vec::new(),
+            is_halving: false,
+            role,
+            phase: Phase::Due(Time::default()),
+            first: None,
+            last: Beginning::default(),
+            failing: None,
+            awaits_success: false,
+        }
+    }
+
+    pub(super) fn first_turn(&self) -> Turn {
+        self.first.unwrap_or(self.last).turn
+    }
+}
+
+/// All deliveries, with the orders in which they are looked up. A delivery is taken out to be changed, and gets a new ID when it returns.
+#[derive(Debug, Default)]
+pub(super) struct Deliveries {
+    all: BTreeMap<AttemptId, Delivery>,
+    last_id: u64,
+    due: BTreeSet<(Time, AttemptId)>,
+    due_suspects: BTreeSet<(Time, AttemptId)>,
+    given_up: BTreeSet<(Turn, AttemptId)>,
+    /// By the turn of their first attempt.
+    failing: BTreeSet<(Turn, AttemptId)>,
+    /// By the first turn whose success they wait for.
+    awaiting_success: BTreeSet<(Turn, AttemptId)>,
+    running: usize,
+    suspects: usize,
+    parked_retries: usize,
+}
+
+impl Deliveries {
+    pub(super) fn insert(&mut self, delivery: Delivery) -> AttemptId {
+        self.last_id += 1;
+        let id = AttemptId(self.last_id);
+        self.list(id, &delivery, true);
+        self.all.insert(id, delivery);
+        id
+    }
+
+    pub(super) fn remove(&mut self, id: AttemptId) -> Delivery {
+        let delivery = self.all.remove(&id).expect("the delivery exists");
+        self.list(id, &delivery, false);
+        delivery
+    }
+
+    fn list(&mut self, id: AttemptId, delivery: &Delivery, is_present: bool) {
+        fn set<T: Ord>(list: &mut BTreeSet<T>, value: T, is_present: bool) {
+            if is_present {
+                list.insert(value);
+            } else {
+                list.remove(&value);
+            }
+        }
+        let count = |count: &mut usize| *count = if is_present { *count + 1 } else { *count - 1 };
+        match (delivery.phase, delivery.role) {
+            (Phase::Due(due), Role::Suspect) => set(&mut self.due_suspects, (due, id), is_present),
+            (Phase::Due(due), _) => set(&mut self.due, (due, id), is_present),
+            (Phase::Running, _) => count(&mut self.running),
+            (Phase::GivenUp, _) => set(&mut self.given_up, (delivery.first_turn(), id), is_present),
+        }
+        match delivery.role {
+            Role::Ordinary => {}
+            Role::Suspect => count(&mut self.suspects),
+            Role::ParkedRetry => count(&mut self.parked_retries),
+        }
+        if let Some(failing) = &delivery.failing {
+            set(&mut self.failing, (delivery.first_turn(), id), is_present);
+            if delivery.awaits_success {
+                set(&mut self.awaiting_success, (failing.next_turn, id), is_present);
+            }
+        }
+    }
+
+    pub(super) fn get(&self, id: AttemptId) -> &Delivery {
+        &self.all[&id]
+    }
+
+    pub(super) fn running(&self) -> usize {
+        self.running
+    }
+
+    /// The number of deliveries that take a place.
+    pub(super) fn places(&self) -> usize {
+        self.all.len() - self.suspects
+    }
+
+    pub(super) fn parked_retries(&self) -> usize {
+        self.parked_retries
+    }
+
+    /// Whether every delivery has failed before.
+    pub(super) fn all_fail(&self) -> bool {
+        self.failing.len() + self.parked_retries == self.all.len()
+    }
+
+    pub(super) fn first_due(&self) -> Option<(Time, AttemptId)> {
+        self.due.first().copied()
+    }
+
+    pub(super) fn first_due_suspect(&self) -> Option<(Time, AttemptId)> {
+        self.due_suspects.first().copied()
+    }
+
+    pub(super) fn first_given_up(&self) -> Option<AttemptId> {
+        self.given_up.first().map(|(_, id)| *id)
+    }
+
+    /// The deliveries that have failed, oldest first, with the turn of their first attempt.
+    pub(super) fn failing(&self) -> impl DoubleEndedIterator<Item = (Turn, AttemptId)> {
+        self.failing.iter().copied()
+    }
+
+    pub(super) fn first_awaiting_success(&self) -> Option<(Turn, AttemptId)> {
+        self.awaiting_success.first().copied()
+    }
+}

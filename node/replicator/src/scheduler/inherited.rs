@@ -1,0 +1,50 @@
+//! Operations above the executed index that an earlier process or leader is known to have dealt with.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::planted::{Bug, Planted};
+use replicate_log::Operation;
+
+use super::parking::Takeover;
+
+#[derive(Debug, Default)]
+pub(super) struct Inherited {
+    /// Parked, dropped or skipped.
+    indexes: BTreeSet<OperationIndex>,
+    /// The last parked operation of each subject. Earlier operations that are not parked were done, as it could not have been parked otherwise.
+    /// To repeat them would break the order.
+    last_parked: BTreeMap<String, OperationIndex>,
+}
+
+impl Inherited {
+    pub(super) fn new(takeover: &Takeover, planted: Planted) -> Self {
+        let mut inherited = Self::default();
+        if !planted.has(Bug::DroppedDelivered) {
+            inherited.indexes.extend(&takeover.settled);
+        }
+        for entry in &takeover.parked {
+            inherited.indexes.insert(entry.index);
+            if !entry.subject.is_empty() {
+                inherited.last_parked.insert(entry.subject.clone(), entry.index);
+            }
+        }
+        inherited
+    }
+
+    /// Whether the operation must not be added to the backlog.
+    pub(super) fn covers(&self, operation: &Operation) -> bool {
+        if self.indexes.is_empty() {
+            return false;
+        }
+        let last_parked = self.last_parked.get(operation.subject());
+        self.indexes.contains(&operation.index) || last_parked.is_some_and(|last| operation.index < *last)
+    }
+
+    /// No operation up to here follows.
+    pub(super) fn passed(&mut self, index: OperationIndex) {
+        if self.indexes.last().is_some_and(|last| *last <= index) {
+            *self = Self::default();
+        }
+    }
+}
