@@ -55,6 +55,8 @@ pub(super) struct HttpConfig {
     pub(super) token_file: Option<PathBuf>,
     /// A file with the CAs to trust, instead of those that the system trusts.
     pub(super) ca: Option<PathBuf>,
+    /// A file with the secrets that sign requests.
+    pub(super) signing_secret_file: Option<PathBuf>,
 }
 
 /// How an endpoint or command is called for each operation.
@@ -109,6 +111,7 @@ impl ExecutorConfig {
                     headers: flags.http_headers,
                     token_file: flags.http_token_file,
                     ca: flags.http_ca,
+                    signing_secret_file: flags.http_signing_secret_file,
                 }),
             },
             Executor::Exec => Self::Exec {
@@ -184,6 +187,11 @@ fn refuse_flags_without_effect(flags: &ExecutorFlags) -> Result<(), String> {
         (flags.http_headers.is_some(), "--http-headers", HTTP),
         (flags.http_token_file.is_some(), "--http-token-file", HTTP),
         (flags.http_ca.is_some(), "--http-ca", HTTP),
+        (
+            flags.http_signing_secret_file.is_some(),
+            "--http-signing-secret-file",
+            HTTP,
+        ),
         (flags.exec_mode.is_some(), "--exec-mode", &[Executor::Exec]),
         (flags.exec_command.is_some(), "--exec-command", &[Executor::Exec]),
         (!flags.command.is_empty(), "a command after --", &[Executor::Exec]),
@@ -271,6 +279,7 @@ mod tests {
                     headers: None,
                     token_file: None,
                     ca: None,
+                    signing_secret_file: None,
                 }),
                 calling
             })
@@ -340,6 +349,7 @@ mod tests {
                 "--http-proxy",
             ),
             ("--http-headers f", "--executor http"),
+            ("--http-signing-secret-file f", "--executor http"),
             ("--http-token-file f", "--executor http"),
             ("--executor exec --http-ca f -- do", "--executor http"),
             (

@@ -80,6 +80,17 @@ pub(super) struct ExecutorFlags {
     #[arg(long, env = "REPLICATOR_HTTP_CA", value_name = "FILE")]
     pub(super) http_ca: Option<PathBuf>,
 
+    /// File with secrets of the form whsec_BASE64, with --executor http: each signs every request, as Standard Webhooks specifies. Read
+    /// again when it changes
+    #[arg(
+        long,
+        env = "REPLICATOR_HTTP_SIGNING_SECRET_FILE",
+        hide_env_values = true,
+        value_name = "FILE"
+    )]
+    #[allow(clippy::doc_markdown)]
+    pub(super) http_signing_secret_file: Option<PathBuf>,
+
     /// How the command receives operations, with --executor exec [default: operation]
     #[arg(long, env = "REPLICATOR_EXEC_MODE", value_name = "MODE")]
     pub(super) exec_mode: Option<ExecMode>,

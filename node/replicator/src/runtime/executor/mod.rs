@@ -3,6 +3,7 @@
 
 mod calling;
 mod exec;
+mod fields;
 mod held_runs;
 pub(super) mod http;
 mod log;

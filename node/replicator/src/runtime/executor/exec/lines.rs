@@ -1,30 +1,36 @@
-//! One process for all operations. It reads a line of JSON per operation from stdin, and answers each with a
-//! line on stdout before it gets the next operation. A process that ends, times out or gives an invalid
-//! answer is replaced, and the new process gets the unanswered operation again.
+//! One process for many operations. It reads a line of JSON per operation from stdin, and answers each with a
+//! line on stdout, in order. It gets further lines once it has answered all those of a call. A process that ends,
+//! times out or gives an invalid answer is replaced, and the new process gets the unanswered operations again.
 
 use std::fmt;
 use std::future::ready;
 use std::io;
 use std::time::Duration;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_trace::TraceContext;
 use serde::Serialize;
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{AsyncBufRead, AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::ChildStdout;
 use tokio::task::JoinHandle;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::guarded::{Guarded, Output};
 use super::long_answer::{AnswerLine, next_answer};
 use super::{CommandLine, answer, environment, output};
-use crate::runtime::executor::calling::{Call, Endpoint, Failed, Outcome};
+use crate::core::Operation;
+use crate::runtime::executor::calling::{Answer, Call, Endpoint, Executed, Failed, Outcome};
+use crate::runtime::executor::fields::{self, Base64, Fields};
 
 /// An ended process has written all its output already, but processes that it left running may keep the pipe
 /// open for ever.
 const ERROR_LINE_WAIT: Duration = Duration::from_secs(1);
+/// Answers count only at the end of their call, and a leader that shows no progress hands over. So a call ends with the first answer after
+/// this time, or after the timeout of an attempt if that is longer.
+const CALL_TIME_MIN: Duration = Duration::from_secs(20);
+/// The results of a call beyond this size are dropped, as no more are kept for clients.
+const RESULTS_BYTES_MAX: usize = 64 << 20;
 
 /// One process at a time.
 pub(in crate::runtime) struct ByLines {
@@ -44,6 +50,8 @@ struct Running {
 /// Why a process has to be replaced.
 enum Fault {
     Ended,
+    /// It works, but its call takes too long. No operation has failed.
+    Slow,
     /// It is killed for this reason.
     Other(String),
 }
@@ -55,8 +63,11 @@ struct OperationLine<'a> {
     term: Term,
     #[serde(skip_serializing_if = "Option::is_none")]
     leader_term: Option<Term>,
-    key: &'a str,
-    operation: String,
+    key: String,
+    operation: Base64<'a>,
+    /// Absent for an operation from before feature level 3.
+    #[serde(flatten)]
+    fields: Option<Fields<'a>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     traceparent: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -111,9 +122,9 @@ impl Running {
         })
     }
 
-    /// Sends a line, and waits for its answer.
-    async fn ask(&mut self, line: &[u8], call: &Call<'_>) -> Result<Outcome, Fault> {
-        // Output that is there before the line is sent does not answer it.
+    /// Sends the lines of a call, and adds an outcome for each answer.
+    async fn ask(&mut self, lines: &[u8], call: &Call<'_>, outcomes: &mut Vec<Outcome>) -> Result<(), Fault> {
+        // Output that is there before the lines are sent does not answer them.
         let has_unexpected_output = tokio::select! {
             biased;
             output = self.stdout.fill_buf() => output.is_ok_and(|output| !output.is_empty()),
@@ -126,34 +137,28 @@ impl Running {
         }
         let (stdin, mut ending) = self.guarded.parts();
         let asking = async {
-            // A failed write needs no handling: the process has ended, or will not answer.
-            let writing = stdin.write_all(line);
-            let answer = next_answer(&mut self.stdout);
-            tokio::join!(writing, answer)
+            let writing = async {
+                // A failed write needs no handling: the process has ended, or will not answer.
+                let _ = stdin.write_all(lines).await;
+            };
+            let mut writing = std::pin::pin!(writing);
+            let mut reading = std::pin::pin!(read_answers(&mut self.stdout, call, outcomes));
+            tokio::select! {
+                biased;
+                () = &mut writing => reading.await,
+                read = &mut reading => {
+                    read?;
+                    // The next line must not begin in the middle of this one.
+                    timeout(call.timeout, writing).await.map_err(|_| Fault::Slow)
+                }
+            }
         };
-        let limit = call.timeout;
-        let answered = tokio::select! {
+        tokio::select! {
             // An answer that was written before the end counts.
             biased;
-            answered = timeout(limit, asking) => answered,
+            answered = asking => answered,
             // Processes that it left running may keep its output open.
-            _ = ending.wait() => return Err(Fault::Ended),
-        };
-        let Ok((_, answer)) = answered else {
-            return Err(Fault::Other(format!(
-                "it is killed, as it has not answered within {limit:?}"
-            )));
-        };
-        match answer {
-            None => Err(Fault::Ended),
-            // The process has handled the operation, and would answer the same again.
-            Some(AnswerLine::TooLong) => Ok(Err(Failed::never(
-                "its answer is too long to be read: answer only with the documented fields",
-            ))),
-            Some(AnswerLine::Readable(answer)) => {
-                answer::of_line(&answer, call.operation.index, call.leader_term.is_some())
-                    .map_err(Fault::Other)
-            }
+            _ = ending.wait() => Err(Fault::Ended),
         }
     }
 
@@ -168,6 +173,7 @@ impl Running {
         };
         let reason = match (fault, end) {
             (Fault::Other(reason), _) => reason,
+            (Fault::Slow, _) => "it is killed, as it takes too long".to_owned(),
             (Fault::Ended, Some(end)) => format!("it ended without an answer, by {end}"),
             (Fault::Ended, None) => "it ended without an answer".to_owned(),
         };
@@ -183,20 +189,39 @@ impl fmt::Display for ByLines {
 }
 
 impl Endpoint for ByLines {
-    async fn attempt(&mut self, call: &Call<'_>) -> Outcome {
-        let line = line(call).map_err(|error| Failed::later(error.to_string()))?;
-        let running = self.running(call).await;
-        let running = running.map_err(|error| Failed::unreached(format!("it cannot be started: {error}")))?;
-        match running.ask(&line, call).await {
-            Ok(outcome) => outcome,
-            Err(fault) => {
-                self.ending = self
-                    .running
-                    .take()
-                    .map(|running| tokio::spawn(running.kill_for(fault)));
-                Err(Failed::later(self.ended().await))
+    const BATCH_BYTES_MAX: usize = 4 << 20;
+
+    fn batch_bytes(operation: &Operation) -> usize {
+        fields::json_bytes_max(operation)
+    }
+
+    fn another(&self) -> Self {
+        Self::new(self.command.clone())
+    }
+
+    async fn attempt(&mut self, call: &Call<'_>) -> Answer {
+        let lines = match lines(call) {
+            Ok(lines) => lines,
+            Err(error) => return Answer::Each(vec![Err(Failed::later(error.to_string()))]),
+        };
+        let running = match self.running(call).await {
+            Ok(running) => running,
+            Err(error) => {
+                let failed = Failed::unreached(format!("it cannot be started: {error}"));
+                return Answer::Each(vec![Err(failed)]);
             }
+        };
+        let mut outcomes = Vec::with_capacity(call.operations.len());
+        if let Err(fault) = running.ask(&lines, call, &mut outcomes).await {
+            let has_failed = !matches!(fault, Fault::Slow) && outcomes.len() < call.operations.len();
+            self.ending = self
+                .running
+                .take()
+                .map(|running| tokio::spawn(running.kill_for(fault)));
+            let reason = self.ended().await;
+            outcomes.extend(has_failed.then(|| Err(Failed::later(reason))));
         }
+        Answer::Each(outcomes)
     }
 
     async fn end(&mut self) {
@@ -211,17 +236,86 @@ impl Endpoint for ByLines {
     }
 }
 
-fn line(call: &Call<'_>) -> serde_json::Result<Vec<u8>> {
-    let operation = call.operation;
-    let mut line = serde_json::to_vec(&OperationLine {
-        index: operation.index,
-        term: operation.term,
-        leader_term: call.leader_term,
-        key: &call.key(),
-        operation: STANDARD.encode(&operation.data),
-        traceparent: call.trace.as_ref().map(TraceContext::traceparent),
-        tracestate: call.trace.as_ref().and_then(TraceContext::tracestate),
-    })?;
-    line.push(b'\n');
-    Ok(line)
+/// Each answer has the timeout of an attempt, from the answer before it.
+async fn read_answers(
+    stdout: &mut (impl AsyncBufRead + Unpin),
+    call: &Call<'_>,
+    outcomes: &mut Vec<Outcome>,
+) -> Result<(), Fault> {
+    let limit = call.timeout;
+    let (until, mut result_bytes) = (Instant::now() + limit.max(CALL_TIME_MIN), 0);
+    for operation in call.operations {
+        if !outcomes.is_empty() && Instant::now() > until {
+            return Err(Fault::Slow);
+        }
+        let answer = timeout(limit, next_answer(stdout)).await;
+        let answer = answer
+            .map_err(|_| Fault::Other(format!("it is killed, as it has not answered within {limit:?}")))?;
+        let mut outcome = match answer.ok_or(Fault::Ended)? {
+            // The process has handled the operation, and would answer the same again.
+            AnswerLine::TooLong => Err(Failed::never(
+                "its answer is too long to be read: answer only with the documented fields",
+            )),
+            AnswerLine::Readable(answer) => {
+                answer::of_line(&answer, operation.index, call.leader_term.is_some()).map_err(Fault::Other)?
+            }
+        };
+        if let Ok(Executed { result }) = &mut outcome {
+            result_bytes += result.as_ref().map_or(0, Bytes::len);
+            result.take_if(|_| result_bytes > RESULTS_BYTES_MAX);
+        }
+        outcomes.push(outcome);
+    }
+    Ok(())
+}
+
+fn lines(call: &Call<'_>) -> serde_json::Result<Vec<u8>> {
+    let mut lines = Vec::new();
+    for (position, operation) in call.operations.iter().enumerate() {
+        let trace = call.trace(position);
+        let line = OperationLine {
+            index: operation.index,
+            term: operation.term,
+            leader_term: call.leader_term,
+            key: call.key_of(operation),
+            operation: Base64(&operation.data),
+            fields: Fields::of(operation),
+            traceparent: trace.map(TraceContext::traceparent),
+            tracestate: trace.and_then(TraceContext::tracestate),
+        };
+        serde_json::to_writer(&mut lines, &line)?;
+        lines.push(b'\n');
+    }
+    Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::sleep;
+
+    use super::*;
+    use crate::runtime::executor::fields::tests::{call, operation};
+
+    #[tokio::test(start_paused = true)]
+    async fn each_line_has_its_own_timeout_and_a_long_call_ends_without_a_failure() {
+        let operations: Vec<_> = (1..=9).map(|index| operation(index, "", &[])).collect();
+        // Seconds for each answer and for the timeout; the number of answers, and whether the rest is left without a failure.
+        for (each, limit, answers, is_slow) in
+            [(2, 3, 9, None), (4, 3, 0, Some(false)), (11, 30, 3, Some(true))]
+        {
+            let (mut process, stdout) = tokio::io::duplex(1 << 10);
+            tokio::spawn(async move {
+                for index in 1..=9 {
+                    sleep(Duration::from_secs(each)).await;
+                    let answer = format!("{{\"index\":{index},\"ok\":true}}\n");
+                    let _ = process.write_all(answer.as_bytes()).await;
+                }
+            });
+            let (mut call, mut outcomes) = (call(&operations), Vec::new());
+            call.timeout = Duration::from_secs(limit);
+            let read = read_answers(&mut BufReader::new(stdout), &call, &mut outcomes).await;
+            let found = read.err().map(|fault| matches!(fault, Fault::Slow));
+            assert_eq!((outcomes.len(), found), (answers, is_slow), "{each}");
+        }
+    }
 }

@@ -10,7 +10,9 @@ use tokio::time::timeout;
 use super::answer::End;
 use super::guarded::{Guarded, Output};
 use super::{CommandLine, answer, environment, output};
-use crate::runtime::executor::calling::{Call, Endpoint, Failed, Outcome};
+use crate::core::Operation;
+use crate::runtime::executor::calling::{Answer, Call, Endpoint, Failed, Outcome};
+use crate::runtime::executor::fields::Fields;
 
 /// One command at a time.
 pub(in crate::runtime) struct PerOperation {
@@ -28,28 +30,24 @@ impl PerOperation {
             ending: None,
         }
     }
-}
 
-impl fmt::Display for PerOperation {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "the command {}", self.command)
-    }
-}
-
-impl Endpoint for PerOperation {
-    async fn attempt(&mut self, call: &Call<'_>) -> Outcome {
-        let operation = call.operation;
+    async fn run(&mut self, call: &Call<'_>, operation: &Operation) -> Outcome {
+        let fields = Fields::of(operation).unwrap_or_default();
         let mut environment = environment(call);
         environment.extend([
             ("RAFTLOG_INDEX", operation.index.to_string()),
             ("RAFTLOG_TERM", operation.term.to_string()),
-            ("RAFTLOG_IDEMPOTENCY_KEY", call.key()),
+            ("RAFTLOG_IDEMPOTENCY_KEY", call.key_of(operation)),
+            ("RAFTLOG_SUBJECT", fields.subject.to_owned()),
+            ("RAFTLOG_TIME", fields.time.unwrap_or_default()),
+            ("RAFTLOG_SUBMITTER", fields.submitter.to_owned()),
+            ("RAFTLOG_HEADERS", fields.headers.to_json()),
         ]);
         environment.extend(
             call.leader_term
                 .map(|term| ("RAFTLOG_LEADER_TERM", term.to_string())),
         );
-        if let Some(trace) = &call.trace {
+        if let Some(trace) = call.trace(0) {
             environment.push(("TRACEPARENT", trace.traceparent()));
             environment.extend(trace.tracestate().map(|state| ("TRACESTATE", state.to_owned())));
         }
@@ -78,6 +76,25 @@ impl Endpoint for PerOperation {
         self.running = None;
         let end = end.map_err(|error| Failed::later(format!("its exit status cannot be read: {error}")))?;
         answer::of_command(end, stdout, &error_line, call.leader_term.is_some())
+    }
+}
+
+impl fmt::Display for PerOperation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the command {}", self.command)
+    }
+}
+
+impl Endpoint for PerOperation {
+    fn another(&self) -> Self {
+        Self::new(self.command.clone())
+    }
+
+    async fn attempt(&mut self, call: &Call<'_>) -> Answer {
+        let [operation] = call.operations else {
+            unreachable!("--batch is refused with a command per operation");
+        };
+        Answer::Whole(self.run(call, operation).await)
     }
 
     async fn end(&mut self) {

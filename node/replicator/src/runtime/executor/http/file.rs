@@ -58,11 +58,6 @@ impl<T> FromFile<T> {
         }
     }
 
-    /// The value that [`FromFile::value`] returned last.
-    pub(super) fn last_value(&self) -> Option<&T> {
-        self.last.as_ref().map(|(_, value)| value)
-    }
-
     async fn read(&mut self) -> Result<(), String> {
         let path = self.path.clone();
         let reading = spawn_blocking(move || contents(&path));

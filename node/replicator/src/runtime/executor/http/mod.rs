@@ -1,9 +1,12 @@
-//! The executor `http`: posts each operation to a URL, with a key by which the endpoint recognizes a repeat.
+//! The executor `http`: posts operations to a URL, with a key by which the endpoint recognizes a repeat.
 
 mod answer;
 mod connection;
+mod event;
 mod file;
 pub(in crate::runtime) mod headers;
+mod media_type;
+mod signature;
 pub(in crate::runtime) mod url;
 
 use std::fmt;
@@ -14,32 +17,84 @@ use bytes::Bytes;
 use raftlog_proto::RESULT_BYTES_MAX;
 use raftlog_tls::{secrets, web};
 use reqwest::header::{self, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Client, RequestBuilder, Response};
+use reqwest::{Request, Response};
 use rustls::ClientConfig;
+use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout_at};
 
-use super::calling::{Call, Endpoint, Executed, Failed, Outcome, printable_line};
+use super::calling::{Answer, Call, Endpoint, Executed, Failed, Outcome, printable_line};
+use super::fields;
+use crate::core::Operation;
 use crate::runtime::executor_config::HttpConfig;
 use crate::runtime::executor_flags::KeyFormat;
 use answer::{Head, Meaning, meaning};
 use connection::{Connection, Lease};
+use event::Message;
 use file::FromFile;
+use signature::Secrets;
 use url::SecretUrl;
 
 /// Limits for reading the body of a failure, whose first line goes into messages.
 const REASON_BYTES_MAX: usize = 4 << 10;
 const REASON_TIME_MAX: Duration = Duration::from_secs(1);
-const CLOUD_EVENT_TYPE: &str = "io.raftlog.operation";
 
 /// One URL, and at most one connection to it.
 pub(in crate::runtime) struct Http {
-    trust: Trust,
     connection: Connection,
     url: SecretUrl,
     content_type: String,
     key_format: KeyFormat,
+    /// Shared by all values for the same URL.
+    files: Arc<Mutex<Files>>,
+}
+
+/// The settings that can change while the replicator runs.
+struct Files {
+    trust: Trust,
     /// The user's headers. The last file has precedence.
-    headers: Vec<FromFile<HeaderMap>>,
+    headers: Vec<FromFile<Arc<HeaderMap>>>,
+    secrets: Option<FromFile<Arc<Secrets>>>,
+    /// The last result, and the time just before the files were read for it.
+    last: Option<(Instant, Result<Settings, String>)>,
+}
+
+/// The contents of the files for an attempt.
+#[derive(Clone)]
+struct Settings {
+    tls: Arc<ClientConfig>,
+    headers: Vec<Arc<HeaderMap>>,
+    secrets: Option<Arc<Secrets>>,
+}
+
+impl Files {
+    /// The contents at `begin` or later. Attempts that wait for the same read share the next. The error is one line.
+    async fn since(&mut self, begin: Instant) -> Result<Settings, String> {
+        if let Some((_, settings)) = self.last.as_ref().filter(|(read, _)| *read > begin) {
+            return settings.clone();
+        }
+        let (now, settings) = (Instant::now(), self.read().await);
+        self.last.insert((now, settings)).1.clone()
+    }
+
+    async fn read(&mut self) -> Result<Settings, String> {
+        let tls = match &mut self.trust {
+            Trust::System(tls) => Arc::clone(tls),
+            Trust::Private(file) => Arc::clone(file.value().await?),
+        };
+        let mut headers = Vec::new();
+        for file in &mut self.headers {
+            headers.push(Arc::clone(file.value().await?));
+        }
+        let secrets = match &mut self.secrets {
+            Some(file) => Some(Arc::clone(file.value().await?)),
+            None => None,
+        };
+        Ok(Settings {
+            tls,
+            headers,
+            secrets,
+        })
+    }
 }
 
 impl fmt::Display for Http {
@@ -71,31 +126,48 @@ impl Http {
             None => Trust::System(trusting_the_system(config)?),
         };
         let lines = config.headers.clone();
-        let lines = lines.map(|path| FromFile::new("--http-headers", path, headers::of_lines));
+        let lines = lines.map(|path| {
+            FromFile::new("--http-headers", path, |text| {
+                headers::of_lines(text).map(Arc::new)
+            })
+        });
         let token = config.token_file.clone();
-        let token = token.map(|path| FromFile::new("--http-token-file", path, headers::of_token));
+        let token = token.map(|path| {
+            FromFile::new("--http-token-file", path, |text| {
+                headers::of_token(text).map(Arc::new)
+            })
+        });
+        let secrets = config.signing_secret_file.clone();
+        let secrets = secrets.map(|path| {
+            FromFile::new("--http-signing-secret-file", path, |text| {
+                Secrets::parse(text).map(Arc::new)
+            })
+        });
         Ok(Self {
-            trust,
             connection: Connection::new(config.proxy.clone()),
             url: config.url.clone(),
             content_type: config.content_type.clone(),
             key_format: config.key_format,
-            headers: lines.into_iter().chain(token).collect(),
+            files: Arc::new(Mutex::new(Files {
+                trust,
+                headers: lines.into_iter().chain(token).collect(),
+                secrets,
+                last: None,
+            })),
         })
     }
 
-    /// Sends an operation, and returns the head of the response with its connection.
-    async fn send(&mut self, call: &Call<'_>) -> Result<(Response, Lease), Failed> {
-        let tls = match &mut self.trust {
-            Trust::System(tls) => tls,
-            Trust::Private(file) => file.value().await.map_err(Failed::unsent)?,
-        };
-        let lease = self.connection.take(tls, Instant::now());
+    /// Sends the request, and returns the head of the response with its connection.
+    async fn send(&mut self, call: &Call<'_>) -> Result<(Response, Lease, Settings), Failed> {
+        let begin = Instant::now();
+        let settings = self.files.lock().await.since(begin).await;
+        let settings = settings.map_err(Failed::unsent)?;
+        let lease = self.connection.take(&settings.tls, begin);
         let lease =
             lease.map_err(|error| Failed::unsent(format!("cannot call --http-url: {}", chain(&error))))?;
-        let request = self.request(&lease.client, call).await.map_err(Failed::unsent)?;
-        match request.send().await {
-            Ok(response) => Ok((response, lease)),
+        let request = self.request(&lease, call, &settings).map_err(Failed::unsent)?;
+        match lease.client.execute(request).await {
+            Ok(response) => Ok((response, lease, settings)),
             Err(error) => Err(self.no_answer(&format!(": {}", chain(&error)))),
         }
     }
@@ -107,76 +179,68 @@ impl Http {
         })
     }
 
-    /// The operation as a CloudEvent in binary mode: its attributes are headers, its data are the body.
     /// The error is one line.
-    async fn request(&mut self, client: &Client, call: &Call<'_>) -> Result<RequestBuilder, String> {
-        let (operation, key) = (call.operation, call.key());
+    fn request(&self, lease: &Lease, call: &Call<'_>, settings: &Settings) -> Result<Request, String> {
+        let Message {
+            key,
+            mut headers,
+            body,
+        } = Message::of(call, &self.content_type)?;
+        let invalid = |error| format!("cannot make the request: {error}");
         let idempotency_key = match self.key_format {
-            KeyFormat::Plain => key.clone(),
-            KeyFormat::Quoted => format!("\"{key}\""),
+            KeyFormat::Plain => HeaderValue::from_str(&key),
+            KeyFormat::Quoted => format!("\"{key}\"").try_into(),
         };
-        let header = HeaderName::from_static;
-        let leader_term = call.leader_term.into_iter().flat_map(|term| {
-            let names = ["raftlog-leader-term", "ce-raftlogleaderterm"];
-            names.map(|name| (header(name), HeaderValue::from(term.0)))
-        });
-        let mut request = client
-            .post(self.url.expose().clone())
-            .header(header("idempotency-key"), idempotency_key)
-            .header(header("raftlog-index"), operation.index.0)
-            .header(header("raftlog-term"), operation.term.0)
-            .header(header("ce-specversion"), "1.0")
-            .header(header("ce-id"), &key)
-            .header(header("ce-source"), format!("/raftlog/{}", call.cluster))
-            .header(header("ce-type"), CLOUD_EVENT_TYPE)
-            .header(header("ce-raftlogindex"), operation.index.0)
-            .header(header("ce-raftlogterm"), operation.term.0)
-            .header(header::CONTENT_TYPE, &self.content_type)
-            .headers(leader_term.collect())
-            .body(operation.data.clone());
-        for headers in &mut self.headers {
-            request = request.headers(headers.value().await?.clone());
+        headers.insert(
+            HeaderName::from_static("idempotency-key"),
+            idempotency_key.map_err(invalid)?,
+        );
+        // The builder turns a user and a password in the URL into a header, which the user's headers replace.
+        let mut request = lease.client.post(self.url.expose().clone()).headers(headers);
+        for headers in &settings.headers {
+            request = request.headers(HeaderMap::clone(headers));
         }
-        if let Some(trace) = &call.trace {
-            let mut headers = HeaderMap::new();
-            trace.add_to(&mut headers);
-            request = request.headers(headers);
+        let mut last = HeaderMap::new();
+        if let Some(secrets) = &settings.secrets {
+            last.extend(secrets.sign(&key, &body, SystemTime::now()).map_err(invalid)?);
         }
-        Ok(request)
+        if let Some(trace) = call.traces.iter().flatten().next() {
+            trace.add_to(&mut last);
+        }
+        let request = request.headers(last).body(body).build();
+        request.map_err(|error| format!("cannot call --http-url: {}", chain(&error)))
     }
 
-    /// The first line in the body of a failure. Endpoints answer "invalid token ..." and the like, so the user's headers and the secrets
-    /// of both URLs are hidden in it.
-    async fn reason(&self, response: Response, until: Instant) -> String {
+    /// The first line in the body of a failure. Endpoints answer "invalid token ..." and the like, so the user's headers, the signing
+    /// secrets and the secrets of both URLs are hidden in it.
+    async fn reason(&self, response: Response, settings: &Settings, until: Instant) -> String {
         let until = until.min(Instant::now() + REASON_TIME_MAX);
         let Body::Read(text) = body(response, REASON_BYTES_MAX, until).await else {
             return String::new();
         };
-        let headers = self
-            .headers
-            .iter()
-            .filter_map(FromFile::last_value)
-            .flat_map(HeaderMap::values);
-        let text = secrets::hide(&text, headers.filter_map(|value| value.to_str().ok()));
+        let headers = settings.headers.iter().flat_map(|headers| headers.values());
+        let signing = settings.secrets.iter().flat_map(|secrets| secrets.texts());
+        let text = secrets::hide(
+            &text,
+            headers.filter_map(|value| value.to_str().ok()).chain(signing),
+        );
         let urls = self.connection.proxy().into_iter().chain([&self.url]);
         printable_line(urls.fold(text, |text, url| url.hide_in(&text)).as_bytes())
     }
-}
 
-impl Endpoint for Http {
-    async fn attempt(&mut self, call: &Call<'_>) -> Outcome {
+    async fn post(&mut self, call: &Call<'_>) -> Outcome {
         let until = Instant::now() + call.timeout;
         let Ok(sent) = timeout_at(until, self.send(call)).await else {
             return Err(self.no_answer(&format!(" within {:?}", call.timeout)));
         };
-        let (response, lease) = sent?;
+        let (response, lease, settings) = sent?;
         let head = head(&response, &self.url);
         let (kind, message) = match meaning(head, call.leader_term.is_some(), SystemTime::now()) {
             // The endpoint has executed the operation, even where its body breaks off.
             Meaning::Executed => {
                 let result = match body(response, RESULT_BYTES_MAX, until).await {
-                    Body::Read(result) => Some(result),
-                    Body::Broken => None,
+                    Body::Read(result) if !call.is_batch => Some(result),
+                    Body::Read(_) | Body::Broken => None,
                 };
                 self.connection.keep(lease);
                 return Ok(Executed { result });
@@ -186,13 +250,36 @@ impl Endpoint for Http {
         let status = response.status();
         let message = match message {
             Some(message) => message,
-            None => self.reason(response, until).await,
+            None => self.reason(response, &settings, until).await,
         };
         let why = match message.as_str() {
             "" => status.to_string(),
             message => format!("{status}: {message}"),
         };
         Err(Failed { why, kind })
+    }
+}
+
+impl Endpoint for Http {
+    /// The brackets and commas fit into the bounds of the events.
+    const BATCH_BYTES_MAX: usize = event::BATCH_BYTES_MAX;
+
+    fn batch_bytes(operation: &Operation) -> usize {
+        fields::json_bytes_max(operation)
+    }
+
+    fn another(&self) -> Self {
+        Self {
+            connection: Connection::new(self.connection.proxy().cloned()),
+            url: self.url.clone(),
+            content_type: self.content_type.clone(),
+            key_format: self.key_format,
+            files: Arc::clone(&self.files),
+        }
+    }
+
+    async fn attempt(&mut self, call: &Call<'_>) -> Answer {
+        Answer::Whole(self.post(call).await)
     }
 
     /// Nothing to do: dropping an attempt closes its connection.
