@@ -7,6 +7,8 @@
 //! A run has two phases. In the first, faults occur, and no step may violate the [`invariants`]. In the second, faults end
 //! for a majority, and all operations must be acknowledged and executed within a time limit.
 //!
+//! Each seed also runs the scheduler of the executors `http` and `exec` by itself, see [`run_delivery`].
+//!
 //! ```
 //! use simulation::{Cluster, Options};
 //!
@@ -19,6 +21,7 @@ mod client;
 mod clock;
 mod cluster;
 pub mod coverage;
+mod delivery;
 mod disk;
 mod distances;
 mod fault;
@@ -35,6 +38,7 @@ mod variation;
 mod wall_clocks;
 
 pub use cluster::{Cluster, Commits, Outcome};
+pub use delivery::run_delivery;
 pub use distances::Distances;
 pub use fault::Fault;
 pub use options::{History, Options};

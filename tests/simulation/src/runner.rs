@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use crate::cluster::{Cluster, Outcome};
 use crate::coverage::Coverage;
+use crate::delivery::run_delivery;
 use crate::invariants::Violation;
 use crate::options::Options;
 use crate::variation::Variation;
@@ -49,10 +50,11 @@ pub fn run_seed(options: &Options, prints_story: bool) -> Result<Outcome, Violat
     } else {
         cluster
     };
-    catch_unwind(AssertUnwindSafe(|| cluster.run())).map_err(|panic| Violation {
+    let run = || run_delivery(options.seed, options.planted, prints_story).map(|()| cluster.run());
+    catch_unwind(AssertUnwindSafe(run)).map_err(|panic| Violation {
         invariant: "no panic",
         what: panic_message(&*panic),
-    })
+    })?
 }
 
 fn panic_message(panic: &(dyn Any + Send)) -> String {

@@ -1,8 +1,9 @@
 //! Clusters elect, commit and execute in a single thread, with the same events for the same seed.
 
 use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::planted::Planted;
 use simulation::coverage::{Coverage, Seen};
-use simulation::{Cluster, Options, Outcome, Variation};
+use simulation::{Cluster, Options, Outcome, Variation, run_delivery};
 
 fn run(options: &Options) -> Outcome {
     let outcome = Cluster::new(options.clone()).run();
@@ -47,6 +48,15 @@ fn clusters_keep_all_invariants_under_faults() {
         Seen::KeyReused,
     ] {
         assert!(coverage.of(seen) > 0, "never occurs: {}", seen.name());
+    }
+}
+
+#[test]
+fn delivery_keeps_its_rules_under_faults() {
+    for seed in 0..40 {
+        if let Err(violation) = run_delivery(seed, Planted::default(), true) {
+            panic!("seed {seed} violates {violation}");
+        }
     }
 }
 

@@ -1,0 +1,57 @@
+//! An endpoint with outages, random failures, and operations that it cannot execute.
+
+use std::time::Duration;
+
+use raftlog_replicator::scheduler::{Answer, Executed, Failed, Kind, Outcome};
+use raftlog_time::Time;
+use rand::RngExt as _;
+use rand_chacha::ChaCha8Rng;
+use replicate_log::Operation;
+
+use super::scenario::{FAULTS_END, Poison, Scenario};
+
+const TIMEOUT: Duration = Duration::from_millis(1_500);
+
+pub(super) struct Endpoint<'a> {
+    pub(super) scenario: &'a Scenario,
+    pub(super) now: Time,
+    pub(super) is_repaired: bool,
+}
+
+impl Endpoint<'_> {
+    /// The answer to an attempt that begins now, and how long it takes.
+    pub(super) fn call(&self, operations: &[Operation], random: &mut ChaCha8Rng) -> (Answer, Duration) {
+        let mut outcomes = Vec::new();
+        let mut latency = Duration::from_millis(random.random_range(1..40));
+        for operation in operations {
+            let (outcome, hangs) = self.execute(operation, random);
+            outcomes.push(outcome);
+            if hangs {
+                latency = TIMEOUT;
+                break;
+            }
+        }
+        if self.scenario.answers_each {
+            return (Answer::Each(outcomes), latency);
+        }
+        let failure = outcomes.into_iter().find(Result::is_err);
+        (Answer::Whole(failure.unwrap_or(Ok(Executed::default()))), latency)
+    }
+
+    /// Also returns whether the operation hangs.
+    fn execute(&self, operation: &Operation, random: &mut ChaCha8Rng) -> (Outcome, bool) {
+        let is_out = self.scenario.outages.iter().any(|outage| outage.contains(&self.now));
+        if is_out || self.now < FAULTS_END && random.random_bool(self.scenario.noise) {
+            let retry_after = Kind::Later(Duration::from_millis(700));
+            let kinds = [Kind::Unreached, Kind::Unreached, Kind::Later(Duration::ZERO), retry_after, Kind::Fenced];
+            let (kind, why) = (kinds[random.random_range(0..kinds.len())], "down".to_owned());
+            return (Err(Failed { why, kind }), kind == Kind::Unreached && random.random_bool(0.3));
+        }
+        match self.scenario.poison(operation.index).filter(|_| !self.is_repaired) {
+            None => (Ok(Executed::default()), false),
+            Some(Poison::Rejected) => (Err(Failed::never("400")), false),
+            Some(Poison::Fails) => (Err(Failed::later("500")), false),
+            Some(Poison::Hangs) => (Err(Failed::unreached("no answer")), true),
+        }
+    }
+}

@@ -1,0 +1,311 @@
+//! Runs the scheduler of the executors `http` and `exec` against a faulty endpoint. A crash and a failover are the same to it: a new scheduler
+//! takes over what is durable.
+//!
+//! A run has three phases. In the first, everything fails. In the second, only certain operations do, and with parking all other subjects have
+//! to be delivered. In the third, the endpoint is repaired, an administrator retries and resumes, and everything has to be done.
+
+mod endpoint;
+mod rules;
+mod scenario;
+mod store;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::planted::Planted;
+use raftlog_replicator::scheduler::{Command, CommandId, Effect, Event, Scheduler, Selection, Takeover};
+use raftlog_time::Time;
+use rand::{RngExt as _, SeedableRng as _};
+use rand_chacha::ChaCha8Rng;
+use replicate_log::Operation;
+
+use crate::invariants::{Verdict, Violation, demand};
+use endpoint::Endpoint;
+use rules::Rules;
+use scenario::{BATCH_LIMIT, FAULTS_END, Scenario};
+use store::Store;
+
+/// A run costs little compared to that of a cluster.
+const RUNS_PER_SEED: u64 = 4;
+const REPAIR: Time = Time(240_000_000);
+const END: Time = Time(300_000_000);
+
+/// Runs the scenarios of a seed, and prints the events of one that fails if `prints_story`.
+pub fn run_delivery(seed: u64, planted: Planted, prints_story: bool) -> Verdict {
+    let run = |stream, prints_story| {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        random.set_stream(stream);
+        let scenario = Scenario::draw(&mut random, planted);
+        let mut run = Run::new(&scenario, random, prints_story);
+        run.run().map_err(|Violation { invariant, what }| {
+            let what = format!("{what}, at {:?} with {:?}", run.now - Time(0), scenario.config);
+            Violation { invariant, what }
+        })
+    };
+    let failing = (0..RUNS_PER_SEED).find(|stream| run(*stream, false).is_err());
+    failing.map_or(Ok(()), |stream| run(stream, prints_story))
+}
+
+#[derive(Debug)]
+enum Happening {
+    /// For the scheduler of this tenure.
+    Event(u64, Event),
+    /// The scheduler of this tenure gets the parked operations that it has asked for.
+    Load(u64, Vec<OperationIndex>),
+    Commit(OperationIndex),
+    Sync,
+    Crash,
+    AnyCommand,
+    Repair,
+    Resume,
+}
+
+struct Run<'a> {
+    scenario: &'a Scenario,
+    random: ChaCha8Rng,
+    now: Time,
+    /// By time and number.
+    agenda: BTreeMap<(Time, u64), Happening>,
+    planned: u64,
+    scheduler: Scheduler,
+    tenure: u64,
+    commit: OperationIndex,
+    /// The last operation that the scheduler has got.
+    given: OperationIndex,
+    store: Store,
+    rules: Rules<'a>,
+    prints_story: bool,
+}
+
+impl<'a> Run<'a> {
+    fn new(scenario: &'a Scenario, random: ChaCha8Rng, prints_story: bool) -> Self {
+        let takeover = Takeover {
+            may_park: true,
+            ..Takeover::default()
+        };
+        let mut run = Self {
+            scenario,
+            random,
+            now: Time(0),
+            agenda: BTreeMap::new(),
+            planned: 0,
+            scheduler: Scheduler::new(scenario.config, BATCH_LIMIT, takeover),
+            tenure: 0,
+            commit: OperationIndex(0),
+            given: OperationIndex(0),
+            store: Store::default(),
+            rules: Rules::new(scenario),
+            prints_story,
+        };
+        let step = if run.random.random() { 5 } else { 70 };
+        let commits = (0..scenario.last().0).step_by(step).chain([scenario.last().0]);
+        let faults = (0..scenario.crashes).map(|_| Happening::Crash);
+        let faults = faults.chain((0..scenario.commands).map(|_| Happening::AnyCommand));
+        for index in commits {
+            let time = Time(FAULTS_END.0 * index / scenario.last().0 / 4 * 3);
+            run.plan(time, Happening::Commit(OperationIndex(index)));
+        }
+        for happening in faults.chain((0..15).map(|_| Happening::Sync)) {
+            let time = Time(run.random.random_range(0..FAULTS_END.0));
+            run.plan(time, happening);
+        }
+        run.plan(REPAIR, Happening::Repair);
+        run
+    }
+
+    fn plan(&mut self, time: Time, happening: Happening) {
+        self.planned += 1;
+        self.agenda.insert((time, self.planned), happening);
+    }
+
+    fn soon(&mut self, happening: Happening) {
+        let delay = Duration::from_millis(self.random.random_range(0..20));
+        self.plan(self.now + delay, happening);
+    }
+
+    fn run(&mut self) -> Verdict {
+        while self.now < END && !self.is_complete() {
+            let wake_at = self.scheduler.wake_at(self.now).unwrap_or(END);
+            if let Some(next) = self.agenda.first_entry().filter(|next| next.key().0 <= wake_at) {
+                let ((time, _), happening) = next.remove_entry();
+                self.now = time;
+                self.tell(|| describe(&happening));
+                self.happen(happening)?;
+            } else {
+                self.now = wake_at;
+            }
+            self.carry_out()?;
+        }
+        demand(self.is_complete(), "everything is delivered in the end", || {
+            let state = &self.store.current;
+            format!("executed {}, parked {:?}", state.executed, state.parked.keys())
+        })
+    }
+
+    fn is_complete(&self) -> bool {
+        let state = &self.store.current;
+        self.now >= FAULTS_END && state.executed == self.scenario.last() && state.parked.is_empty()
+    }
+
+    fn tell(&self, what: impl FnOnce() -> String) {
+        if self.prints_story {
+            println!("{:>10.3?} {}", self.now - Time(0), what());
+        }
+    }
+
+    fn happen(&mut self, happening: Happening) -> Verdict {
+        match happening {
+            Happening::Event(tenure, _) | Happening::Load(tenure, _) if tenure != self.tenure => {}
+            Happening::Event(_, event) => {
+                if let Event::Answered { id, answer, .. } = &event {
+                    self.rules.answered(self.now, *id, answer);
+                }
+                self.scheduler.handle(self.now, event);
+            }
+            Happening::Load(_, mut indexes) => {
+                indexes.retain(|index| self.store.current.parked.contains_key(index));
+                let operations = indexes.iter().map(|index| self.scenario.operation(*index).clone());
+                self.scheduler.handle(self.now, Event::Loaded(operations.collect()));
+            }
+            Happening::Commit(commit) => self.commit = commit,
+            Happening::Sync => self.store.sync(self.store.unsynced()),
+            Happening::Crash => {
+                self.store.sync(self.random.random_range(0..=self.store.unsynced()));
+                self.scheduler = Scheduler::new(self.scenario.config, BATCH_LIMIT, self.store.crash());
+                self.rules.crashed(&self.store.current);
+                self.tenure += 1;
+                self.given = self.store.current.executed;
+            }
+            Happening::AnyCommand => {
+                let command = self.any_command();
+                self.command(command);
+            }
+            Happening::Repair => {
+                self.check_other_subjects()?;
+                self.soon(Happening::Resume);
+            }
+            Happening::Resume => {
+                self.command(Command::Retry(Selection::All));
+                self.command(Command::Resume);
+                self.plan(self.now + Duration::from_secs(5), Happening::Resume);
+            }
+        }
+        Ok(())
+    }
+
+    fn any_command(&mut self) -> Command {
+        let any = OperationIndex(self.random.random_range(1..=self.scenario.last().0));
+        let parked = self.store.current.parked.range(any..).next().map_or(any, |(index, _)| *index);
+        let selection = match self.random.random_range(0..4) {
+            0 => Selection::All,
+            1 => Selection::Subject(self.scenario.operation(parked).subject().to_owned()),
+            _ => Selection::Indexes(vec![parked]),
+        };
+        match self.random.random_range(0..4) {
+            0 => Command::Retry(selection),
+            1 => Command::Drop(selection),
+            2 => Command::Resume,
+            _ => Command::Skip(self.scheduler.status().failure.map_or(any, |failure| failure.index)),
+        }
+    }
+
+    fn command(&mut self, command: Command) {
+        self.tell(|| format!("{command:?}"));
+        self.rules.commanded(&command);
+        self.scheduler.handle(self.now, Event::Command(CommandId(0), command));
+    }
+
+    /// With room for parked operations, only a failing operation holds up its subject.
+    fn check_other_subjects(&self) -> Verdict {
+        let (scenario, config) = (self.scenario, &self.scenario.config);
+        if !config.parks() || config.policy.attempts_max.is_some() || self.scheduler.status().is_parking_full {
+            return Ok(());
+        }
+        let is_poisoned = |index| scenario.poison(index).is_some();
+        let stuck = scenario.operations().find(|operation| {
+            let index = operation.index;
+            let is_behind = !operation.subject().is_empty() && scenario.predecessors(index).any(is_poisoned);
+            let is_done = self.rules.is_executed(index) || self.store.current.settled.contains(&index);
+            !is_poisoned(index) && !is_behind && !is_done
+        });
+        demand(stuck.is_none(), "a failing subject stops no other", || {
+            format!("operation {:?}", stuck.map(|operation| operation.index))
+        })
+    }
+
+    fn committed(&self, from: OperationIndex, count: usize) -> Vec<Operation> {
+        let indexes = (from.0..=self.commit.0).take(count);
+        indexes.map(|index| self.scenario.operation(OperationIndex(index)).clone()).collect()
+    }
+
+    fn carry_out(&mut self) -> Verdict {
+        let run = self.committed(self.given + 1, usize::MAX);
+        if let Some(last) = run.last() {
+            self.given = last.index;
+            self.scheduler.handle(self.now, Event::Committed(run));
+        }
+        let effects = self.scheduler.effects(self.now);
+        for effect in &effects {
+            match effect {
+                Effect::Notice(notice) => {
+                    self.tell(|| format!("{notice:?}"));
+                    self.rules.notice(notice)?;
+                }
+                Effect::Record { operation, .. } => self.rules.skips(operation.index),
+                _ => {}
+            }
+        }
+        if let Some(report) = self.scheduler.report() {
+            self.store.take(report.clone());
+            let state = &self.store.current;
+            self.tell(|| format!("executed {}, parked {:?}", state.executed, state.parked.keys()));
+            self.rules.report(&report, state)?;
+        }
+        effects.into_iter().try_for_each(|effect| self.act(effect))
+    }
+
+    fn act(&mut self, effect: Effect) -> Verdict {
+        match effect {
+            Effect::Attempt { id, operations, .. } => {
+                self.tell(|| {
+                    let named = operations.iter().map(|it| (it.index.0, it.subject()));
+                    format!("{id:?} begins: {:?}", named.collect::<Vec<_>>())
+                });
+                self.rules.attempt(self.now, id, &operations, &self.store.current)?;
+                let endpoint = Endpoint {
+                    scenario: self.scenario,
+                    now: self.now,
+                    is_repaired: self.now >= REPAIR,
+                };
+                let (answer, latency) = endpoint.call(&operations, &mut self.random);
+                let random = self.random.random();
+                let event = Event::Answered { id, answer, random };
+                self.plan(self.now + latency, Happening::Event(self.tenure, event));
+            }
+            Effect::Load(indexes) => self.soon(Happening::Load(self.tenure, indexes)),
+            Effect::LookAhead(from) => {
+                let operations = self.committed(from, 6);
+                self.rules.looked_at(&operations);
+                self.soon(Happening::Event(self.tenure, Event::LookedAhead(operations)));
+            }
+            Effect::Record { operation, .. } => {
+                let is_full = self.now < FAULTS_END && self.random.random_bool(0.03);
+                let result = if is_full { Err("the disk is full".to_owned()) } else { Ok(()) };
+                let index = operation.index;
+                self.soon(Happening::Event(self.tenure, Event::Recorded { index, result }));
+            }
+            Effect::Notice(_) => {}
+        }
+        Ok(())
+    }
+}
+
+fn describe(happening: &Happening) -> String {
+    match happening {
+        Happening::Event(_, Event::LookedAhead(operations)) => {
+            format!("LookedAhead {:?}", operations.first().map(|first| first.index))
+        }
+        other => format!("{other:?}"),
+    }
+}

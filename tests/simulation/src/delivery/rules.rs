@@ -1,0 +1,185 @@
+//! The rules of delivery, checked from outside the scheduler.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator::scheduler::{Answer, AttemptId, Change, Command, Kind, Notice, Report};
+use raftlog_time::Time;
+use replicate_log::Operation;
+
+use super::scenario::{BATCH_LIMIT, Poison, Scenario};
+use super::store::State;
+use crate::invariants::{Verdict, demand};
+
+#[derive(Debug)]
+pub(super) struct Rules<'a> {
+    scenario: &'a Scenario,
+    /// For each operation that the endpoint has executed: the number of its last execution.
+    executions: BTreeMap<OperationIndex, u64>,
+    execution_count: u64,
+    /// Operations that a scheduler has reported as executed, dropped or skipped.
+    done: BTreeSet<OperationIndex>,
+    tenure: Tenure<'a>,
+}
+
+/// What is known of the current scheduler.
+#[derive(Debug, Default)]
+struct Tenure<'a> {
+    running: BTreeMap<AttemptId, Vec<OperationIndex>>,
+    /// The last operation of each subject that it has reported as executed.
+    last_executed: BTreeMap<&'a str, OperationIndex>,
+    not_before: BTreeMap<OperationIndex, Time>,
+    /// Operations beyond the window that it has seen.
+    looked_at: BTreeSet<OperationIndex>,
+    /// Operations without a subject that it has set aside.
+    alone: BTreeSet<OperationIndex>,
+    is_stopped: bool,
+}
+
+impl<'a> Rules<'a> {
+    pub(super) fn new(scenario: &'a Scenario) -> Self {
+        Self {
+            scenario,
+            executions: BTreeMap::new(),
+            execution_count: 0,
+            done: BTreeSet::new(),
+            tenure: Tenure::default(),
+        }
+    }
+
+    pub(super) fn crashed(&mut self, state: &State) {
+        self.tenure = Tenure::default();
+        let alone = state.parked.values().filter(|entry| entry.subject.is_empty());
+        self.tenure.alone.extend(alone.map(|entry| entry.index));
+    }
+
+    pub(super) fn looked_at(&mut self, operations: &[Operation]) {
+        self.tenure.looked_at.extend(operations.iter().map(|operation| operation.index));
+    }
+
+    pub(super) fn commanded(&mut self, command: &Command) {
+        self.tenure.not_before.clear();
+        self.tenure.is_stopped &= !matches!(command, Command::Resume | Command::Skip(_));
+    }
+
+    /// The subject within which the operation has to keep its order.
+    fn subject(&self, index: OperationIndex) -> Option<&'a str> {
+        (!self.tenure.alone.contains(&index)).then(|| self.scenario.operation(index).subject())
+    }
+
+    /// The earlier operations that have to be done first.
+    fn predecessors(&self, index: OperationIndex) -> impl Iterator<Item = OperationIndex> {
+        let is_ordered = move |earlier: &_| self.subject(index).is_some() && self.subject(*earlier).is_some();
+        self.scenario.predecessors(index).filter(is_ordered)
+    }
+
+    pub(super) fn attempt(&mut self, now: Time, id: AttemptId, operations: &[Operation], state: &State) -> Verdict {
+        let config = &self.scenario.config;
+        let indexes: Vec<_> = operations.iter().map(|operation| operation.index).collect();
+        let what = || format!("attempt at {indexes:?}");
+        demand(!self.tenure.is_stopped, "nothing is attempted after a stop", what)?;
+        demand(self.tenure.running.len() < config.parallel, "at most --parallel attempts", what)?;
+        let bytes: usize = operations.iter().map(BATCH_LIMIT.bytes).sum();
+        let fits = indexes.len() <= config.batch.unwrap_or(1) && bytes <= BATCH_LIMIT.bytes_max;
+        demand(fits && indexes.is_sorted(), "a batch is in log order, and within its limits", what)?;
+        let is_next = indexes == [state.executed + 1];
+        demand(is_next || !config.is_serial(), "the defaults keep the log order", what)?;
+        let is_early = self.tenure.not_before.get(&indexes[0]).is_some_and(|time| now < *time);
+        demand(!is_early, "Retry-After is honoured", what)?;
+        for &index in &indexes {
+            let what = || format!("operation {index} in {indexes:?}");
+            let subject = self.subject(index);
+            let mut running = self.tenure.running.values().flatten();
+            let overlaps = running.any(|other| *other == index || subject.is_some() && self.subject(*other) == subject);
+            demand(!overlaps, "one attempt of a subject at a time", what)?;
+            let is_done = |earlier| self.done.contains(&earlier) && !state.parked.contains_key(&earlier);
+            let follows = self.predecessors(index).all(|earlier| is_done(earlier) || indexes.contains(&earlier));
+            let last = subject.and_then(|subject| self.tenure.last_executed.get(subject));
+            demand(follows && last < Some(&index), "a subject is delivered in log order", what)?;
+            demand(!state.settled.contains(&index), "nothing is delivered after a drop or skip", what)?;
+            let ahead = (state.executed.0 + 1..=index.0).map(|index| self.scenario.operation(OperationIndex(index)));
+            let is_inside = ahead.clone().count() <= config.window
+                && ahead.map(Operation::weight).sum::<usize>() <= config.window_bytes;
+            let is_exempt = state.parked.contains_key(&index) || self.tenure.looked_at.contains(&index);
+            demand(is_inside || is_exempt, "execution stays within the window", what)?;
+        }
+        self.tenure.running.insert(id, indexes);
+        Ok(())
+    }
+
+    pub(super) fn answered(&mut self, now: Time, id: AttemptId, answer: &Answer) {
+        let indexes = self.tenure.running.remove(&id).expect("the attempt runs");
+        for (position, index) in indexes.iter().enumerate() {
+            if let Some(Ok(_)) = answer.of(position) {
+                self.execution_count += 1;
+                self.executions.insert(*index, self.execution_count);
+            }
+        }
+        if let Some(Err(failed)) = answer.of(0)
+            && let Kind::Later(wait) = failed.kind
+        {
+            self.tenure.not_before.insert(indexes[0], now + wait);
+        }
+    }
+
+    /// The scheduler has decided to skip the operation.
+    pub(super) fn skips(&mut self, index: OperationIndex) {
+        self.done.insert(index);
+    }
+
+    pub(super) fn notice(&mut self, notice: &Notice) -> Verdict {
+        let (Notice::Stopped(failure) | Notice::Skipped(failure) | Notice::Parks(failure)) = notice else {
+            return Ok(());
+        };
+        let what = || format!("{notice:?}");
+        let is_rejected = self.scenario.poison(failure.index) == Some(Poison::Rejected);
+        let is_innocent = failure.failed.kind == Kind::Never && !is_rejected;
+        demand(!is_innocent, "only the rejected operations of a batch are given up", what)?;
+        self.tenure.is_stopped |= matches!(notice, Notice::Stopped(_));
+        if let Notice::Parks(_) = notice {
+            demand(!self.scenario.has_only_outages(), "an outage parks nothing", what)?;
+            if self.subject(failure.index) == Some("") {
+                self.tenure.alone.insert(failure.index);
+            }
+        }
+        Ok(())
+    }
+
+    /// `state` includes the report.
+    pub(super) fn report(&mut self, report: &Report, state: &State) -> Verdict {
+        let mut executed: Vec<_> = report.results.iter().map(|(index, _)| *index).collect();
+        for change in &report.changes {
+            match change {
+                Change::Executed(index) => executed.push(*index),
+                Change::Dropped(index) => self.skips(*index),
+                _ => {}
+            }
+        }
+        executed.sort_unstable();
+        for index in executed {
+            let what = || format!("operation {index}");
+            let execution = self.executions.get(&index);
+            demand(execution.is_some(), "only what the endpoint has executed is reported so", what)?;
+            let is_before = |earlier| self.done.contains(&earlier) && !state.parked.contains_key(&earlier);
+            demand(self.predecessors(index).all(is_before), "a subject is executed in log order", what)?;
+            if let Some(subject) = self.subject(index) {
+                let last = self.tenure.last_executed.insert(subject, index);
+                let last_execution = last.and_then(|last| self.executions.get(&last));
+                demand(last_execution < execution, "a subject is executed in log order", what)?;
+            }
+            self.done.insert(index);
+        }
+        let config = &self.scenario.config;
+        let bytes: usize = state.parked.values().map(|entry| entry.weight).sum();
+        let fits = state.parked.len() <= config.parked_max && bytes <= config.parked_bytes_max;
+        demand(fits, "parked operations stay within their limits", || format!("{bytes} bytes"))?;
+        let lost = (1..=state.executed.0).map(OperationIndex).find(|index| {
+            !self.is_executed(*index) && !state.parked.contains_key(index) && !state.settled.contains(index)
+        });
+        demand(lost.is_none(), "the executed index passes only what is done", || format!("{lost:?}"))
+    }
+
+    pub(super) fn is_executed(&self, index: OperationIndex) -> bool {
+        self.executions.contains_key(&index)
+    }
+}

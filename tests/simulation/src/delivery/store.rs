@@ -1,0 +1,88 @@
+//! A model of the replicator's record of parked, dropped and skipped operations, and of its executed index.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_replicator::scheduler::{Change, ParkedEntry, Report, Takeover};
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct State {
+    pub(super) executed: OperationIndex,
+    pub(super) parked: BTreeMap<OperationIndex, ParkedEntry>,
+    /// Dropped or skipped.
+    pub(super) settled: BTreeSet<OperationIndex>,
+}
+
+#[derive(Debug)]
+enum Record {
+    Change(Box<Change>),
+    Executed(OperationIndex),
+}
+
+impl State {
+    fn apply(&mut self, record: &Record) {
+        let change = match record {
+            Record::Executed(executed) => return self.executed = *executed,
+            Record::Change(change) => &**change,
+        };
+        match change {
+            Change::Parked { operation, status } => {
+                let entry = ParkedEntry {
+                    index: operation.index,
+                    subject: operation.subject().to_owned(),
+                    weight: operation.weight(),
+                    status: status.clone(),
+                };
+                self.parked.insert(operation.index, entry);
+            }
+            Change::Status { index, status } => {
+                self.parked.get_mut(index).expect("only a parked operation has a status").status = status.clone();
+            }
+            Change::Executed(index) => {
+                self.parked.remove(index).expect("only a parked operation is released");
+            }
+            Change::Dropped(index) | Change::Skipped(index) => {
+                self.parked.remove(index);
+                self.settled.insert(*index);
+            }
+        }
+    }
+}
+
+/// A crash or a failover keeps any prefix of what was reported since the last sync.
+#[derive(Debug, Default)]
+pub(super) struct Store {
+    pub(super) current: State,
+    durable: State,
+    unsynced: VecDeque<Record>,
+}
+
+impl Store {
+    pub(super) fn take(&mut self, report: Report) {
+        let changes = report.changes.into_iter().map(|change| Record::Change(Box::new(change)));
+        for record in changes.chain(report.executed.map(Record::Executed)) {
+            self.current.apply(&record);
+            self.unsynced.push_back(record);
+        }
+    }
+
+    pub(super) fn unsynced(&self) -> usize {
+        self.unsynced.len()
+    }
+
+    pub(super) fn sync(&mut self, records: usize) {
+        for record in self.unsynced.drain(..records) {
+            self.durable.apply(&record);
+        }
+    }
+
+    pub(super) fn crash(&mut self) -> Takeover {
+        self.unsynced.clear();
+        self.current = self.durable.clone();
+        Takeover {
+            parked: self.current.parked.values().cloned().collect(),
+            settled: self.current.settled.range(self.current.executed + 1..).copied().collect(),
+            may_park: true,
+        }
+    }
+}
