@@ -16,6 +16,7 @@ mod on_leader;
 mod program;
 mod queries;
 mod runs;
+mod scheduling;
 mod snapshots;
 mod state_machines;
 mod subjects;
