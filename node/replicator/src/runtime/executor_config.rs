@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use raftlog_net::address;
 
-use super::executor::http::url::SecretUrl;
 use super::executor::CommandLine;
+use super::executor::http::url::SecretUrl;
 use super::executor_flags::{ExecMode, Executor, ExecutorFlags, KeyFormat};
 use crate::core::ExecutorKind;
 use crate::scheduler::{self, OnFailure, Policy};
@@ -88,7 +88,8 @@ impl ExecutorConfig {
 
     /// Whether operations that are given up are skipped.
     pub(super) fn skips(&self) -> bool {
-        self.schedule().is_some_and(|schedule| schedule.policy.on_failure == OnFailure::Skip)
+        self.schedule()
+            .is_some_and(|schedule| schedule.policy.on_failure == OnFailure::Skip)
     }
 
     /// The error is one line with the flag and a valid value.
@@ -138,11 +139,16 @@ fn calling(flags: &ExecutorFlags) -> Result<CallingConfig, String> {
         (flags.parked_max.is_some(), "--parked-max"),
     ] {
         if given && on_failure != OnFailure::Park {
-            return Err(format!("{flag} has no effect without --on-failure park: give both or neither"));
+            return Err(format!(
+                "{flag} has no effect without --on-failure park: give both or neither"
+            ));
         }
     }
     if flags.batch.is_some() && flags.executor == Executor::Exec && flags.exec_mode != Some(ExecMode::Lines) {
-        return Err("--batch has no effect with --exec-mode operation: leave it out, or give --exec-mode lines".to_owned());
+        return Err(
+            "--batch has no effect with --exec-mode operation: leave it out, or give --exec-mode lines"
+                .to_owned(),
+        );
     }
     let (wait_first, wait_longest) = flags.retry_backoff.map_or((WAIT_FIRST, WAIT_LONGEST), |backoff| {
         (backoff.first, backoff.longest)
@@ -376,7 +382,10 @@ mod tests {
             ("--executor exec --exec-mode lines --batch 0 -- do", "--batch"),
             ("--executor exec --park-after 2 -- do", "--on-failure park"),
             ("--executor exec --parked-max 1GiB -- do", "--on-failure park"),
-            ("--executor exec --on-failure park --parked-max 0 -- do", "--parked-max"),
+            (
+                "--executor exec --on-failure park --parked-max 0 -- do",
+                "--parked-max",
+            ),
             ("--on-failure stop", "--executor http or exec"),
             ("--retry-backoff 1s..2s", "--executor http or exec"),
             ("--dead-letters-max 16MiB", "--executor http or exec"),

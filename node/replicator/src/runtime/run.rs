@@ -70,7 +70,11 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         retain_all: config.retain_all,
         ..core::Config::new(config.node)
     };
-    if let Some(schedule) = config.executor.schedule().filter(|schedule| !schedule.is_serial()) {
+    if let Some(schedule) = config
+        .executor
+        .schedule()
+        .filter(|schedule| !schedule.is_serial())
+    {
         core_config.feed_window(schedule.window, schedule.window_bytes);
     }
     let runs_max = core_config.executing_operations_max;

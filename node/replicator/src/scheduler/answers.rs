@@ -12,8 +12,8 @@ use super::backlog::{Claim, Hold};
 use super::deliveries::{Beginning, Delivery, Failing, Phase, Role, Turn};
 use super::policy::Next;
 use super::{
-    Answer, AttemptId, Change, Effect, Executed, Failed, Failure, Kind, Notice, OnFailure, Outcome, ParkedState,
-    ParkedStatus, Scheduler,
+    Answer, AttemptId, Change, Effect, Executed, Failed, Failure, Kind, Notice, OnFailure, Outcome,
+    ParkedState, ParkedStatus, Scheduler,
 };
 
 /// An operation at the beginning of a full window holds it back once it has failed for this long. With a backlog, the window is always full.
@@ -25,7 +25,9 @@ impl Scheduler {
         assert_eq!(delivery.phase, Phase::Running, "only an attempt is answered");
         let count = delivery.claims.len();
         let outcomes = match answer {
-            Answer::Whole(Err(failed)) if count > 1 => return self.batch_failed(now, delivery, failed, random),
+            Answer::Whole(Err(failed)) if count > 1 => {
+                return self.batch_failed(now, delivery, failed, random);
+            }
             Answer::Whole(Ok(_)) if count > 1 => vec![Ok(Executed::default()); count],
             Answer::Whole(outcome) => vec![outcome],
             Answer::Each(outcomes) => outcomes,
@@ -63,7 +65,13 @@ impl Scheduler {
                     self.executed(&claim, executed.result);
                 }
                 Some(Err(failed)) => {
-                    let (key, last) = (claim.key.clone(), Beginning { turn, ..delivery.last });
+                    let (key, last) = (
+                        claim.key.clone(),
+                        Beginning {
+                            turn,
+                            ..delivery.last
+                        },
+                    );
                     let single = Delivery {
                         first: delivery.first.filter(|_| is_single).or(Some(last)),
                         last,
@@ -124,12 +132,16 @@ impl Scheduler {
 
     fn next_after(&self, failing: &Failing, random: f64) -> Next {
         let Failure { attempts, failed, .. } = &failing.last;
-        self.config.policy.after(failed.kind, *attempts, failing.counted, random)
+        self.config
+            .policy
+            .after(failed.kind, *attempts, failing.counted, random)
     }
 
     /// Whether it is time to find out if other subjects succeed.
     fn is_suspicious(&self, now: Time, delivery: &Delivery, failing: &Failing) -> bool {
-        let lasts = delivery.first.is_some_and(|first| now - first.time >= HOLDS_BACK_AFTER);
+        let lasts = delivery
+            .first
+            .is_some_and(|first| now - first.time >= HOLDS_BACK_AFTER);
         let holds_back = lasts && self.window.is_held_back_by(failing.last.index);
         let is_often = failing.counted >= self.config.park_after || delivery.role == Role::Suspect;
         self.config.parks() && failing.last.failed.kind.is_counted() && (is_often || holds_back)
@@ -157,7 +169,8 @@ impl Scheduler {
         let failing = self.count_failure(now, &delivery, failed);
         let (first, kind) = (failing.last.index, failing.last.failed.kind);
         let is_held = self.backlog.hold_of(first).is_some();
-        let is_too_often = delivery.is_halving && kind.is_counted() || self.is_suspicious(now, &delivery, &failing);
+        let is_too_often =
+            delivery.is_halving && kind.is_counted() || self.is_suspicious(now, &delivery, &failing);
         match self.next_after(&failing, random) {
             Next::RetryIn(_) if is_held => {
                 self.held_failed(now, first, failing.last.failed, random);
@@ -266,6 +279,10 @@ fn hold_after(now: Time, next: Next, (attempts, counted): (u64, u64), error: Str
         Next::RetryIn(wait) => (ParkedState::Retrying, now + wait),
         Next::GiveUp(_) => (ParkedState::GivenUp, Time::NEVER),
     };
-    let status = ParkedStatus { state, attempts, error };
+    let status = ParkedStatus {
+        state,
+        attempts,
+        error,
+    };
     Hold { status, counted, due }
 }

@@ -118,7 +118,10 @@ impl Scheduler {
 
     fn attempt(&mut self, now: Time, mut delivery: Delivery) {
         let operations = delivery.claims.iter().map(|claim| &claim.operation);
-        if !operations.clone().all(|operation| self.backlog.contains(operation.index)) {
+        if !operations
+            .clone()
+            .all(|operation| self.backlog.contains(operation.index))
+        {
             // A command has removed some of them.
             return self.dissolve(delivery);
         }
@@ -171,7 +174,12 @@ impl Scheduler {
         if self.backlog.contains(first) {
             let claims = self.backlog.claim_reserved(&key, operations, self.room(role));
             if claims.is_empty() {
-                self.held_failed(now, first, Failed::unsent("the parked operation cannot be read"), 1.0);
+                self.held_failed(
+                    now,
+                    first,
+                    Failed::unsent("the parked operation cannot be read"),
+                    1.0,
+                );
             } else {
                 self.deliveries.insert(Delivery::new(claims, role));
             }

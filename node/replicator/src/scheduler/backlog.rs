@@ -150,7 +150,14 @@ impl Backlog {
             });
             backlog.lists.relist(queue, planted);
             let (weight, operation) = (entry.weight, None);
-            backlog.entries.insert(entry.index, Entry { key, weight, operation });
+            backlog.entries.insert(
+                entry.index,
+                Entry {
+                    key,
+                    weight,
+                    operation,
+                },
+            );
         }
         backlog
     }
@@ -158,7 +165,9 @@ impl Backlog {
     /// The key of a subject. Its operations share the text.
     fn key(&self, subject: &str) -> Key {
         let key = Key::Subject(subject.into());
-        self.queues.get_key_value(&key).map_or(key, |(known, _)| known.clone())
+        self.queues
+            .get_key_value(&key)
+            .map_or(key, |(known, _)| known.clone())
     }
 
     /// Adds an operation after all operations of its subject.
@@ -175,22 +184,41 @@ impl Backlog {
         }
         self.lists.relist(queue, self.planted);
         let (weight, operation) = (operation.weight(), Some(Box::new(operation)));
-        self.entries.insert(index, Entry { key, weight, operation });
+        self.entries.insert(
+            index,
+            Entry {
+                key,
+                weight,
+                operation,
+            },
+        );
     }
 
     /// Removes an operation. Returns its data, unless it was parked. The next operation of a held queue is released.
     pub(super) fn remove(&mut self, index: OperationIndex) -> Option<Box<Operation>> {
-        let entry = self.entries.remove(&index).expect("the operation is in the backlog");
+        let entry = self
+            .entries
+            .remove(&index)
+            .expect("the operation is in the backlog");
         if entry.operation.is_none() {
             self.parked -= 1;
             self.parked_bytes -= entry.weight;
         }
         self.to_park.remove(&index);
-        let queue = self.queues.get_mut(&entry.key).expect("an operation has its queue");
+        let queue = self
+            .queues
+            .get_mut(&entry.key)
+            .expect("an operation has its queue");
         let position = queue.indexes.binary_search(&index);
-        queue.indexes.remove(position.expect("an operation is in its queue"));
+        queue
+            .indexes
+            .remove(position.expect("an operation is in its queue"));
         if position == Ok(0) && queue.hold.take().is_some() {
-            if queue.indexes.front().is_some_and(|next| !self.to_park.contains(next)) {
+            if queue
+                .indexes
+                .front()
+                .is_some_and(|next| !self.to_park.contains(next))
+            {
                 queue.hold = Some(Box::default());
             } else {
                 for later in &queue.indexes {
@@ -203,7 +231,10 @@ impl Backlog {
     }
 
     fn update(&mut self, key: &Key, change: impl FnOnce(&mut Queue)) {
-        let queue = self.queues.get_mut(key).expect("operations and claims keep their queue");
+        let queue = self
+            .queues
+            .get_mut(key)
+            .expect("operations and claims keep their queue");
         change(queue);
         self.lists.relist(queue, self.planted);
         if queue.claims == 0 && queue.indexes.is_empty() {
@@ -237,7 +268,10 @@ impl Backlog {
             } else {
                 queues_max -= 1;
             }
-            let queue = self.queues.get_mut(&entry.key).expect("an operation has its queue");
+            let queue = self
+                .queues
+                .get_mut(&entry.key)
+                .expect("an operation has its queue");
             queue.claims += 1;
             self.lists.relist(queue, self.planted);
             if !room.is_full() {
@@ -271,7 +305,12 @@ impl Backlog {
     }
 
     /// Claims the first operations of a reserved queue, as far as their data are known. `loaded` is ascending.
-    pub(super) fn claim_reserved(&mut self, key: &Key, loaded: &[Operation], mut room: BatchRoom) -> Vec<Claim> {
+    pub(super) fn claim_reserved(
+        &mut self,
+        key: &Key,
+        loaded: &[Operation],
+        mut room: BatchRoom,
+    ) -> Vec<Claim> {
         let data = |index: &OperationIndex| {
             self.entries[index].operation.as_deref().or_else(|| {
                 let found = loaded.binary_search_by_key(index, |operation| operation.index);
@@ -292,7 +331,10 @@ impl Backlog {
 
     /// Holds the queue that begins with `first`, or changes its hold. An operation without a subject gets a queue of its own.
     pub(super) fn hold(&mut self, first: OperationIndex, hold: Hold, changes: &mut Vec<Change>) {
-        let entry = self.entries.get_mut(&first).expect("the operation is in the backlog");
+        let entry = self
+            .entries
+            .get_mut(&first)
+            .expect("the operation is in the backlog");
         if entry.operation.is_none() {
             let (index, status) = (first, hold.status.clone());
             changes.push(Change::Status { index, status });
@@ -300,13 +342,25 @@ impl Backlog {
         if matches!(&entry.key, Key::Subject(subject) if subject.is_empty()) {
             let shared = std::mem::replace(&mut entry.key, Key::Alone(first));
             self.update(&shared, |queue| {
-                assert_eq!(queue.indexes.pop_front(), Some(first), "only the first operation fails");
+                assert_eq!(
+                    queue.indexes.pop_front(),
+                    Some(first),
+                    "only the first operation fails"
+                );
             });
-            self.queues.entry(Key::Alone(first)).or_default().indexes.push_back(first);
+            self.queues
+                .entry(Key::Alone(first))
+                .or_default()
+                .indexes
+                .push_back(first);
         }
         let queue = self.queues.get_mut(&self.entries[&first].key);
         let queue = queue.expect("an operation has its queue");
-        assert_eq!(queue.indexes.front(), Some(&first), "only the first operation fails");
+        assert_eq!(
+            queue.indexes.front(),
+            Some(&first),
+            "only the first operation fails"
+        );
         if queue.hold.replace(Box::new(hold)).is_none() {
             self.to_park.extend(&queue.indexes);
         }
@@ -316,9 +370,12 @@ impl Backlog {
     /// Parks the operations of held queues up to `end`, in log order, while there is room.
     pub(super) fn park_more(&mut self, end: OperationIndex, config: &Config, changes: &mut Vec<Change>) {
         while let Some(&index) = self.to_park.first().filter(|first| **first <= end) {
-            let entry = self.entries.get_mut(&index).expect("the operation is in the backlog");
-            let fits =
-                self.parked < config.parked_max && self.parked_bytes + entry.weight <= config.parked_bytes_max;
+            let entry = self
+                .entries
+                .get_mut(&index)
+                .expect("the operation is in the backlog");
+            let fits = self.parked < config.parked_max
+                && self.parked_bytes + entry.weight <= config.parked_bytes_max;
             if !fits && !self.planted.has(Bug::ParkedMaxIgnored) {
                 return;
             }
@@ -327,7 +384,10 @@ impl Backlog {
             self.parked_bytes += entry.weight;
             let operation = *entry.operation.take().expect("the operation is not parked yet");
             let queue = &self.queues[&entry.key];
-            let hold = queue.hold.as_ref().filter(|_| queue.indexes.front() == Some(&index));
+            let hold = queue
+                .hold
+                .as_ref()
+                .filter(|_| queue.indexes.front() == Some(&index));
             let status = hold.map(|hold| hold.status.clone()).unwrap_or_default();
             changes.push(Change::Parked { operation, status });
         }
@@ -343,7 +403,9 @@ impl Backlog {
     }
 
     pub(super) fn is_parked(&self, index: OperationIndex) -> bool {
-        self.entries.get(&index).is_some_and(|entry| entry.operation.is_none())
+        self.entries
+            .get(&index)
+            .is_some_and(|entry| entry.operation.is_none())
     }
 
     /// Whether the operation is in the backlog, and not parked.

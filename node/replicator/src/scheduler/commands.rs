@@ -7,8 +7,8 @@ use replicate_log::Operation;
 use super::backlog::Hold;
 use super::deliveries::Phase;
 use super::{
-    Change, Command, CommandId, Effect, Failed, Failure, Notice, ParkedState, ParkedStatus, Refused, Scheduler,
-    Selection,
+    Change, Command, CommandId, Effect, Failed, Failure, Notice, ParkedState, ParkedStatus, Refused,
+    Scheduler, Selection,
 };
 
 /// A dead letter that is not on disk yet.
@@ -55,7 +55,10 @@ impl Scheduler {
             Selection::Indexes(mut indexes) => {
                 indexes.sort_unstable();
                 indexes.dedup();
-                let unknown = indexes.iter().copied().find(|index| !self.backlog.is_parked(*index));
+                let unknown = indexes
+                    .iter()
+                    .copied()
+                    .find(|index| !self.backlog.is_parked(*index));
                 unknown.map_or(Ok(indexes), |index| Err(Refused::NotParked(index)))
             }
         }
@@ -78,7 +81,9 @@ impl Scheduler {
                 self.backlog.hold(first, hold, &mut self.report.changes);
             }
         }
-        held.iter().filter(|index| self.backlog.is_parked(**index)).count() as u64
+        held.iter()
+            .filter(|index| self.backlog.is_parked(**index))
+            .count() as u64
     }
 
     fn drop_parked(&mut self, mut held: Vec<OperationIndex>) -> u64 {
@@ -98,15 +103,27 @@ impl Scheduler {
             self.deliveries.insert(delivery);
             resumed += 1;
         }
-        for letter in self.letters.values_mut().filter(|letter| letter.unrecorded.is_some()) {
+        for letter in self
+            .letters
+            .values_mut()
+            .filter(|letter| letter.unrecorded.is_some())
+        {
             self.effects.push(letter.record());
             resumed += 1;
         }
-        if resumed == 0 { Err(Refused::NotStopped) } else { Ok(resumed) }
+        if resumed == 0 {
+            Err(Refused::NotStopped)
+        } else {
+            Ok(resumed)
+        }
     }
 
     fn skip_failing(&mut self, command: CommandId, index: OperationIndex) -> Result<(), Refused> {
-        if let Some(letter) = self.letters.get_mut(&index).filter(|letter| letter.unrecorded.is_some()) {
+        if let Some(letter) = self
+            .letters
+            .get_mut(&index)
+            .filter(|letter| letter.unrecorded.is_some())
+        {
             letter.command = Some(command);
             self.effects.push(letter.record());
             return Ok(());
@@ -114,7 +131,9 @@ impl Scheduler {
         if !self.backlog.is_open(index) {
             return Err(Refused::NotFailing(index));
         }
-        let failure = self.take_failure(index).or_else(|| self.failure_without_room(index));
+        let failure = self
+            .take_failure(index)
+            .or_else(|| self.failure_without_room(index));
         self.skip(failure.ok_or(Refused::NotFailing(index))?, Some(command));
         Ok(())
     }

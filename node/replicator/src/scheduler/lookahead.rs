@@ -37,7 +37,12 @@ impl Lookahead {
     }
 
     /// Returns the first operation to be read.
-    pub(super) fn begin(&mut self, end: OperationIndex, backlog: &Backlog, planted: Planted) -> OperationIndex {
+    pub(super) fn begin(
+        &mut self,
+        end: OperationIndex,
+        backlog: &Backlog,
+        planted: Planted,
+    ) -> OperationIndex {
         self.is_reading = true;
         self.next(end, backlog, planted)
     }

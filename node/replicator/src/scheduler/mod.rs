@@ -46,8 +46,8 @@ use inherited::Inherited;
 use lookahead::Lookahead;
 pub use messages::{AttemptId, Effect, Event, Failure, Notice, Status};
 pub use parking::{
-    Change, Command, CommandId, PARKED_MAX, ParkedEntry, ParkedState, ParkedStatus, Refused, Report, Selection,
-    Takeover,
+    Change, Command, CommandId, PARKED_MAX, ParkedEntry, ParkedState, ParkedStatus, Refused, Report,
+    Selection, Takeover,
 };
 pub use policy::{Answer, Executed, Failed, Kind, OnFailure, Outcome, Policy, RETRY_AFTER_MAX};
 use window::Window;
@@ -102,7 +102,9 @@ impl Scheduler {
             Event::Loaded(operations) => self.loaded(now, &operations),
             Event::LookedAhead(operations) => {
                 let (known, planted) = ((&self.backlog, &self.inherited), self.config.planted);
-                let found = self.lookahead.search((now, self.window.end()), operations, known, planted);
+                let found = self
+                    .lookahead
+                    .search((now, self.window.end()), operations, known, planted);
                 if let Some(operation) = found {
                     self.backlog.push(operation);
                 }
@@ -119,7 +121,9 @@ impl Scheduler {
         self.move_window();
         while self.may_begin() && self.begin_next(now) {}
         if self.lookahead_due().is_some_and(|due| due <= now) {
-            let from = self.lookahead.begin(self.window.end(), &self.backlog, self.config.planted);
+            let from = self
+                .lookahead
+                .begin(self.window.end(), &self.backlog, self.config.planted);
             self.effects.push(Effect::LookAhead(from));
         }
         std::mem::take(&mut self.effects)
@@ -159,7 +163,11 @@ impl Scheduler {
     fn stop(&self) -> Option<&Failure> {
         let given_up = self.deliveries.first_given_up();
         let given_up = given_up.and_then(|id| self.deliveries.get(id).failing.as_ref());
-        let unrecorded = || self.letters.values().find_map(|letter| letter.unrecorded.as_ref());
+        let unrecorded = || {
+            self.letters
+                .values()
+                .find_map(|letter| letter.unrecorded.as_ref())
+        };
         given_up.map(|failing| &failing.last).or_else(unrecorded)
     }
 
@@ -167,7 +175,8 @@ impl Scheduler {
         let (_, oldest) = self.deliveries.failing().next()?;
         let (newest, _) = self.deliveries.failing().next_back()?;
         let failure = &self.deliveries.get(oldest).failing.as_ref()?.last;
-        let nothing_succeeds = newest > self.turns.succeeded && (failure.attempts > 1 || self.deliveries.all_fail());
+        let nothing_succeeds =
+            newest > self.turns.succeeded && (failure.attempts > 1 || self.deliveries.all_fail());
         let lasts = failure.attempts >= SHOWN_AFTER && !self.config.parks();
         (nothing_succeeds || lasts).then_some(failure)
     }
@@ -189,7 +198,8 @@ impl Scheduler {
             self.inherited.passed(self.window.end());
             // An operation that is parked vouches for the earlier operations of its subject, so it follows their dead letters.
             if self.may_park && self.letters.is_empty() {
-                self.backlog.park_more(self.window.end(), &self.config, &mut self.report.changes);
+                self.backlog
+                    .park_more(self.window.end(), &self.config, &mut self.report.changes);
             }
             let passes_failing = self.config.planted.has(Bug::ExecutedPassesUnfinished);
             let is_done = |index| {

@@ -33,7 +33,11 @@ fn config(on_failure: OnFailure) -> Config {
 fn failing(indexes: &[u64], failed: Failed) -> impl Fn(&[u64]) -> Answer {
     move |attempt| {
         let fails = attempt.iter().any(|index| indexes.contains(index));
-        Answer::Whole(if fails { Err(failed.clone()) } else { Ok(Executed::default()) })
+        Answer::Whole(if fails {
+            Err(failed.clone())
+        } else {
+            Ok(Executed::default())
+        })
     }
 }
 
@@ -84,7 +88,8 @@ impl Rig {
         let effects = self.scheduler.effects(self.now);
         let report = self.scheduler.report().unwrap_or_default();
         self.executed = report.executed.map_or(self.executed, u64::from);
-        self.answers.extend(report.answers.into_iter().map(|(_, answer)| answer));
+        self.answers
+            .extend(report.answers.into_iter().map(|(_, answer)| answer));
         for change in report.changes {
             match change {
                 Change::Parked { operation, .. } => self.parked.push(operation.index.0),
@@ -96,10 +101,15 @@ impl Rig {
             let log = self.log.iter().cloned();
             match effect {
                 Effect::Attempt { id, operations, .. } => {
-                    self.running.push_back((id, operations.iter().map(|it| it.index.0).collect()));
+                    self.running
+                        .push_back((id, operations.iter().map(|it| it.index.0).collect()));
                 }
-                Effect::Load(indexes) => self.handle(Event::Loaded(log.filter(|it| indexes.contains(&it.index)).collect())),
-                Effect::LookAhead(from) => self.handle(Event::LookedAhead(log.filter(|it| it.index >= from).collect())),
+                Effect::Load(indexes) => self.handle(Event::Loaded(
+                    log.filter(|it| indexes.contains(&it.index)).collect(),
+                )),
+                Effect::LookAhead(from) => {
+                    self.handle(Event::LookedAhead(log.filter(|it| it.index >= from).collect()))
+                }
                 Effect::Record { operation, .. } => {
                     let (index, result) = (operation.index, Ok(()));
                     self.handle(Event::Recorded { index, result });
@@ -136,7 +146,10 @@ impl Rig {
 #[test]
 fn by_default_a_failure_holds_up_all_subjects() {
     let mut rig = Rig::new(config(OnFailure::Stop), "abc");
-    assert_eq!(rig.answer(8, failing(&[2], Failed::later("500"))), "1 2 2 2 2 2 2 2");
+    assert_eq!(
+        rig.answer(8, failing(&[2], Failed::later("500"))),
+        "1 2 2 2 2 2 2 2"
+    );
     assert_eq!(rig.now, Time(6_300_000));
     assert_eq!(rig.scheduler.status().failure.map(|it| it.attempts), Some(7));
     assert_eq!(rig.answer(9, works()), "2 3");
@@ -173,7 +186,10 @@ fn a_batch_is_retried_whole_and_halved_when_it_is_rejected() {
         ..config(OnFailure::Skip)
     };
     let mut rig = Rig::new(config, "abababab");
-    assert_eq!(rig.answer(2, failing(&[3], Failed::later("500"))), "1+2+3+4+5+6+7+8 1+2+3+4+5+6+7+8");
+    assert_eq!(
+        rig.answer(2, failing(&[3], Failed::later("500"))),
+        "1+2+3+4+5+6+7+8 1+2+3+4+5+6+7+8"
+    );
     let attempts = rig.answer(9, failing(&[3], Failed::never("400")));
     assert_eq!(attempts, "1+2+3+4+5+6+7+8 1+2+3+4 1+2 3+4 3 4+5+6+7+8");
     assert_eq!(rig.executed, 8);
@@ -197,7 +213,10 @@ fn lines_after_a_failed_line_of_their_subject_are_repeated_unless_it_is_skipped(
 #[test]
 fn a_failing_subject_is_parked_after_another_has_succeeded() {
     let mut rig = Rig::new(config(OnFailure::Park), "aabab");
-    assert_eq!(rig.answer(8, failing(&[1], Failed::later("500"))), "1 1 1 1 1 3 1 5");
+    assert_eq!(
+        rig.answer(8, failing(&[1], Failed::later("500"))),
+        "1 1 1 1 1 3 1 5"
+    );
     assert_eq!((rig.executed, &rig.parked[..]), (5, &[1, 2, 4][..]));
     assert_eq!(rig.scheduler.status(), Status::default());
     assert_eq!(rig.answer(9, works()), "1 2 4");
@@ -235,7 +254,10 @@ fn a_subject_that_fills_the_window_is_parked() {
         ..config(OnFailure::Park)
     };
     let mut rig = Rig::new(config, "aaaaaabb");
-    assert_eq!(rig.answer(8, failing(&[1], Failed::later("500"))), "1 1 1 1 1 7 1 8");
+    assert_eq!(
+        rig.answer(8, failing(&[1], Failed::later("500"))),
+        "1 1 1 1 1 7 1 8"
+    );
     assert_eq!((rig.executed, rig.parked.len()), (8, 6));
 }
 
@@ -269,7 +291,10 @@ fn stopped_execution_continues_after_resume_or_skip() {
     assert_eq!(rig.command(Command::Resume), Ok(1));
     assert_eq!(rig.answer(9, rejects()), "2");
     let (failing, waiting) = (OperationIndex(2), OperationIndex(3));
-    assert_eq!(rig.command(Command::Skip(waiting)), Err(Refused::NotFailing(waiting)));
+    assert_eq!(
+        rig.command(Command::Skip(waiting)),
+        Err(Refused::NotFailing(waiting))
+    );
     assert_eq!(rig.command(Command::Skip(failing)), Ok(1));
     assert_eq!(rig.answer(9, rejects()), "3");
     assert_eq!(rig.executed, 3);

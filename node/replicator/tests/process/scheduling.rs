@@ -41,14 +41,27 @@ async fn a_failing_subject_that_fills_the_window_is_parked() {
     const FAILING: u64 = 68;
     let endpoint = Endpoint::new(|index, _| Act::status(if index <= FAILING { 500 } else { 200 }));
     let (directory, serving) = (TempDir::new().unwrap(), endpoint.serve(None));
-    let flags = ["--on-failure", "park", "--park-after", "1", "--retry-backoff", "1s..1s"];
+    let flags = [
+        "--on-failure",
+        "park",
+        "--park-after",
+        "1",
+        "--retry-backoff",
+        "1s..1s",
+    ];
     let program = start(directory.path(), &serving.url(), &flags);
     let subjects = "a".repeat(usize::try_from(FAILING).unwrap()) + "b";
     let (mut node, _) = MockNode::start(program.clients, 0).await;
     for operation in log(&subjects, 1_000_000).0.chunks(1) {
         node.feed(operation, operation[0].index).await;
     }
-    node.progress(|progress| progress.executed_index == FAILING + 1).await;
+    node.progress(|progress| progress.executed_index == FAILING + 1)
+        .await;
     assert_eq!(endpoint.state().done, [FAILING + 1]);
-    assert!(endpoint.indexes().iter().all(|index| [1, FAILING + 1].contains(index)));
+    assert!(
+        endpoint
+            .indexes()
+            .iter()
+            .all(|index| [1, FAILING + 1].contains(index))
+    );
 }

@@ -40,14 +40,31 @@ impl Endpoint<'_> {
 
     /// Also returns whether the operation hangs.
     fn execute(&self, operation: &Operation, random: &mut ChaCha8Rng) -> (Outcome, bool) {
-        let is_out = self.scenario.outages.iter().any(|outage| outage.contains(&self.now));
+        let is_out = self
+            .scenario
+            .outages
+            .iter()
+            .any(|outage| outage.contains(&self.now));
         if is_out || self.now < FAULTS_END && random.random_bool(self.scenario.noise) {
             let retry_after = Kind::Later(Duration::from_millis(700));
-            let kinds = [Kind::Unreached, Kind::Unreached, Kind::Later(Duration::ZERO), retry_after, Kind::Fenced];
+            let kinds = [
+                Kind::Unreached,
+                Kind::Unreached,
+                Kind::Later(Duration::ZERO),
+                retry_after,
+                Kind::Fenced,
+            ];
             let (kind, why) = (kinds[random.random_range(0..kinds.len())], "down".to_owned());
-            return (Err(Failed { why, kind }), kind == Kind::Unreached && random.random_bool(0.3));
+            return (
+                Err(Failed { why, kind }),
+                kind == Kind::Unreached && random.random_bool(0.3),
+            );
         }
-        match self.scenario.poison(operation.index).filter(|_| !self.is_repaired) {
+        match self
+            .scenario
+            .poison(operation.index)
+            .filter(|_| !self.is_repaired)
+        {
             None => (Ok(Executed::default()), false),
             Some(Poison::Rejected) => (Err(Failed::never("400")), false),
             Some(Poison::Fails) => (Err(Failed::later("500")), false),

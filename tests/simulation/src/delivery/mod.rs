@@ -165,13 +165,17 @@ impl<'a> Run<'a> {
             }
             Happening::Load(_, mut indexes) => {
                 indexes.retain(|index| self.store.current.parked.contains_key(index));
-                let operations = indexes.iter().map(|index| self.scenario.operation(*index).clone());
-                self.scheduler.handle(self.now, Event::Loaded(operations.collect()));
+                let operations = indexes
+                    .iter()
+                    .map(|index| self.scenario.operation(*index).clone());
+                self.scheduler
+                    .handle(self.now, Event::Loaded(operations.collect()));
             }
             Happening::Commit(commit) => self.commit = commit,
             Happening::Sync => self.store.sync(self.store.unsynced()),
             Happening::Crash => {
-                self.store.sync(self.random.random_range(0..=self.store.unsynced()));
+                self.store
+                    .sync(self.random.random_range(0..=self.store.unsynced()));
                 self.scheduler = Scheduler::new(self.scenario.config, BATCH_LIMIT, self.store.crash());
                 self.rules.crashed(&self.store.current);
                 self.tenure += 1;
@@ -196,7 +200,13 @@ impl<'a> Run<'a> {
 
     fn any_command(&mut self) -> Command {
         let any = OperationIndex(self.random.random_range(1..=self.scenario.last().0));
-        let parked = self.store.current.parked.range(any..).next().map_or(any, |(index, _)| *index);
+        let parked = self
+            .store
+            .current
+            .parked
+            .range(any..)
+            .next()
+            .map_or(any, |(index, _)| *index);
         let selection = match self.random.random_range(0..4) {
             0 => Selection::All,
             1 => Selection::Subject(self.scenario.operation(parked).subject().to_owned()),
@@ -206,20 +216,27 @@ impl<'a> Run<'a> {
             0 => Command::Retry(selection),
             1 => Command::Drop(selection),
             2 => Command::Resume,
-            _ => Command::Skip(self.scheduler.status().failure.map_or(any, |failure| failure.index)),
+            _ => Command::Skip(
+                self.scheduler
+                    .status()
+                    .failure
+                    .map_or(any, |failure| failure.index),
+            ),
         }
     }
 
     fn command(&mut self, command: Command) {
         self.tell(|| format!("{command:?}"));
         self.rules.commanded(&command);
-        self.scheduler.handle(self.now, Event::Command(CommandId(0), command));
+        self.scheduler
+            .handle(self.now, Event::Command(CommandId(0), command));
     }
 
     /// With room for parked operations, only a failing operation holds up its subject.
     fn check_other_subjects(&self) -> Verdict {
         let (scenario, config) = (self.scenario, &self.scenario.config);
-        if !config.parks() || config.policy.attempts_max.is_some() || self.scheduler.status().is_parking_full {
+        if !config.parks() || config.policy.attempts_max.is_some() || self.scheduler.status().is_parking_full
+        {
             return Ok(());
         }
         let is_poisoned = |index| scenario.poison(index).is_some();
@@ -236,7 +253,9 @@ impl<'a> Run<'a> {
 
     fn committed(&self, from: OperationIndex, count: usize) -> Vec<Operation> {
         let indexes = (from.0..=self.commit.0).take(count);
-        indexes.map(|index| self.scenario.operation(OperationIndex(index)).clone()).collect()
+        indexes
+            .map(|index| self.scenario.operation(OperationIndex(index)).clone())
+            .collect()
     }
 
     fn carry_out(&mut self) -> Verdict {
@@ -272,7 +291,8 @@ impl<'a> Run<'a> {
                     let named = operations.iter().map(|it| (it.index.0, it.subject()));
                     format!("{id:?} begins: {:?}", named.collect::<Vec<_>>())
                 });
-                self.rules.attempt(self.now, id, &operations, &self.store.current)?;
+                self.rules
+                    .attempt(self.now, id, &operations, &self.store.current)?;
                 let endpoint = Endpoint {
                     scenario: self.scenario,
                     now: self.now,
@@ -291,7 +311,11 @@ impl<'a> Run<'a> {
             }
             Effect::Record { operation, .. } => {
                 let is_full = self.now < FAULTS_END && self.random.random_bool(0.03);
-                let result = if is_full { Err("the disk is full".to_owned()) } else { Ok(()) };
+                let result = if is_full {
+                    Err("the disk is full".to_owned())
+                } else {
+                    Ok(())
+                };
                 let index = operation.index;
                 self.soon(Happening::Event(self.tenure, Event::Recorded { index, result }));
             }

@@ -54,7 +54,9 @@ impl<'a> Rules<'a> {
     }
 
     pub(super) fn looked_at(&mut self, operations: &[Operation]) {
-        self.tenure.looked_at.extend(operations.iter().map(|operation| operation.index));
+        self.tenure
+            .looked_at
+            .extend(operations.iter().map(|operation| operation.index));
     }
 
     pub(super) fn commanded(&mut self, command: &Command) {
@@ -73,31 +75,65 @@ impl<'a> Rules<'a> {
         self.scenario.predecessors(index).filter(is_ordered)
     }
 
-    pub(super) fn attempt(&mut self, now: Time, id: AttemptId, operations: &[Operation], state: &State) -> Verdict {
+    pub(super) fn attempt(
+        &mut self,
+        now: Time,
+        id: AttemptId,
+        operations: &[Operation],
+        state: &State,
+    ) -> Verdict {
         let config = &self.scenario.config;
         let indexes: Vec<_> = operations.iter().map(|operation| operation.index).collect();
         let what = || format!("attempt at {indexes:?}");
         demand(!self.tenure.is_stopped, "nothing is attempted after a stop", what)?;
-        demand(self.tenure.running.len() < config.parallel, "at most --parallel attempts", what)?;
+        demand(
+            self.tenure.running.len() < config.parallel,
+            "at most --parallel attempts",
+            what,
+        )?;
         let bytes: usize = operations.iter().map(BATCH_LIMIT.bytes).sum();
         let fits = indexes.len() <= config.batch.unwrap_or(1) && bytes <= BATCH_LIMIT.bytes_max;
-        demand(fits && indexes.is_sorted(), "a batch is in log order, and within its limits", what)?;
+        demand(
+            fits && indexes.is_sorted(),
+            "a batch is in log order, and within its limits",
+            what,
+        )?;
         let is_next = indexes == [state.executed + 1];
-        demand(is_next || !config.is_serial(), "the defaults keep the log order", what)?;
-        let is_early = self.tenure.not_before.get(&indexes[0]).is_some_and(|time| now < *time);
+        demand(
+            is_next || !config.is_serial(),
+            "the defaults keep the log order",
+            what,
+        )?;
+        let is_early = self
+            .tenure
+            .not_before
+            .get(&indexes[0])
+            .is_some_and(|time| now < *time);
         demand(!is_early, "Retry-After is honoured", what)?;
         for &index in &indexes {
             let what = || format!("operation {index} in {indexes:?}");
             let subject = self.subject(index);
             let mut running = self.tenure.running.values().flatten();
-            let overlaps = running.any(|other| *other == index || subject.is_some() && self.subject(*other) == subject);
+            let overlaps =
+                running.any(|other| *other == index || subject.is_some() && self.subject(*other) == subject);
             demand(!overlaps, "one attempt of a subject at a time", what)?;
             let is_done = |earlier| self.done.contains(&earlier) && !state.parked.contains_key(&earlier);
-            let follows = self.predecessors(index).all(|earlier| is_done(earlier) || indexes.contains(&earlier));
+            let follows = self
+                .predecessors(index)
+                .all(|earlier| is_done(earlier) || indexes.contains(&earlier));
             let last = subject.and_then(|subject| self.tenure.last_executed.get(subject));
-            demand(follows && last < Some(&index), "a subject is delivered in log order", what)?;
-            demand(!state.settled.contains(&index), "nothing is delivered after a drop or skip", what)?;
-            let ahead = (state.executed.0 + 1..=index.0).map(|index| self.scenario.operation(OperationIndex(index)));
+            demand(
+                follows && last < Some(&index),
+                "a subject is delivered in log order",
+                what,
+            )?;
+            demand(
+                !state.settled.contains(&index),
+                "nothing is delivered after a drop or skip",
+                what,
+            )?;
+            let ahead =
+                (state.executed.0 + 1..=index.0).map(|index| self.scenario.operation(OperationIndex(index)));
             let is_inside = ahead.clone().count() <= config.window
                 && ahead.map(Operation::weight).sum::<usize>() <= config.window_bytes;
             let is_exempt = state.parked.contains_key(&index) || self.tenure.looked_at.contains(&index);
@@ -134,7 +170,11 @@ impl<'a> Rules<'a> {
         let what = || format!("{notice:?}");
         let is_rejected = self.scenario.poison(failure.index) == Some(Poison::Rejected);
         let is_innocent = failure.failed.kind == Kind::Never && !is_rejected;
-        demand(!is_innocent, "only the rejected operations of a batch are given up", what)?;
+        demand(
+            !is_innocent,
+            "only the rejected operations of a batch are given up",
+            what,
+        )?;
         self.tenure.is_stopped |= matches!(notice, Notice::Stopped(_));
         if let Notice::Parks(_) = notice {
             demand(!self.scenario.has_only_outages(), "an outage parks nothing", what)?;
@@ -159,24 +199,42 @@ impl<'a> Rules<'a> {
         for index in executed {
             let what = || format!("operation {index}");
             let execution = self.executions.get(&index);
-            demand(execution.is_some(), "only what the endpoint has executed is reported so", what)?;
+            demand(
+                execution.is_some(),
+                "only what the endpoint has executed is reported so",
+                what,
+            )?;
             let is_before = |earlier| self.done.contains(&earlier) && !state.parked.contains_key(&earlier);
-            demand(self.predecessors(index).all(is_before), "a subject is executed in log order", what)?;
+            demand(
+                self.predecessors(index).all(is_before),
+                "a subject is executed in log order",
+                what,
+            )?;
             if let Some(subject) = self.subject(index) {
                 let last = self.tenure.last_executed.insert(subject, index);
                 let last_execution = last.and_then(|last| self.executions.get(&last));
-                demand(last_execution < execution, "a subject is executed in log order", what)?;
+                demand(
+                    last_execution < execution,
+                    "a subject is executed in log order",
+                    what,
+                )?;
             }
             self.done.insert(index);
         }
         let config = &self.scenario.config;
         let bytes: usize = state.parked.values().map(|entry| entry.weight).sum();
         let fits = state.parked.len() <= config.parked_max && bytes <= config.parked_bytes_max;
-        demand(fits, "parked operations stay within their limits", || format!("{bytes} bytes"))?;
+        demand(fits, "parked operations stay within their limits", || {
+            format!("{bytes} bytes")
+        })?;
         let lost = (1..=state.executed.0).map(OperationIndex).find(|index| {
             !self.is_executed(*index) && !state.parked.contains_key(index) && !state.settled.contains(index)
         });
-        demand(lost.is_none(), "the executed index passes only what is done", || format!("{lost:?}"))
+        demand(
+            lost.is_none(),
+            "the executed index passes only what is done",
+            || format!("{lost:?}"),
+        )
     }
 
     pub(super) fn is_executed(&self, index: OperationIndex) -> bool {

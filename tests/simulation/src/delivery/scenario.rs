@@ -144,7 +144,10 @@ fn operations(random: &mut ChaCha8Rng, has_poison: bool) -> Vec<(Operation, Opti
                 data: vec![0; one_of(random, &[10, 10, 10, 400])].into(),
                 attributes: Some(attributes),
             };
-            operations.push((operation, poison.filter(|_| has_poison && random.random_bool(0.2))));
+            operations.push((
+                operation,
+                poison.filter(|_| has_poison && random.random_bool(0.2)),
+            ));
         }
     }
     operations

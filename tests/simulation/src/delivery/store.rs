@@ -36,10 +36,15 @@ impl State {
                 self.parked.insert(operation.index, entry);
             }
             Change::Status { index, status } => {
-                self.parked.get_mut(index).expect("only a parked operation has a status").status = status.clone();
+                self.parked
+                    .get_mut(index)
+                    .expect("only a parked operation has a status")
+                    .status = status.clone();
             }
             Change::Executed(index) => {
-                self.parked.remove(index).expect("only a parked operation is released");
+                self.parked
+                    .remove(index)
+                    .expect("only a parked operation is released");
             }
             Change::Dropped(index) | Change::Skipped(index) => {
                 self.parked.remove(index);
@@ -59,7 +64,10 @@ pub(super) struct Store {
 
 impl Store {
     pub(super) fn take(&mut self, report: Report) {
-        let changes = report.changes.into_iter().map(|change| Record::Change(Box::new(change)));
+        let changes = report
+            .changes
+            .into_iter()
+            .map(|change| Record::Change(Box::new(change)));
         for record in changes.chain(report.executed.map(Record::Executed)) {
             self.current.apply(&record);
             self.unsynced.push_back(record);
@@ -81,7 +89,12 @@ impl Store {
         self.current = self.durable.clone();
         Takeover {
             parked: self.current.parked.values().cloned().collect(),
-            settled: self.current.settled.range(self.current.executed + 1..).copied().collect(),
+            settled: self
+                .current
+                .settled
+                .range(self.current.executed + 1..)
+                .copied()
+                .collect(),
             may_park: true,
         }
     }

@@ -20,7 +20,9 @@ use raftlog_telemetry::logging::LogFormat;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 
-pub(super) use calling::{CallMetrics, Calling, CallingSetup, DEAD_LETTERS_MIN, DeadLetters, FromCalling, Order};
+pub(super) use calling::{
+    CallMetrics, Calling, CallingSetup, DEAD_LETTERS_MIN, DeadLetters, FromCalling, Order,
+};
 pub(super) use exec::{ByLines, CommandLine, PerOperation, guard};
 pub(super) use held_runs::{HeldRuns, Run};
 pub(super) use http::Http;

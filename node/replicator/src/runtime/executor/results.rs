@@ -141,7 +141,9 @@ impl Results {
     }
 
     fn publish(&self, kept: &RecentResults) {
-        self.metrics.bytes.set(i64::try_from(kept.bytes).unwrap_or(i64::MAX));
+        self.metrics
+            .bytes
+            .set(i64::try_from(kept.bytes).unwrap_or(i64::MAX));
     }
 
     /// Keeps the results of operations that were executed in any order. `executed` is the new executed index, if it has moved.
@@ -167,7 +169,11 @@ impl Results {
             let replaced = kept.early.insert(index, Early::Executed(result));
             kept.uncount(replaced);
         }
-        while let Some(first) = kept.early.first_entry().filter(|first| Some(*first.key()) <= executed) {
+        while let Some(first) = kept
+            .early
+            .first_entry()
+            .filter(|first| Some(*first.key()) <= executed)
+        {
             let (index, early) = first.remove_entry();
             if let Some(result) = kept.uncount(Some(early)) {
                 kept.put(index, result);
@@ -204,7 +210,10 @@ impl Results {
             return Vec::new();
         }
         let kept = self.kept();
-        let early = wanted.unchecked.drain(..).filter(|index| kept.early.contains_key(index));
+        let early = wanted
+            .unchecked
+            .drain(..)
+            .filter(|index| kept.early.contains_key(index));
         due.extend(early.filter(|index| wanted.indexes.remove(index)));
         if due.is_empty() {
             return Vec::new();
@@ -320,7 +329,9 @@ mod tests {
         let answers = |wanted: &mut Wanted, executed| -> Vec<_> {
             let messages = results.answers(wanted, OperationIndex(executed), &ExecutionOutcomes::default());
             let answers = messages.into_iter().flatten();
-            answers.map(|it| (it.index.0, it.result.map(|result| result.len()))).collect()
+            answers
+                .map(|it| (it.index.0, it.result.map(|result| result.len())))
+                .collect()
         };
         assert!(wanted.add([1, 3].map(OperationIndex)));
         assert_eq!(answers(&mut wanted, 0), []);

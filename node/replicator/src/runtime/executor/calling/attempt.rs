@@ -27,7 +27,11 @@ impl Attempt {
             return Answer::Whole(Err(Failed::unsent("the replicator has not met its node yet")));
         };
         metrics.attempt_begins(self.number > 1);
-        let traced = if raftlog_trace::is_on() { &self.operations[..] } else { &[] };
+        let traced = if raftlog_trace::is_on() {
+            &self.operations[..]
+        } else {
+            &[]
+        };
         let spans: Vec<_> = traced.iter().map(spans::execution).collect();
         let traces = spans.iter().map(|span| Some(span.as_ref()?.context().clone()));
         let traces: Vec<_> = traces.collect();

@@ -34,7 +34,9 @@ pub(in crate::runtime) enum Order {
 pub(in crate::runtime) enum FromCalling {
     Report(Report),
     /// Read these parked operations. No other load follows before [`Order::Loaded`] or [`Order::TakeOver`].
-    Load { indexes: Vec<OperationIndex> },
+    Load {
+        indexes: Vec<OperationIndex>,
+    },
 }
 
 /// The driver's end.

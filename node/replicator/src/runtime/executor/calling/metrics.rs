@@ -67,7 +67,8 @@ impl CallMetrics {
     }
 
     pub(super) fn show(&self, status: &Status<'_>) {
-        self.running.set(i64::try_from(status.running).unwrap_or(i64::MAX));
+        self.running
+            .set(i64::try_from(status.running).unwrap_or(i64::MAX));
         self.stopped.set(status.is_stopped.into());
         self.parking_full.set(status.is_parking_full.into());
     }

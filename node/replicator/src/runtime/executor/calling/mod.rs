@@ -23,7 +23,9 @@ use super::{Link, Run};
 use crate::core::Operation;
 use crate::runtime::handle::Handle;
 use crate::runtime::query::{self, Query};
-use crate::scheduler::{self, AttemptId, BatchLimit, Effect, Event, Failure, Refused, Report, Scheduler, Takeover};
+use crate::scheduler::{
+    self, AttemptId, BatchLimit, Effect, Event, Failure, Refused, Report, Scheduler, Takeover,
+};
 pub(in crate::runtime) use crate::scheduler::{Answer, Executed, Failed, Kind, Outcome, RETRY_AFTER_MAX};
 use attempt::Attempt;
 pub(in crate::runtime) use dead_letters::{BYTES_MIN as DEAD_LETTERS_MIN, DeadLetters};
@@ -127,7 +129,10 @@ impl<E: Endpoint> CallingExecutor<E> {
             if grace_ends.is_some_and(|end| self.tasks.is_empty() || end <= Instant::now()) {
                 return;
             }
-            let wake_at = [wake_at, grace_ends, self.reporter.due()].into_iter().flatten().min();
+            let wake_at = [wake_at, grace_ends, self.reporter.due()]
+                .into_iter()
+                .flatten()
+                .min();
             let abort = self.tenure.as_ref().map(|tenure| &tenure.abort);
             tokio::select! {
                 biased;
@@ -197,7 +202,10 @@ impl<E: Endpoint> CallingExecutor<E> {
         }
         match &mut self.tenure {
             Some(tenure) => tenure.leader_term = run.leader_term,
-            None => self.begin_tenure(Takeover::default(), run.leader_term, run.lease).await,
+            None => {
+                self.begin_tenure(Takeover::default(), run.leader_term, run.lease)
+                    .await
+            }
         }
         self.handle(Event::Committed(run.operations));
     }
@@ -242,7 +250,10 @@ impl<E: Endpoint> CallingExecutor<E> {
     /// Ends everything that runs, and then the lease.
     async fn end_tenure(&mut self) {
         let _tenure = self.end_attempts().await;
-        let endings = self.idle.drain(..).map(|mut endpoint| async move { endpoint.end().await });
+        let endings = self
+            .idle
+            .drain(..)
+            .map(|mut endpoint| async move { endpoint.end().await });
         endings.collect::<JoinSet<()>>().join_all().await;
     }
 
@@ -256,7 +267,10 @@ impl<E: Endpoint> CallingExecutor<E> {
         loop {
             let now = self.now();
             // The next leader decides whether operations are given up.
-            let tenure = self.tenure.as_mut().filter(|tenure| !tenure.abort.is_cancelled())?;
+            let tenure = self
+                .tenure
+                .as_mut()
+                .filter(|tenure| !tenure.abort.is_cancelled())?;
             let (effects, report) = (tenure.scheduler.effects(now), tenure.scheduler.report());
             let wake_at = tenure.scheduler.wake_at(now);
             let mut has_recorded = false;
@@ -265,7 +279,8 @@ impl<E: Endpoint> CallingExecutor<E> {
                 self.act(effect).await;
             }
             // The status changes first: whoever sees the progress also sees that a failure is over.
-            self.reporter.show(self.tenure.as_ref()?.scheduler.status(), report.as_ref());
+            self.reporter
+                .show(self.tenure.as_ref()?.scheduler.status(), report.as_ref());
             if let Some(report) = report {
                 self.send(FromCalling::Report(report)).await;
             }
@@ -277,13 +292,22 @@ impl<E: Endpoint> CallingExecutor<E> {
 
     async fn act(&mut self, effect: Effect) {
         match effect {
-            Effect::Attempt { id, operations, number } => self.begin_attempt(id, operations, number),
+            Effect::Attempt {
+                id,
+                operations,
+                number,
+            } => self.begin_attempt(id, operations, number),
             Effect::Load(indexes) => self.send(FromCalling::Load { indexes }).await,
             Effect::LookAhead(from) => {
                 let handle = self.setup.handle.clone();
                 self.tasks.spawn(async move {
-                    let fetched = handle.fetch(from, OperationIndex(u64::MAX), LOOKAHEAD_BYTES).await;
-                    let operations = fetched.ok().and_then(Result::ok).map(|(operations, _)| operations);
+                    let fetched = handle
+                        .fetch(from, OperationIndex(u64::MAX), LOOKAHEAD_BYTES)
+                        .await;
+                    let operations = fetched
+                        .ok()
+                        .and_then(Result::ok)
+                        .map(|(operations, _)| operations);
                     Finished::LookAhead(operations.unwrap_or_default())
                 });
             }

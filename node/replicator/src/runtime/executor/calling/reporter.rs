@@ -93,7 +93,8 @@ impl Reporter {
         }
         if self.completed > 0 && self.counts.allows() {
             let completed = std::mem::take(&mut self.completed);
-            self.status.send_modify(|status| status.completed_operations += completed);
+            self.status
+                .send_modify(|status| status.completed_operations += completed);
         }
     }
 
@@ -111,16 +112,24 @@ impl Reporter {
                 attempts: failure.attempts,
             }
         });
-        let connected = !now.is_stopped && now.failure.is_none_or(|failure| failure.failed.kind.is_answered());
+        let connected = !now.is_stopped
+            && now
+                .failure
+                .is_none_or(|failure| failure.failed.kind.is_answered());
         let has_changed = self.status.send_if_modified(|status| {
             let is_reached_again = has_executed && connected && !status.connected;
-            let has_changed = status.failure != failure || status.stopped != now.is_stopped || is_reached_again;
+            let has_changed =
+                status.failure != failure || status.stopped != now.is_stopped || is_reached_again;
             if has_changed {
                 (status.failure, status.stopped, status.connected) = (failure, now.is_stopped, connected);
             }
             has_changed
         });
-        if has_changed && has_executed && now.failure.is_none() && (self.is_serial || self.recoveries.allows()) {
+        if has_changed
+            && has_executed
+            && now.failure.is_none()
+            && (self.is_serial || self.recoveries.allows())
+        {
             info!("Node {}: {} goes on", self.node, self.endpoint);
         }
     }
@@ -160,9 +169,17 @@ impl Reporter {
         let failure = match notice {
             Notice::Halved => return self.metrics.halved(),
             Notice::Fails(_) if !self.is_serial && !self.failures.allows() => return,
-            Notice::Fails(failure) | Notice::Stopped(failure) | Notice::Skipped(failure) | Notice::Parks(failure) => failure,
+            Notice::Fails(failure)
+            | Notice::Stopped(failure)
+            | Notice::Skipped(failure)
+            | Notice::Parks(failure) => failure,
         };
-        let Failure { index, term, attempts, failed } = failure;
+        let Failure {
+            index,
+            term,
+            attempts,
+            failed,
+        } = failure;
         let why = &failed.why;
         match notice {
             Notice::Halved => {}
