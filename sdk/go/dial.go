@@ -5,6 +5,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"slices"
 	"sync/atomic"
@@ -82,10 +83,10 @@ func awaitReady(ctx context.Context, channel *grpc.ClientConn, s *socket) error 
 	channel.Connect()
 	for state := channel.GetState(); state != connectivity.Ready; state = channel.GetState() {
 		if state == connectivity.TransientFailure || (state == connectivity.Idle && s.isClosed.Load()) {
-			if failed := s.failed.Load(); failed != nil {
+			if failed := s.failed.Load(); failed != nil && *failed != io.EOF {
 				return *failed
 			}
-			return errors.New("the server closed the connection")
+			return errors.New("the server closed the connection: check that this is the client address of a node, and whether it requires TLS")
 		}
 		if !channel.WaitForStateChange(ctx, state) {
 			return fmt.Errorf("no answer within %v", connectTimeout)

@@ -140,8 +140,6 @@ func (f *failure) String() string {
 // advice is what to do next, if the message of the server does not say it.
 func (f *failure) advice() string {
 	switch f.reason {
-	case ReasonConditionFailed:
-		return "read the subject again"
 	case ReasonDiskFull:
 		return "free space on the leader's volume"
 	case ReasonBackpressure:

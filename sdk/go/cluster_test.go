@@ -1,0 +1,132 @@
+//go:build linux
+
+package raftlog
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"strings"
+	"sync"
+	"testing"
+
+	"raftlog.io/sdk/go/internal/testcluster"
+)
+
+func TestEventStoreThroughAFollower(t *testing.T) {
+	t.Parallel()
+	cluster := testcluster.New(t, 3)
+	cluster.StartAll()
+	leader := cluster.Leader()
+	client, ctx := connect(t, cluster.Addresses[(leader+1)%3]), t.Context()
+
+	placed := NewOperation{Data: []byte("placed"), Subject: "orders/1", Headers: map[string]string{"type": "ü"}}
+	first := must(client.AppendAll(ctx, []NewOperation{placed, {Data: []byte("other"), Subject: "stock/1"}}, IfUnchanged("orders/1", 0)))
+	history := must(client.Read(ctx, Selection{Subjects: []string{"orders/1"}}))
+	equal(t, summary(history.Operations), "1:placed")
+	equal(t, history.SearchedThrough, 2)
+	if read := history.Operations[0]; !maps.Equal(read.Headers, placed.Headers) || read.Time.IsZero() || read.Time != first.Time || !read.SubmissionContinues {
+		t.Errorf("read %+v after %+v", read, first)
+	}
+
+	paid, unchanged := NewOperation{Data: []byte("paid"), Subject: "orders/1"}, IfUnchanged("orders/1", history.SearchedThrough)
+	equal(t, must(client.Append(ctx, paid, unchanged, WithIdempotencyKey("k"))).FirstIndex, 3)
+	equal(t, must(client.Append(ctx, paid, unchanged, WithIdempotencyKey("k"))).FirstIndex, 3)
+	_, err := client.Append(ctx, paid, unchanged)
+	fails(t, err, ReasonConditionFailed, NotAppended)
+	equal(t, *as[*ConditionFailedError](t, err), ConditionFailedError{Subject: "orders/1", Index: 3})
+	_, err = client.Append(ctx, placed, WithIdempotencyKey("k"))
+	equal(t, as[*KeyReusedError](t, err).Index, 3)
+	_, err = client.Append(ctx, NewOperation{Data: []byte("x"), Subject: "$tick"})
+	fails(t, err, ReasonInvalidOperation, NotAppended)
+
+	for want, selection := range map[string]Selection{
+		"1:placed 2:other 3:paid": {},
+		"1:placed 3:paid":         {Prefixes: []string{"orders/"}},
+		"3:paid":                  {Prefixes: []string{"orders/"}, Last: 1},
+		"1:placed 2:other":        {Limit: 2},
+		"2:other":                 {From: 2, To: 2},
+		"":                        {Subjects: []string{"none"}},
+	} {
+		equal(t, summary(must(client.Read(ctx, selection)).Operations), want)
+	}
+	answer := must(client.Query(ctx, []byte("last")))
+	equal(t, fmt.Sprint(answer.Index, ":", string(answer.Result)), "3:paid")
+	_, err = client.Query(ctx, []byte("nonsense"), AllowStale())
+	fails(t, err, ReasonInvalidQuery, NotAppended)
+
+	var token string
+	for batch, err := range client.WatchBatches(ctx, Selection{}) {
+		if token = must(batch, err).ResumeToken; batch.SearchedThrough == 3 {
+			break
+		}
+	}
+	equal(t, len(must(client.Append(ctx, operation("later"), WaitForResults())).Results), 1)
+	for next, err := range connect(t, cluster.Addresses[leader]).Watch(ctx, Selection{ResumeToken: token}) {
+		equal(t, summary([]Operation{must(next, err)}), "4:later")
+		break
+	}
+	testcluster.Eventually(t, "a connection to the leader", func() bool {
+		must(client.Append(ctx, operation("x")))
+		return client.nodes.current() == cluster.Addresses[cluster.Leader()]
+	})
+}
+
+func TestAppendsAndWatchOutlastTheLeader(t *testing.T) {
+	t.Parallel()
+	for name, fault := range map[string]func(*testcluster.Cluster, int){"killed": (*testcluster.Cluster).Kill, "frozen": (*testcluster.Cluster).Freeze} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			const callers, each = 32, 30
+			cluster := testcluster.New(t, 3)
+			cluster.StartAll()
+			leader := cluster.Leader()
+			client := connect(t, cluster.Addresses[leader]+","+strings.Join(cluster.Addresses, ","))
+			ctx, cancel := context.WithTimeout(t.Context(), testcluster.Patience)
+			var running sync.WaitGroup
+			defer running.Wait()
+			defer cancel()
+			var acknowledged sync.Map
+			for caller := range callers {
+				running.Go(func() {
+					for number := range each {
+						if caller == 0 && number == each/3 {
+							fault(cluster, leader)
+						}
+						data := fmt.Sprint(caller, "/", number)
+						// No other caller uses the subject, so a repeat that the session missed would fail.
+						receipt, err := client.Append(ctx, NewOperation{Data: []byte(data), Subject: data}, IfUnchanged(data, 0))
+						if err != nil {
+							t.Error(err)
+							cancel()
+							return
+						}
+						acknowledged.Store(receipt.FirstIndex, data)
+					}
+				})
+			}
+			var watched []Operation
+			for next, err := range client.Watch(ctx, Selection{}) {
+				if err != nil {
+					t.Fatal(err)
+				} else if watched = append(watched, next); len(watched) == callers*each {
+					break
+				}
+			}
+			running.Wait()
+			for at, next := range watched {
+				if data, _ := acknowledged.Load(uint64(at + 1)); data != string(next.Data) {
+					t.Fatalf("operation %d is %s, and was acknowledged for %v", at+1, next.Data, data)
+				}
+			}
+			if history, err := client.Read(ctx, Selection{Last: 1}); err != nil || history.SearchedThrough != callers*each {
+				t.Errorf("the log ends at %d: %v", history.SearchedThrough, err)
+			}
+			client.Close()
+			if _, err := client.Append(ctx, operation("x")); !errors.Is(err, ErrClosed) || OutcomeOf(err) != NotAppended {
+				t.Errorf("after Close: %v", err)
+			}
+		})
+	}
+}

@@ -1,0 +1,110 @@
+package raftlog_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+
+	raftlog "raftlog.io/sdk/go"
+)
+
+// This runs against `raftctl demo`.
+func Example() {
+	client, err := raftlog.New("127.0.0.1:5001")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+	ctx := context.Background()
+
+	receipt, err := client.Append(ctx, raftlog.NewOperation{Subject: "orders/42", Data: []byte("placed")})
+	if err != nil {
+		log.Fatal(err)
+	}
+	fmt.Println("appended at index", receipt.FirstIndex)
+
+	history, err := client.Read(ctx, raftlog.Selection{Subjects: []string{"orders/42"}})
+	if err != nil {
+		log.Fatal(err)
+	}
+	for _, operation := range history.Operations {
+		fmt.Printf("%d %s\n", operation.Index, operation.Data)
+	}
+}
+
+// Read, decide, and append only if nothing has changed meanwhile.
+func ExampleIfUnchanged() {
+	client, err := raftlog.New("127.0.0.1:5001")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+	ctx := context.Background()
+
+	for {
+		history, err := client.Read(ctx, raftlog.Selection{Subjects: []string{"tickets"}})
+		if err != nil {
+			log.Fatal(err)
+		}
+		if len(history.Operations) >= 100 {
+			fmt.Println("sold out")
+			return
+		}
+		sale := raftlog.NewOperation{Subject: "tickets", Data: []byte("sold")}
+		_, err = client.Append(ctx, sale, raftlog.IfUnchanged("tickets", history.SearchedThrough))
+		if conflict := (*raftlog.ConditionFailedError)(nil); errors.As(err, &conflict) {
+			continue
+		} else if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println("ticket", len(history.Operations)+1)
+		return
+	}
+}
+
+func ExampleClient_Watch() {
+	client, err := raftlog.New("127.0.0.1:5001..5005")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+
+	for operation, err := range client.Watch(context.Background(), raftlog.Selection{Prefixes: []string{"orders/"}}) {
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Printf("%s: %s\n", operation.Subject, operation.Data)
+	}
+}
+
+// In a pod, with the cluster's CA and a projected token.
+func ExampleWithTokenFile() {
+	client, err := raftlog.New("orders.shop.svc:5001",
+		raftlog.WithCAFile("/etc/raftlog/ca.crt"),
+		raftlog.WithTokenFile("/var/run/secrets/raftlog/token"))
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+}
+
+func ExampleOutcomeOf() {
+	client, err := raftlog.New("127.0.0.1:5001")
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer client.Close()
+
+	// The client refuses an operation without data by itself.
+	_, err = client.Append(context.Background(), raftlog.NewOperation{Subject: "orders/42"})
+	switch raftlog.OutcomeOf(err) {
+	case raftlog.Appended:
+		fmt.Println("it is in the log")
+	case raftlog.NotAppended:
+		fmt.Println(err)
+	case raftlog.Unknown:
+		fmt.Println("read the subject to find out")
+	}
+	// Output: cannot append: an operation is empty: it must have at least 1 byte [INVALID_OPERATION]
+}
