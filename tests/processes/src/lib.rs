@@ -26,6 +26,7 @@ pub mod collector;
 pub mod containers;
 pub mod events;
 pub mod executed_lines;
+pub mod go;
 pub mod history;
 pub mod http;
 pub mod key_value;

@@ -30,6 +30,7 @@ mod failover;
 mod foreign_messages;
 mod forged;
 mod garbage;
+mod go_sdk;
 mod grpc_requests;
 mod health;
 mod idle;
