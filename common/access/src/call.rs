@@ -36,6 +36,15 @@ impl Call {
         }
     }
 
+    /// A call by a way that no member uses to forward, so the headers for that mean nothing.
+    pub(crate) fn direct(path: &str, headers: &HeaderMap, caller: Option<Caller>) -> Self {
+        Self {
+            is_forwarded: false,
+            forwarded: None,
+            ..Self::new(path, headers, caller)
+        }
+    }
+
     pub(crate) fn method(&self) -> &str {
         name(&self.path)
     }

@@ -92,6 +92,7 @@ struct Due {
 }
 
 /// Notices other rules and TLS settings.
+#[derive(Clone)]
 pub(crate) struct Changed {
     access: watch::Receiver<Arc<Access>>,
     settings: Arc<Settings>,

@@ -22,7 +22,7 @@ use crate::guard::{Changed, Guard};
 use crate::method::is_stream;
 
 /// Time for a call to end after its permission was removed. After that, it is cancelled, or the connection of a stream is closed.
-const END_MAX: Duration = Duration::from_secs(3);
+pub(crate) const END_MAX: Duration = Duration::from_secs(3);
 
 /// Puts the guard before all services of a port. Services find the client's [`Identity`](crate::Identity) in a request's extensions.
 #[derive(Clone)]
@@ -133,7 +133,7 @@ impl Drop for Revocable {
 }
 
 /// Ends a call that is not answered soon after its permission was removed: a client could hold back its request for any time.
-async fn cancellation(guard: &Guard, call: &Call, changed: Changed) -> Status {
+pub(crate) async fn cancellation(guard: &Guard, call: &Call, changed: Changed) -> Status {
     let revoked = revocation(guard, call, changed).await;
     tokio::time::sleep(END_MAX).await;
     // FORBIDDEN would promise that nothing was appended.
@@ -149,7 +149,7 @@ async fn cancellation(guard: &Guard, call: &Call, changed: Changed) -> Status {
 }
 
 /// Waits until the rules do not allow the call any more.
-async fn revocation(guard: &Guard, call: &Call, mut changed: Changed) -> Status {
+pub(crate) async fn revocation(guard: &Guard, call: &Call, mut changed: Changed) -> Status {
     loop {
         guard.changed(&mut changed).await;
         if let Err(status) = guard.check(call) {

@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 use tokio::time::{Sleep, sleep};
@@ -29,6 +30,9 @@ pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Length of the HTTP/2 preface (RFC 9113, 3.4), before which an HTTP/2 server neither pings nor times out. A shorter HTTP/1 request is
 /// answered long before the timeout.
 pub(super) const GREETING: usize = 24;
+const PREFACE: &[u8; GREETING] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+/// TCP probes an idle connection after this time, and then at this interval.
+const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 /// A connection on trial is closed if it makes no call within this time.
 pub(super) const TRIAL_MAX: Duration = Duration::from_secs(3);
 
@@ -41,6 +45,8 @@ pub struct Connection {
     silence: Option<Pin<Box<Sleep>>>,
     /// Bytes of the greeting that have not arrived yet.
     ungreeted: usize,
+    /// Bytes that [`Self::is_http1`] has looked at, and that are read next.
+    peeked: Vec<u8>,
     /// Whether a failure of the TLS handshake was reported.
     is_reported: bool,
     admission: Admission,
@@ -107,6 +113,7 @@ impl Connection {
             replaced,
             silence: Some(Box::pin(sleep(SILENCE_MAX))),
             ungreeted: GREETING,
+            peeked: Vec::new(),
             is_reported: false,
             admission: decision.map_or(Admission::Stays, |decision| Admission::OnTrial {
                 decision,
@@ -117,6 +124,35 @@ impl Connection {
                 address: address.map(|address| SocketAddr::new(address.ip().to_canonical(), address.port())),
                 slot: Arc::new(slot),
             },
+        }
+    }
+
+    /// Waits for the first bytes, and tells whether they begin a request of HTTP/1. They can still be read afterwards.
+    pub async fn is_http1(&mut self) -> io::Result<bool> {
+        let mut first = Vec::with_capacity(GREETING);
+        while first.len() < GREETING && PREFACE.starts_with(&first) {
+            if self.read_buf(&mut first).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        let is_http1 = !first.starts_with(PREFACE) && first.first().is_some_and(u8::is_ascii_uppercase);
+        self.peeked = first;
+        Ok(is_http1)
+    }
+
+    /// Lets TCP notice a client that has vanished, for protocols without pings. The connection also works if this fails.
+    pub fn probe_when_idle(&self) {
+        if let Some(socket) = self.transport.socket() {
+            let probes = TcpKeepalive::new().with_time(PROBE_INTERVAL);
+            let _ = SockRef::from(socket).set_tcp_keepalive(&probes.with_interval(PROBE_INTERVAL));
+        }
+    }
+
+    /// Closes the connection so that the client gets an error, and not the end of the bytes.
+    pub fn reset(self) {
+        if let Some(socket) = self.transport.socket() {
+            // This fails if the client has gone.
+            let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
         }
     }
 
@@ -305,6 +341,11 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.peeked.is_empty() {
+            let count = self.peeked.len().min(buffer.remaining());
+            buffer.put_slice(self.peeked.drain(..count).as_slice());
+            return Poll::Ready(Ok(()));
+        }
         let before = buffer.filled().len();
         let read = match self.poll_ready(context)? {
             Poll::Ready(()) => Pin::new(&mut self.transport).poll_read(context, buffer),

@@ -229,9 +229,22 @@ impl BoundedListener {
     #[must_use]
     pub fn secured(self, security: Security, audience: Audience) -> Self {
         Self {
-            security: Some(PortSecurity { security, audience }),
+            security: Some(PortSecurity {
+                security,
+                audience,
+                offers_http1: false,
+            }),
             ..self
         }
+    }
+
+    /// Also offers HTTP/1.1 in the TLS handshakes of a [secured](Self::secured) port. See [`Connection::is_http1`].
+    #[must_use]
+    pub fn with_http1(mut self) -> Self {
+        if let Some(security) = &mut self.security {
+            security.offers_http1 = true;
+        }
+        self
     }
 
     /// Accepts the next connection within the limit.
@@ -557,6 +570,31 @@ mod tests {
                 io::ErrorKind::TimedOut,
                 "{sent:?}"
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn first_bytes_tell_the_protocol_and_are_still_read() {
+        let (mut bounded, address) = listener(&Connections::new(1)).await;
+        for (sent, is_http1) in [
+            (&b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\nframes"[..], false),
+            (b"POST / HTTP/1.1\r\nHost: a\r\n\r\n", true),
+            (b"GET / HTTP/1.0\r\n\r\n", true),
+            (b"\x16\x03\x01", false),
+        ] {
+            let mut caller = TcpStream::connect(address).await.unwrap();
+            let mut accepted = bounded.accept().await;
+            let sending = async {
+                for byte in sent {
+                    caller.write_all(&[*byte]).await.unwrap();
+                    tokio::task::yield_now().await;
+                }
+                caller.shutdown().await.unwrap();
+            };
+            assert_eq!(tokio::join!(sending, accepted.is_http1()).1.unwrap(), is_http1);
+            let mut read = Vec::new();
+            accepted.read_to_end(&mut read).await.unwrap();
+            assert_eq!(read, sent);
         }
     }
 

@@ -24,6 +24,8 @@ pub enum Channel {
 pub(super) struct PortSecurity {
     pub(super) security: Security,
     pub(super) audience: Audience,
+    /// Clients may choose HTTP/1.1 if they do not offer HTTP/2.
+    pub(super) offers_http1: bool,
 }
 
 /// Ends when other settings are in force, or the connection has to be closed.
@@ -52,7 +54,13 @@ impl Secured {
 
     /// The settings for a handshake; `None` if the port accepts no TLS now.
     pub(super) fn server(&self) -> Option<Arc<ServerConfig>> {
-        self.port.security.current().server(self.port.audience).cloned()
+        let mut config = Arc::clone(self.port.security.current().server(self.port.audience)?);
+        if self.port.offers_http1 {
+            Arc::make_mut(&mut config)
+                .alpn_protocols
+                .push(b"http/1.1".to_vec());
+        }
+        Some(config)
     }
 
     pub(super) fn replaced(&self) -> Replaced {

@@ -79,6 +79,15 @@ impl Transport {
         matches!(self, Self::Handshake(_) | Self::Failed)
     }
 
+    /// The socket, once bytes can be exchanged.
+    pub(super) fn socket(&self) -> Option<&TcpStream> {
+        match self {
+            Self::Plain(stream) => Some(stream),
+            Self::Tls(stream) => Some(stream.get_ref().0),
+            _ => None,
+        }
+    }
+
     pub(super) fn is_write_vectored(&self) -> bool {
         match self {
             Self::Plain(stream) => stream.is_write_vectored(),
