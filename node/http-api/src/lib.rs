@@ -1,1 +1,29 @@
-//! The HTTP API on the client port of a node.
+//! The HTTP API on the client port of a node: docs/reference/http-api.md. It translates requests into calls of a [`Backend`], which are
+//! those of the gRPC services, and decides nothing about the log.
+//!
+//! - `port` serves the connections of HTTP/1, and `layer` takes requests from the gRPC server, which has those of HTTP/2.
+//! - `api` has the steps of every request, and the routes. `pages` keeps other web pages out, by the `settings`.
+//! - `submit`, `read` and `query` are the requests. They share `parameters`, `body`, `json` and `problem`.
+//! - `budget` bounds the memory that slow clients hold.
+
+mod api;
+mod backend;
+mod body;
+mod budget;
+mod json;
+mod layer;
+mod metrics;
+mod pages;
+mod parameters;
+mod port;
+mod problem;
+mod query;
+mod read;
+mod settings;
+mod submit;
+
+pub use api::Api;
+pub use backend::{Backend, Client, Reader, Reading};
+pub use layer::{ApiLayer, Dispatch, Dispatched};
+pub use metrics::Metrics;
+pub use settings::{HostName, Settings, WebOrigin};

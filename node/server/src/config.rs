@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
+use std::str::FromStr;
 use std::time::Duration;
 
 use raftlog_net::address;
@@ -56,6 +57,8 @@ pub(crate) struct Config {
     pub(crate) supports: Supports,
     pub(crate) feature_level_delay: Duration,
     pub(crate) http_listen: SocketAddr,
+    /// `None` if the HTTP API is off.
+    pub(crate) http_api: Option<raftlog_http_api::Settings>,
     pub(crate) log_format: LogFormat,
     pub(crate) otlp_endpoint: Option<OtlpEndpoint>,
     pub(crate) tls_files: Files,
@@ -123,6 +126,14 @@ impl Config {
             min_version: flags.tls_min_version,
         };
         tls_files.check()?;
+        let mut http_api = raftlog_http_api::Settings {
+            cors_origins: parse_list("--cors-origin", &flags.cors_origins)?,
+            hosts: parse_list("--http-api-host", &flags.http_api_hosts)?,
+        };
+        let own_hosts = [host(&peer_address), host(&client_address)].into_iter();
+        http_api
+            .hosts
+            .extend(own_hosts.filter_map(|name| name.parse().ok()));
         Ok(Self {
             node,
             listen: flags.listen,
@@ -152,6 +163,7 @@ impl Config {
             supports: Supports::default(),
             feature_level_delay: flags.feature_level_delay,
             http_listen: flags.http_listen,
+            http_api: flags.http_api.then_some(http_api),
             log_format: flags.log_format,
             otlp_endpoint: flags.otlp_endpoint,
             tls_files,
@@ -181,6 +193,24 @@ impl Config {
 /// Whether this is a valid `HOST:PORT`.
 pub(crate) fn is_address(address: &str) -> bool {
     check_address("", address).is_ok()
+}
+
+/// Parses the values of a flag that may be repeated. An empty variable has none.
+fn parse_list<T: FromStr<Err = &'static str>>(flag: &str, given: &[String]) -> Result<Vec<T>, String> {
+    // A password may contain a comma, so that no entry shows what it is.
+    if given.iter().any(|entry| entry.contains('@')) {
+        return Err(format!("{flag} has a user or password: leave them out"));
+    }
+    let entries = given
+        .iter()
+        .map(|entry| entry.trim())
+        .filter(|entry| !entry.is_empty());
+    let parse = |entry: &str| {
+        entry
+            .parse()
+            .map_err(|why| format!("{flag} '{}' {why}", shown_value(entry)))
+    };
+    entries.map(parse).collect()
 }
 
 fn parse_peers(given: &[String]) -> Result<BTreeMap<NodeNumber, String>, String> {

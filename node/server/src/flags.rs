@@ -18,6 +18,7 @@ pub(crate) const REPLICATOR_PORT: u16 = 6001;
 /// One Raft server: replicates operations to its peers and passes committed operations to its replicator.
 #[derive(Debug, Clone, Parser)]
 #[command(name = "raft-node", version = raftlog_version::WITH_COMMIT)]
+#[expect(clippy::struct_excessive_bools, reason = "the flags are independent")]
 pub(crate) struct Flags {
     /// This node's number: 1, 2, 3, ...
     #[arg(long, env = "RAFT_ID", value_name = "N", value_parser = clap::value_parser!(u32).range(1..),
@@ -121,6 +122,30 @@ pub(crate) struct Flags {
         default_value = "[::]:8001"
     )]
     pub(crate) http_listen: SocketAddr,
+
+    /// Serve the HTTP API on --listen, next to gRPC
+    #[arg(long, env = "RAFT_HTTP_API", value_name = "true|false", default_value_t = true,
+          action = clap::ArgAction::Set)]
+    pub(crate) http_api: bool,
+
+    #[arg(
+        long = "cors-origin",
+        env = "RAFT_CORS_ORIGINS",
+        value_name = "ORIGIN",
+        value_delimiter = ',',
+        help = "Let web pages of this origin use the HTTP API, such as https://app.example.com; repeated or comma-separated"
+    )]
+    pub(crate) cors_origins: Vec<String>,
+
+    /// Also accept this host name in HTTP requests without TLS; repeated or comma-separated. Always accepted are IP addresses, names
+    /// without a dot, names that end in .svc, .local or .localhost, and this node's own addresses
+    #[arg(
+        long = "http-api-host",
+        env = "RAFT_HTTP_API_HOSTS",
+        value_name = "NAME",
+        value_delimiter = ','
+    )]
+    pub(crate) http_api_hosts: Vec<String>,
 
     /// Format of log lines
     #[arg(long, env = "LOG_FORMAT", value_name = "FORMAT", default_value = "plain")]

@@ -8,6 +8,7 @@
 //! - `driver` has the task that owns the core and the thread that owns the disk.
 //! - `handle` is the bounded queue through which all other parts send commands to the core.
 //! - `grpc` serves clients and other members, `peers` sends to the other members, and `replicator` feeds this node's replicator.
+//! - `relay` serves reads from the replicator, and `http_api` gives the same services to the HTTP API.
 //! - `wire` converts between protobuf messages and the types of the core.
 //! - `telemetry` has log lines, metrics, readiness and `/status`.
 
@@ -19,6 +20,7 @@ mod flags;
 pub mod fuzzing;
 mod grpc;
 mod handle;
+mod http_api;
 mod lifecycle;
 mod peers;
 mod recover;
@@ -33,6 +35,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory as _, Parser as _};
+pub use raftlog_http_api::WebOrigin;
 use raftlog_process::exit;
 use raftlog_process::hostname;
 use raftlog_process::workers;

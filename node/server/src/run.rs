@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use prometheus_client::registry::Registry;
 use raftlog_access::{AccessFiles, Guard};
+use raftlog_http_api::Api;
 use raftlog_net::listener;
 use raftlog_net::listener::{BoundedListener, Connections};
 use raftlog_process::clock;
@@ -40,6 +41,7 @@ use crate::grpc::operations::OperationsService;
 use crate::grpc::raft::{RaftService, VERIFICATIONS_MAX};
 use crate::grpc::serve::{self, Services};
 use crate::handle::{COMMANDS_MAX, Handle};
+use crate::http_api::HttpBackend;
 use crate::lifecycle::Lifecycle;
 use crate::peers::addresses::Addresses;
 use crate::peers::announce::Announcer;
@@ -282,8 +284,25 @@ fn start(
         listeners.connections.max(),
     );
     services.relay.register(&mut registry);
+    let api_metrics = raftlog_http_api::Metrics::default();
+    api_metrics.register(&mut registry);
+    let probe = Arc::new(probe(&shared, registry));
+    let api = config.http_api.clone().map(|settings| {
+        let backend = HttpBackend {
+            operations: services.operations.clone(),
+            relay: services.relay.clone(),
+            probe: Arc::clone(&probe),
+        };
+        Api::new(Box::new(backend), shared.guard.clone(), settings, api_metrics)
+    });
     let drain = shared.lifecycle.drain.clone();
-    let serving = tokio::spawn(serve::serve(services, listeners.clients, listeners.peers, drain));
+    let serving = tokio::spawn(serve::serve(
+        services,
+        api,
+        listeners.clients,
+        listeners.peers,
+        drain,
+    ));
     let others = vec![
         tokio::spawn(replicator_link(&shared, executed, results, connected).run()),
         tokio::spawn(health.report(
@@ -294,7 +313,7 @@ fn start(
         tokio::spawn(shared.guard.clone().follow()),
         tokio::spawn(announcer(&shared).run()),
         tokio::spawn(look_up::run(shared.core.clone(), Arc::clone(&shared.addresses))),
-        tokio::spawn(http::serve(listeners.http, Arc::new(probe(&shared, registry)))),
+        tokio::spawn(http::serve(listeners.http, probe)),
         tokio::spawn({
             let (config, status) = (Arc::clone(config), shared.core.watch());
             async move { waiting::report(&config, status).await }

@@ -85,6 +85,7 @@ fn table(name: &str) -> Result<String, String> {
         "metrics-raft-node" => metrics::table(&[
             "raft-node",
             "raftlog-access",
+            "raftlog-http-api",
             "raftlog-net",
             "raftlog-telemetry",
             "raftlog-tls",

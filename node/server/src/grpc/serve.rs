@@ -1,16 +1,22 @@
 //! The gRPC ports, each with its services, health and reflection.
 
+use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftlog_access::{Guard, GuardLayer};
-use raftlog_net::listener::{self, BoundedListener};
+use raftlog_http_api::{Api, ApiLayer};
+use raftlog_net::listener::{self, BoundedListener, Connection};
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
 use raftlog_proto::v1::cluster_server::{ClusterServer, SERVICE_NAME as CLUSTER};
 use raftlog_proto::v1::operation_log_server::SERVICE_NAME as OPERATION_LOG;
 use raftlog_proto::v1::operations_server::{OperationsServer, SERVICE_NAME as OPERATIONS};
 use raftlog_proto::v1::raft_server::{RaftServer, SERVICE_NAME as RAFT};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::interceptor::InterceptedService;
@@ -48,13 +54,16 @@ pub(crate) struct Services {
 }
 
 /// The services of a port, behind the guard.
-type Router =
-    tonic::transport::server::Router<Stack<ShortcutLayer, Stack<GuardLayer, Stack<OnlyGrpcLayer, Identity>>>>;
+type Router = tonic::transport::server::Router<
+    Stack<ShortcutLayer, Stack<GuardLayer, Stack<OnlyGrpcLayer, Stack<ApiLayer, Identity>>>>,
+>;
 
 /// Serves until `drain` is cancelled, and then until every call has ended. Without `peers`, the port for clients serves everything;
 /// with it, that port serves `Operations` and `OperationLog`, and the port for peers serves Raft, Cluster, and Operations that other nodes forward.
+/// The port for clients also serves `api`.
 pub(crate) async fn serve(
     services: Services,
+    api: Option<Api>,
     clients: BoundedListener,
     peers: Option<BoundedListener>,
     drain: CancellationToken,
@@ -68,7 +77,7 @@ pub(crate) async fn serve(
     let layers = (&services.guard, &ShortcutLayer(Arc::clone(&shared)));
     // The shortcut passes by this interceptor, and repeats its check.
     let operations = InterceptedService::new(Traced(limited(shared)), callers::admit);
-    let router = base(layers, &services.health.clients, names)?
+    let router = base(layers, api.clone(), &services.health.clients, names)?
         .add_service(operations.clone())
         .add_service(RelayServer::new(services.relay));
     let for_peers = |router: Router| {
@@ -82,11 +91,15 @@ pub(crate) async fn serve(
             .add_service(InterceptedService::new(cluster, listener::manage))
     };
     let served = match peers {
-        None => run(for_peers(router), clients, &drain).await,
+        None => run(for_peers(router), api, clients, &drain).await,
         Some(peers) => {
-            let second = for_peers(base(layers, &services.health.peers, &[RAFT, CLUSTER])?);
+            let second = for_peers(base(layers, None, &services.health.peers, &[RAFT, CLUSTER])?);
             let second = second.add_service(operations);
-            tokio::try_join!(run(router, clients, &drain), run(second, peers, &drain)).map(|_| ())
+            tokio::try_join!(
+                run(router, api, clients, &drain),
+                run(second, None, peers, &drain)
+            )
+            .map(|_| ())
         }
     };
     served.map_err(|error| format!("serving gRPC failed: {}", raftlog_text::root_cause(&error)))
@@ -102,6 +115,7 @@ fn limited(operations: Arc<OperationsService>) -> OperationsServer<OperationsSer
 /// A router with health and reflection, which lists the services `names`.
 fn base(
     (guard, shortcut): (&Guard, &ShortcutLayer),
+    api: Option<Api>,
     health: &HealthReporter,
     names: &[&str],
 ) -> Result<Router, String> {
@@ -126,6 +140,7 @@ fn base(
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
+        .layer(ApiLayer(api))
         .layer(OnlyGrpcLayer)
         .layer(GuardLayer(guard.clone()))
         .layer(shortcut.clone())
@@ -150,8 +165,23 @@ fn base(
         ))
 }
 
-async fn run(router: Router, listener: BoundedListener, drain: &CancellationToken) -> Result<(), Error> {
-    router
-        .serve_with_incoming_shutdown(listener, drain.clone().cancelled_owned())
-        .await
+async fn run(
+    router: Router,
+    api: Option<Api>,
+    listener: BoundedListener,
+    drain: &CancellationToken,
+) -> Result<(), Error> {
+    type Incoming = Pin<Box<dyn Stream<Item = io::Result<Connection>> + Send>>;
+    let serve =
+        |incoming: Incoming| router.serve_with_incoming_shutdown(incoming, drain.clone().cancelled_owned());
+    let Some(api) = api else {
+        return serve(Box::pin(listener)).await;
+    };
+    let (http2, connections) = mpsc::channel(1);
+    let http1 = async {
+        api.serve(listener, http2, drain.clone()).await;
+        Ok(())
+    };
+    let grpc = serve(Box::pin(ReceiverStream::new(connections).map(Ok)));
+    tokio::try_join!(grpc, http1).map(|_| ())
 }

@@ -2,8 +2,9 @@
 //!
 //! The replicator trusts its node, so callers of [`Relay`] must have checked the permission `read`, as the guard of the port does. The
 //! replicator's places and budgets apply to relayed calls as to its own. In addition, `places` bounds the calls in this process, and
-//! `pump` the memory of each. `upstream` has the connections, and `service` is the gRPC side.
+//! `pump` the memory of each. `upstream` has the connections, `service` is the gRPC side, and `http` that of the HTTP API.
 
+mod http;
 mod places;
 mod pump;
 mod service;
@@ -26,7 +27,7 @@ use tonic::{Code, Status};
 use crate::handle::Handle;
 use crate::lifecycle::Lifecycle;
 pub(crate) use places::CALLS_MAX;
-use places::{Kind, Places};
+use places::{Kind, Place, Places};
 pub(crate) use service::RelayServer;
 pub(crate) use upstream::Upstream;
 use upstream::{Answer, Lane};
@@ -118,6 +119,16 @@ impl Relay {
         request: &impl Message,
     ) -> Result<Body, Status> {
         let place = self.places.take(kind, client.address)?;
+        self.stream_at(Arc::new(place), method, client, request).await
+    }
+
+    async fn stream_at(
+        &self,
+        place: Arc<Place>,
+        method: &str,
+        client: Client,
+        request: &impl Message,
+    ) -> Result<Body, Status> {
         let answer = self.call(method, place.lane(), client, request).await?;
         Ok(pump::start(answer, place, self.lifecycle.drain.clone()))
     }

@@ -62,11 +62,11 @@ fn gauged(bytes: &[u8]) -> i64 {
 }
 
 /// Returns the body for the client. Dropping it cancels the call at the replicator. `drain` ends it with an error.
-pub(super) fn start(answer: Answer, place: Place, drain: CancellationToken) -> Body {
+pub(super) fn start(answer: Answer, place: Arc<Place>, drain: CancellationToken) -> Body {
     let (frames, queue) = mpsc::channel(1);
     tokio::spawn(async move {
         tokio::select! {
-            () = relay(answer, Arc::new(place), &frames, &drain) => {}
+            () = relay(answer, place, &frames, &drain) => {}
             () = frames.closed() => {}
         }
     });

@@ -33,6 +33,7 @@ mod garbage;
 mod go_sdk;
 mod grpc_requests;
 mod health;
+mod http_api;
 mod idle;
 mod images;
 mod ip_versions;

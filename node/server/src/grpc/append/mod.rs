@@ -141,7 +141,7 @@ fn unless_all_refused(results: AppendResults) -> Result<AppendResults, Refusal> 
 }
 
 /// Puts an error into an outcome.
-fn fail(outcome: &mut v1::SubmissionOutcome, status: &Status) {
+pub(crate) fn fail(outcome: &mut v1::SubmissionOutcome, status: &Status) {
     let info = status
         .get_details_error_info()
         .expect("every refusal has a reason");

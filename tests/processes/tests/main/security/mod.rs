@@ -2,6 +2,7 @@
 
 mod connections;
 mod files;
+mod http_api;
 mod one_address;
 mod submitters;
 mod tokens;

@@ -27,14 +27,14 @@ rules: [{who: {serviceAccount: shop/checkout}, may: [submit]}]
 ";
 
 /// The issuer of a Kubernetes cluster.
-struct Issuer {
+pub(super) struct Issuer {
     key: EncodingKey,
     /// The file in which a node keeps the issuer's keys.
-    published: String,
+    pub(super) published: String,
 }
 
 impl Issuer {
-    fn create() -> Self {
+    pub(super) fn create() -> Self {
         let random = ring::rand::SystemRandom::new();
         let kind = &ECDSA_P256_SHA256_FIXED_SIGNING;
         let secret = EcdsaKeyPair::generate_pkcs8(kind, &random).expect("a key");
@@ -50,7 +50,7 @@ impl Issuer {
     }
 
     /// A valid token, but for the claims that `change` replaces. `null` leaves a claim out.
-    fn token(&self, change: &Value) -> String {
+    pub(super) fn token(&self, change: &Value) -> String {
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
         let mut claims = json!({
             "iss": "https://kubernetes",

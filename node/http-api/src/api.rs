@@ -1,0 +1,230 @@
+//! The steps of every request, and the routes.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{Request, State};
+use axum::http::header::{ALLOW, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
+use axum::http::request::Parts;
+use axum::http::{HeaderValue, Method, StatusCode};
+use axum::response::Response;
+use axum::routing::{get, post};
+use raftlog_access::{Guard, Pass};
+use raftlog_net::listener::{Caller, Channel};
+use raftlog_proto::reason;
+use tower::ServiceExt as _;
+
+use crate::backend::Backend;
+use crate::budget::Budget;
+use crate::metrics::{Answered, Metrics};
+use crate::parameters::Parameters;
+use crate::problem::{Asked, Problem};
+use crate::settings::Settings;
+use crate::{body, json, pages, query, read, submit};
+
+const OPERATIONS: &str = "/v1/operations";
+const SUBMISSIONS: &str = "/v1/submissions";
+const GET_STATUS: &str = "/raftlog.v1.Operations/GetStatus";
+
+const OPENAPI: &str = include_str!("openapi.json");
+const INDEX: &str = "\
+This is a node of the Raft Log Replicator. This port serves gRPC, and these requests:
+
+POST /v1/operations        append the body; ?subject=S&unchanged_since=N&wait=executed
+POST /v1/submissions       append several operations as a whole, in JSON
+GET  /v1/operations        read them; ?from=N&subject=S&prefix=P&follow=true
+GET  /v1/operations/INDEX  the bytes of one operation
+POST /v1/query             query the executor
+GET  /v1/status            the status of this node
+GET  /openapi.json         all parameters and responses
+";
+
+/// The HTTP API of a node. Clones share it.
+#[derive(Clone)]
+pub struct Api(Arc<Routed>);
+
+struct Routed {
+    settings: Settings,
+    shared: Arc<Shared>,
+    router: Router,
+}
+
+/// What the routes need.
+pub(crate) struct Shared {
+    pub(crate) backend: Box<dyn Backend>,
+    guard: Guard,
+    /// For the bodies of requests.
+    pub(crate) arriving: Arc<Budget>,
+    pub(crate) budgets: read::Budgets,
+    pub(crate) groups: read::Groups,
+    pub(crate) metrics: Metrics,
+}
+
+impl Shared {
+    /// Checks that the client may call the gRPC method `rpc`.
+    pub(crate) async fn admit(&self, rpc: &str, request: &Parts) -> Result<Pass, Problem> {
+        let caller = Caller::of(&request.extensions);
+        Ok(self.guard.admit(rpc, &request.headers, caller).await?)
+    }
+}
+
+/// The address of the connection of a request.
+pub(crate) fn address(request: &Parts) -> Option<SocketAddr> {
+    Caller::of(&request.extensions).and_then(Caller::address)
+}
+
+impl Api {
+    /// The API for these services, behind the same guard as gRPC.
+    pub fn new(backend: Box<dyn Backend>, guard: Guard, settings: Settings, metrics: Metrics) -> Self {
+        let shared = Arc::new(Shared {
+            backend,
+            guard,
+            arriving: Budget::new(body::BUDGET_BYTES, &metrics),
+            budgets: read::Budgets::new(&metrics),
+            groups: read::Groups::default(),
+            metrics,
+        });
+        Self(Arc::new(Routed {
+            settings,
+            router: router(Arc::clone(&shared)),
+            shared,
+        }))
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.0.settings
+    }
+
+    /// Answers a request, which has its [`Caller`] in its extensions.
+    pub(crate) async fn answer(self, request: Request) -> Response {
+        let asked = match (request.method(), request.uri().path()) {
+            (&Method::POST, OPERATIONS | SUBMISSIONS) => Asked::Submission,
+            (&Method::GET, OPERATIONS) if read::wants_events(request.headers()) => Asked::EventStream,
+            _ => Asked::Other,
+        };
+        let is_head = request.method() == Method::HEAD;
+        let (origin, routed) = match self.settings().check_origin(request.headers()) {
+            Ok(origin) => {
+                let routed = self.route(request, origin.is_some()).await;
+                (origin, routed)
+            }
+            Err(problem) => (None, Err(problem)),
+        };
+        let refuse = |problem: Problem| (problem.status_for(asked), problem.response(asked));
+        let (status, mut response) = routed.map_or_else(refuse, |mut routed| {
+            let Some(problem) = routed.extensions_mut().remove() else {
+                return (routed.status(), routed);
+            };
+            let (status, mut response) = refuse(problem);
+            if let Some(methods) = routed.headers_mut().remove(ALLOW) {
+                response.headers_mut().insert(ALLOW, methods);
+            }
+            (status, response)
+        });
+        let code = status.as_u16();
+        self.0
+            .shared
+            .metrics
+            .requests
+            .get_or_create(&Answered { code })
+            .inc();
+        let headers = response.headers_mut();
+        if asked != Asked::Submission {
+            headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+            headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store"));
+        }
+        if let Some(origin) = origin {
+            pages::share_with(origin, headers);
+        }
+        if is_head {
+            *response.body_mut() = Body::empty();
+        }
+        response
+    }
+
+    async fn route(&self, request: Request, is_from_page: bool) -> Result<Response, Problem> {
+        let caller = Caller::of(request.extensions());
+        if caller.is_none_or(|caller| caller.channel() == Channel::Plaintext) {
+            self.settings().check_host(&request)?;
+        }
+        if is_from_page && let Some(response) = pages::preflight(&request) {
+            return Ok(response);
+        }
+        if caller.is_some_and(|caller| !caller.admit()) {
+            return Err(Problem::new(
+                StatusCode::TOO_MANY_REQUESTS,
+                reason::BACKPRESSURE,
+                "this node has too many connections; ask another node, or close connections that are not needed",
+            ));
+        }
+        // The most frequent request passes by the router, as it does for gRPC.
+        if request.method() == Method::POST && request.uri().path() == OPERATIONS {
+            return submit::operation(State(Arc::clone(&self.0.shared)), request).await;
+        }
+        let Ok(response) = self.0.router.clone().oneshot(request).await;
+        Ok(response)
+    }
+}
+
+fn router(shared: Arc<Shared>) -> Router {
+    Router::new()
+        .route(OPERATIONS, get(read::operations).post(submit::operation))
+        .route("/v1/operations/{index}", get(read::operation))
+        .route(SUBMISSIONS, post(submit::submission))
+        .route("/v1/query", post(query::query))
+        .route("/v1/status", get(describe))
+        .route("/openapi.json", get(describe))
+        .route("/", get(describe))
+        .method_not_allowed_fallback(async || {
+            let detail = "this path does not take this method: GET / lists the requests";
+            Problem::new(StatusCode::METHOD_NOT_ALLOWED, reason::INVALID_REQUEST, detail)
+        })
+        .fallback(async || {
+            let detail = "there is no such path: GET / lists the requests, and gRPC needs HTTP/2";
+            Problem::new(StatusCode::NOT_FOUND, reason::INVALID_REQUEST, detail)
+        })
+        .with_state(shared)
+}
+
+/// The requests that need no permission.
+async fn describe(State(shared): State<Arc<Shared>>, request: Parts) -> Result<Response, Problem> {
+    shared.admit(GET_STATUS, &request).await?;
+    Parameters::of(&request.uri, &[])?;
+    Ok(match request.uri.path() {
+        "/" => json::typed("text/plain; charset=utf-8", INDEX),
+        "/openapi.json" => json::typed("application/json", OPENAPI),
+        _ => json::response(StatusCode::OK, &shared.backend.status()),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn document_has_the_parameters_of_each_request() {
+        let document: Value = serde_json::from_str(OPENAPI).unwrap();
+        assert_eq!(document["openapi"], "3.1.0");
+        for (path, method, known) in [
+            (OPERATIONS, "post", submit::OPERATION_PARAMETERS),
+            (SUBMISSIONS, "post", submit::SUBMISSION_PARAMETERS),
+            (OPERATIONS, "get", read::PARAMETERS),
+            ("/v1/operations/{index}", "get", read::SINGLE_PARAMETERS),
+            ("/v1/query", "post", query::PARAMETERS),
+        ] {
+            let listed = document["paths"][path][method]["parameters"].as_array().unwrap();
+            let listed = listed.iter().map(|parameter| match parameter["$ref"].as_str() {
+                Some(reference) => document.pointer(&reference[1..]).unwrap(),
+                None => parameter,
+            });
+            let names = listed
+                .filter(|it| it["in"] == "query")
+                .map(|it| it["name"].as_str().unwrap());
+            assert_eq!(names.collect::<Vec<_>>(), known, "{method} {path}");
+        }
+    }
+}

@@ -1,0 +1,84 @@
+//! How bytes and times appear in JSON.
+
+use std::time::{Duration, UNIX_EPOCH};
+
+use axum::body::Body;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::Response;
+use base64::display::Base64Display;
+use base64::engine::general_purpose::STANDARD;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+
+/// The end of the year 9999, beyond which RFC 3339 has no times.
+const MICROS_MAX: u64 = 253_402_300_799_999_999;
+
+/// Unix time in microseconds. It appears as RFC 3339 with six decimals, and 0 as null.
+pub(crate) struct Time(pub(crate) u64);
+
+impl Serialize for Time {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        if self.0 == 0 {
+            return serializer.serialize_none();
+        }
+        let time = UNIX_EPOCH + Duration::from_micros(self.0.min(MICROS_MAX));
+        serializer.collect_str(&humantime::format_rfc3339_micros(time))
+    }
+}
+
+struct Base64<'a>(&'a [u8]);
+
+impl Serialize for Base64<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(&Base64Display::new(self.0, &STANDARD))
+    }
+}
+
+/// Adds bytes to an object: as the member `text` if they are UTF-8, and otherwise as the member `base64`.
+pub(crate) fn add_bytes<M: SerializeMap>(
+    object: &mut M,
+    [text, base64]: [&str; 2],
+    bytes: &[u8],
+) -> Result<(), M::Error> {
+    match str::from_utf8(bytes) {
+        Ok(valid) => object.serialize_entry(text, valid),
+        Err(_) => object.serialize_entry(base64, &Base64(bytes)),
+    }
+}
+
+/// Appends a value and a newline.
+pub(crate) fn write_line(text: &mut Vec<u8>, value: &impl Serialize) {
+    serde_json::to_writer(&mut *text, value).expect("the names of all members are strings");
+    text.push(b'\n');
+}
+
+pub(crate) fn response(status: StatusCode, value: &impl Serialize) -> Response {
+    let mut text = Vec::with_capacity(128);
+    write_line(&mut text, value);
+    let mut response = typed("application/json", text);
+    *response.status_mut() = status;
+    response
+}
+
+/// A response with the status 200.
+pub(crate) fn typed(content_type: &'static str, body: impl Into<Body>) -> Response {
+    let mut response = Response::new(body.into());
+    let content_type = HeaderValue::from_static(content_type);
+    response.headers_mut().insert(CONTENT_TYPE, content_type);
+    response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_have_six_decimals() {
+        let times = [0, 1_700_000_000_000_000, u64::MAX].map(Time);
+        assert_eq!(
+            serde_json::to_string(&times).unwrap(),
+            r#"[null,"2023-11-14T22:13:20.000000Z","9999-12-31T23:59:59.999999Z"]"#
+        );
+    }
+}

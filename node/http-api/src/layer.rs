@@ -1,0 +1,88 @@
+//! Divides the requests of HTTP/2 between the API and gRPC, whose server has these connections.
+
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+use axum::http::header::CONTENT_TYPE;
+use axum::http::{Request, Response};
+use tonic::body::Body;
+use tower::{Layer, Service};
+
+use crate::api::Api;
+
+/// The outermost layer of a gRPC server. Without an API, it passes everything on.
+#[derive(Clone)]
+pub struct ApiLayer(pub Option<Api>);
+
+impl<S> Layer<S> for ApiLayer {
+    type Service = Dispatch<S>;
+
+    fn layer(&self, grpc: S) -> Dispatch<S> {
+        let api = self.0.clone();
+        Dispatch { api, grpc }
+    }
+}
+
+/// The API next to gRPC services.
+#[derive(Clone)]
+pub struct Dispatch<S> {
+    api: Option<Api>,
+    grpc: S,
+}
+
+impl<S> Service<Request<Body>> for Dispatch<S>
+where
+    S: Service<Request<Body>, Response = Response<Body>>,
+    S::Future: Unpin,
+{
+    type Response = Response<Body>;
+    type Error = S::Error;
+    type Future = Dispatched<S::Future>;
+
+    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), S::Error>> {
+        self.grpc.poll_ready(context)
+    }
+
+    fn call(&mut self, request: Request<Body>) -> Self::Future {
+        // The API also refuses the gRPC calls of web pages that are not listed.
+        let is_for =
+            |api: &&Api| !is_grpc(&request) || api.settings().check_origin(request.headers()).is_err();
+        let Some(api) = self.api.as_ref().filter(is_for).cloned() else {
+            return Dispatched::Grpc(self.grpc.call(request));
+        };
+        Dispatched::Api(Box::pin(async move {
+            api.answer(request.map(axum::body::Body::new))
+                .await
+                .map(Body::new)
+        }))
+    }
+}
+
+/// The gRPC server checks the method and the content type of what it gets. The API ignores content types.
+fn is_grpc(request: &Request<Body>) -> bool {
+    let path = request.uri().path();
+    let has_type = || {
+        let content_type = request.headers().get(CONTENT_TYPE);
+        content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
+    };
+    path.starts_with("/raftlog.") || path.starts_with("/grpc.") || !path.starts_with("/v1/") && has_type()
+}
+
+/// The response to a request of HTTP/2.
+pub enum Dispatched<F> {
+    /// From the gRPC services.
+    Grpc(F),
+    /// From the API.
+    Api(Pin<Box<dyn Future<Output = Response<Body>> + Send>>),
+}
+
+impl<F: Future<Output = Result<Response<Body>, E>> + Unpin, E> Future for Dispatched<F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<F::Output> {
+        match &mut *self {
+            Self::Grpc(call) => Pin::new(call).poll(context),
+            Self::Api(answer) => answer.as_mut().poll(context).map(Ok),
+        }
+    }
+}

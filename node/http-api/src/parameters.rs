@@ -1,0 +1,159 @@
+//! The parameters of a request. Whatever is not understood is refused, because a typo could append without a condition.
+
+use std::borrow::Cow;
+use std::time::Duration;
+
+use axum::http::Uri;
+use percent_encoding::percent_decode;
+
+use crate::problem::{Problem, quoted};
+
+const TIMEOUT_DEFAULT: Duration = Duration::from_secs(10);
+/// Shorter timeouts count as this: it has to leave time for the answer of the leader to a node that forwards.
+const TIMEOUT_MIN: Duration = Duration::from_millis(100);
+const TIMEOUT_DIGITS_MAX: usize = 6;
+
+/// The decoded parameters, in their order.
+pub(crate) struct Parameters<'a>(Vec<(&'static str, Cow<'a, str>)>);
+
+impl<'a> Parameters<'a> {
+    /// Refuses other names than the `known`.
+    pub(crate) fn of(uri: &'a Uri, known: &[&'static str]) -> Result<Self, Problem> {
+        let pairs = uri.query().unwrap_or_default().split('&');
+        let pairs = pairs.filter(|pair| !pair.is_empty()).map(|pair| {
+            let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
+            let decoded = form_decoded(name);
+            let Some(&name) = known.iter().find(|known| decoded.as_deref() == Some(**known)) else {
+                let known = if known.is_empty() {
+                    "none".to_owned()
+                } else {
+                    known.join(", ")
+                };
+                return Err(Problem::invalid(format!(
+                    "the parameter '{}' is unknown; this request takes {known}",
+                    quoted(name)
+                )));
+            };
+            let value = form_decoded(value).ok_or_else(|| wrong(name, "UTF-8 in percent-encoding"))?;
+            Ok((name, value))
+        });
+        pairs.collect::<Result<_, _>>().map(Self)
+    }
+
+    /// The values of a parameter that may be repeated.
+    pub(crate) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
+        let named = self.0.iter().filter(move |(given, _)| *given == name);
+        named.map(|(_, value)| &**value)
+    }
+
+    pub(crate) fn text(&self, name: &str) -> Result<Option<&str>, Problem> {
+        let mut named = self.0.iter().filter(|(given, _)| *given == name);
+        match (named.next(), named.next()) {
+            (first, None) => Ok(first.map(|(_, value)| &**value)),
+            _ => Err(wrong(name, "given once")),
+        }
+    }
+
+    /// A number that is at least `min`.
+    pub(crate) fn number(&self, name: &str, min: u64) -> Result<Option<u64>, Problem> {
+        let parse = |text| {
+            let valid = number(text).filter(|number| *number >= min);
+            valid.ok_or_else(|| wrong(name, &format!("a whole number from {min} on")))
+        };
+        self.text(name)?.map(parse).transpose()
+    }
+
+    pub(crate) fn flag(&self, name: &str) -> Result<bool, Problem> {
+        match self.text(name)? {
+            Some("true") => Ok(true),
+            Some("false") | None => Ok(false),
+            Some(_) => Err(wrong(name, "true or false")),
+        }
+    }
+
+    pub(crate) fn timeout(&self) -> Result<Duration, Problem> {
+        let Some(text) = self.text("timeout")? else {
+            return Ok(TIMEOUT_DEFAULT);
+        };
+        let mut units = [("ms", 1), ("s", 1_000), ("m", 60_000)].into_iter();
+        let millis = units.find_map(|(unit, millis)| {
+            let digits = text.strip_suffix(unit)?;
+            let is_valid = digits.len() <= TIMEOUT_DIGITS_MAX && !digits.starts_with('0');
+            Some(number(digits).filter(|_| is_valid)? * millis)
+        });
+        let millis = millis.ok_or_else(|| wrong("timeout", "a duration such as 500ms, 10s or 2m"))?;
+        Ok(Duration::from_millis(millis).max(TIMEOUT_MIN))
+    }
+}
+
+pub(crate) fn wrong(name: &str, expected: &str) -> Problem {
+    Problem::invalid(format!("the parameter {name} has to be {expected}"))
+}
+
+/// A number that has only decimal digits.
+pub(crate) fn number(text: &str) -> Option<u64> {
+    text.parse().ok().filter(|_| !text.starts_with('+'))
+}
+
+/// As [`percent_decoded`], and `+` is a space.
+fn form_decoded(text: &str) -> Option<Cow<'_, str>> {
+    if text.contains('+') {
+        let spaced = text.replace('+', " ");
+        percent_decoded(spaced.as_bytes()).map(|text| text.into_owned().into())
+    } else {
+        percent_decoded(text.as_bytes())
+    }
+}
+
+/// `None` if a `%` lacks its two digits, or the result is not UTF-8.
+pub(crate) fn percent_decoded(bytes: &[u8]) -> Option<Cow<'_, str>> {
+    let is_hex = |digits: &[u8]| digits.iter().all(u8::is_ascii_hexdigit);
+    let mut escapes = bytes.split(|byte| *byte == b'%').skip(1);
+    let is_valid = escapes.all(|escape| escape.get(..2).is_some_and(is_hex));
+    percent_decode(bytes).decode_utf8().ok().filter(|_| is_valid)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn parse<T>(query: &str, get: fn(&Parameters<'_>) -> Result<T, Problem>) -> Option<T> {
+        let uri = format!("/?{query}").parse().unwrap();
+        get(&Parameters::of(&uri, &["a", "timeout"]).ok()?).ok()
+    }
+
+    #[test]
+    fn text_is_decoded_exactly_or_refused() {
+        for (query, expected) in [
+            ("a=x/1+%2B%C3%A9=", Some("x/1 +é=")),
+            ("&%61=%25&", Some("%")),
+            ("a", Some("")),
+            ("a=100%", None),
+            ("a=%zz", None),
+            ("a=%FF", None),
+            ("a=1&a=1", None),
+            ("a=1&A=1", None),
+        ] {
+            let text = parse(query, |it| Ok(it.text("a")?.map(str::to_owned)));
+            assert_eq!(text.flatten().as_deref(), expected, "{query}");
+        }
+    }
+
+    #[test]
+    fn numbers_and_timeouts_have_one_form() {
+        assert_eq!(parse("a=7", |it| it.number("a", 1)), Some(Some(7)));
+        for value in ["", "0", "-1", "%2B1", "1.0", "18446744073709551616"] {
+            assert_eq!(
+                parse(&format!("a={value}"), |it| it.number("a", 1)),
+                None,
+                "{value}"
+            );
+        }
+        let millis = |value| parse(&format!("timeout={value}"), |it| Ok(it.timeout()?.as_millis()));
+        assert_eq!(
+            ["1ms", "250ms", "3s", "2m"].map(millis),
+            [100, 250, 3_000, 120_000].map(Some)
+        );
+        assert_eq!(["", "5", "0s", "ms", "1h", "1000000s"].map(millis), [None; 6]);
+    }
+}

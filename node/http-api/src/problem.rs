@@ -1,0 +1,235 @@
+//! Errors, as problem documents of RFC 9457.
+
+use std::collections::BTreeMap;
+
+use axum::http::header::{CONTENT_TYPE, RETRY_AFTER, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use raftlog_proto::reason::{self, Retry};
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+use tonic_types::StatusExt as _;
+
+use crate::json;
+
+/// A problem repeats at most this many characters that a client has sent.
+const QUOTED_MAX: usize = 160;
+
+/// Why a request has failed.
+#[derive(Debug, Clone)]
+pub(crate) struct Problem {
+    /// The status, unless the request is a submission with an unknown outcome.
+    pub(crate) status: StatusCode,
+    reason: String,
+    detail: String,
+    metadata: BTreeMap<String, String>,
+    /// A submission may have been appended.
+    is_uncertain: bool,
+}
+
+/// The kind of request that a problem answers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Asked {
+    Submission,
+    EventStream,
+    Other,
+}
+
+impl Problem {
+    /// A refusal by the API itself, before anything was appended.
+    pub(crate) fn new(status: StatusCode, reason: &str, detail: impl Into<String>) -> Self {
+        Self {
+            status,
+            reason: reason.to_owned(),
+            detail: detail.into(),
+            metadata: BTreeMap::new(),
+            is_uncertain: false,
+        }
+    }
+
+    pub(crate) fn invalid(detail: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, reason::INVALID_REQUEST, detail)
+    }
+
+    /// An error of a service.
+    pub(crate) fn of_service(reason: String, detail: String, metadata: BTreeMap<String, String>) -> Self {
+        let status = match &*reason {
+            reason::INVALID_OPERATION
+            | reason::INVALID_QUERY
+            | reason::INVALID_REQUEST
+            | reason::RESULT_TOO_LONG => StatusCode::BAD_REQUEST,
+            reason::UNAUTHENTICATED => StatusCode::UNAUTHORIZED,
+            reason::FORBIDDEN => StatusCode::FORBIDDEN,
+            reason::OUT_OF_RANGE if !metadata.contains_key("first_index") => StatusCode::NOT_FOUND,
+            reason::OUT_OF_RANGE | reason::CONDITION_TOO_OLD | reason::WRONG_CLUSTER | reason::OTHER_PAST => {
+                StatusCode::GONE
+            }
+            reason::CONDITION_FAILED => StatusCode::PRECONDITION_FAILED,
+            reason::IDEMPOTENCY_KEY_REUSED => StatusCode::UNPROCESSABLE_ENTITY,
+            reason::BACKPRESSURE => StatusCode::TOO_MANY_REQUESTS,
+            _ => StatusCode::SERVICE_UNAVAILABLE,
+        };
+        Self {
+            status,
+            is_uncertain: reason::retry(&reason) == Retry::SameSession,
+            reason,
+            detail,
+            metadata,
+        }
+    }
+
+    /// The status for this kind of request, which an event stream hides if it is temporary.
+    pub(crate) fn status_for(&self, asked: Asked) -> StatusCode {
+        if asked == Asked::Submission && self.is_uncertain {
+            StatusCode::GATEWAY_TIMEOUT
+        } else {
+            self.status
+        }
+    }
+
+    fn is_temporary(&self) -> bool {
+        [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&self.status)
+    }
+
+    fn document(&self, asked: Asked) -> Value {
+        let status = self.status_for(asked);
+        let metadata = self.metadata.iter().map(|(name, value)| {
+            let index = value.parse::<u64>().ok().filter(|_| name.ends_with("index"));
+            (name, index.map_or_else(|| json!(value), Value::from))
+        });
+        let mut document: Value = metadata.collect();
+        document["type"] = json!("about:blank");
+        document["title"] = json!(status.canonical_reason());
+        document["status"] = json!(status.as_u16());
+        document["reason"] = json!(self.reason);
+        document["detail"] = json!(self.detail);
+        if asked == Asked::Submission {
+            document["appended"] = json!(if self.is_uncertain { "unknown" } else { "no" });
+            if self.is_uncertain {
+                document["detail"] = json!(format!("{} (over HTTP: the same Idempotency-Key)", self.detail));
+            }
+        }
+        document
+    }
+
+    /// The end of an event stream. A browser reconnects after it, and gives up if it then gets another status than 200.
+    pub(crate) fn last_event(&self) -> Vec<u8> {
+        if self.is_temporary() {
+            let comment = format!("{}: {}", self.reason, self.detail).replace(['\r', '\n'], " ");
+            return format!(": {comment}\nretry: 1000\n\n").into_bytes();
+        }
+        let mut event = b"event: problem\ndata: ".to_vec();
+        json::write_line(&mut event, &self.document(Asked::EventStream));
+        event.push(b'\n');
+        event
+    }
+
+    pub(crate) fn response(&self, asked: Asked) -> Response {
+        if asked == Asked::EventStream && self.is_temporary() {
+            return json::typed("text/event-stream", self.last_event());
+        }
+        let status = self.status_for(asked);
+        let mut response = json::response(status, &self.document(asked));
+        let mut set = |name, value| {
+            response
+                .headers_mut()
+                .insert(name, HeaderValue::from_static(value))
+        };
+        set(CONTENT_TYPE, "application/problem+json");
+        if status == StatusCode::UNAUTHORIZED {
+            set(WWW_AUTHENTICATE, "Bearer");
+        } else if status == self.status && self.is_temporary() {
+            set(RETRY_AFTER, "1");
+        }
+        response
+    }
+}
+
+impl From<Status> for Problem {
+    fn from(status: Status) -> Self {
+        let detail = status.message().to_owned();
+        if let Some(info) = status.get_details_error_info() {
+            return Self::of_service(info.reason, detail, info.metadata.into_iter().collect());
+        }
+        let reason = match status.code() {
+            // A replicator or a leader of an earlier version.
+            Code::Unimplemented => reason::FEATURE_UNAVAILABLE,
+            _ => reason::TIMED_OUT,
+        };
+        Self::of_service(reason.to_owned(), detail, BTreeMap::new())
+    }
+}
+
+/// Only carries the problem through the router, to where the kind of request is known.
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let mut response = self.status.into_response();
+        response.extensions_mut().insert(self);
+        response
+    }
+}
+
+/// The start of a client's text, for a problem that stays one short line.
+pub(crate) fn quoted(text: &str) -> String {
+    let characters = text.chars().take(QUOTED_MAX);
+    characters
+        .map(|it| if it.is_control() { '?' } else { it })
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn problem(reason: &str, metadata: &[(&str, &str)]) -> Problem {
+        let metadata = metadata.iter().map(|&(name, value)| (name.into(), value.into()));
+        Problem::of_service(reason.into(), "two\nlines".into(), metadata.collect())
+    }
+
+    #[test]
+    fn submission_is_said_not_to_be_appended_only_if_its_reason_guarantees_that() {
+        for reason in reason::NOTHING_APPENDED {
+            let document = problem(reason, &[]).document(Asked::Submission);
+            assert_eq!(document["appended"], "no", "{reason}");
+            assert_ne!(document["status"], 504, "{reason}");
+        }
+        let uncertain = [
+            reason::LEADERSHIP_LOST,
+            reason::FORWARD_BROKEN,
+            reason::STOPPING,
+            "LATER",
+        ];
+        let uncertain = uncertain.map(|reason| problem(reason, &[]));
+        for problem in uncertain.iter().chain([&Status::internal("no reason").into()]) {
+            assert_eq!(problem.document(Asked::Submission)["appended"], "unknown");
+            for (asked, status, retry_after) in [(Asked::Submission, 504, false), (Asked::Other, 503, true)] {
+                let response = problem.response(asked);
+                assert_eq!(response.status(), status, "{problem:?}");
+                assert_eq!(response.headers().contains_key(RETRY_AFTER), retry_after);
+            }
+        }
+    }
+
+    #[test]
+    fn indexes_are_numbers_and_tell_dropped_operations_from_future_operations() {
+        let failed = problem(reason::CONDITION_FAILED, &[("subject", "42"), ("index", "7")]);
+        let document = failed.document(Asked::Submission);
+        assert_eq!(
+            (&document["subject"], &document["index"]),
+            (&json!("42"), &json!(7))
+        );
+        assert_eq!(problem(reason::OUT_OF_RANGE, &[]).status, 404);
+        assert_eq!(problem(reason::OUT_OF_RANGE, &[("first_index", "9")]).status, 410);
+        assert_eq!(problem(reason::CONDITION_TOO_OLD, &[]).status, 410);
+    }
+
+    #[test]
+    fn event_streams_retry_only_after_temporary_problems() {
+        let temporary = problem(reason::NO_LEADER, &[]);
+        assert_eq!(temporary.last_event(), b": NO_LEADER: two lines\nretry: 1000\n\n");
+        assert_eq!(temporary.response(Asked::EventStream).status(), 200);
+        let permanent = problem(reason::FORBIDDEN, &[]);
+        assert!(permanent.last_event().starts_with(b"event: problem\ndata: {"));
+        assert_eq!(permanent.response(Asked::EventStream).status(), 403);
+    }
+}

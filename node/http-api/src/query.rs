@@ -1,0 +1,33 @@
+//! `POST /v1/query`.
+
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::response::Response;
+use raftlog_proto::{QUERY_BYTES_MAX, v1};
+
+use crate::api::Shared;
+use crate::parameters::Parameters;
+use crate::problem::Problem;
+use crate::{body, json};
+
+const RPC: &str = "/raftlog.v1.Operations/Query";
+pub(crate) const PARAMETERS: &[&str] = &["stale", "timeout"];
+
+pub(crate) async fn query(State(shared): State<Arc<Shared>>, request: Request) -> Result<Response, Problem> {
+    let (request, body) = request.into_parts();
+    let pass = shared.admit(RPC, &request).await?;
+    let parameters = Parameters::of(&request.uri, PARAMETERS)?;
+    let (allow_stale, timeout) = (parameters.flag("stale")?, parameters.timeout()?);
+    let answering = async {
+        let query = body::receive(&request.headers, body, QUERY_BYTES_MAX, &shared.arriving).await?;
+        let query = v1::QueryRequest { query, allow_stale };
+        Ok::<_, Problem>(shared.backend.query(query, timeout).await?)
+    };
+    let answer = pass.while_valid(answering).await??;
+    let mut response = json::typed("application/octet-stream", answer.result);
+    response
+        .headers_mut()
+        .insert("raftlog-index", answer.index.into());
+    Ok(response)
+}

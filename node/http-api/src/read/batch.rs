@@ -1,0 +1,149 @@
+//! The operations of one message from the replicator, encoded for clients.
+
+use raftlog_proto::v1::{LoggedOperation, WatchResponse};
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+use tokio::time::Instant;
+
+use super::id;
+use crate::budget::Share;
+use crate::json::{self, Time};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub(super) enum Format {
+    /// A line of JSON for each operation.
+    Lines,
+    /// Server-sent events.
+    Events,
+    /// Only the bytes of the operation.
+    Data,
+}
+
+impl Format {
+    pub(super) fn content_type(self) -> &'static str {
+        match self {
+            Self::Lines => "application/x-ndjson",
+            Self::Events => "text/event-stream",
+            Self::Data => "application/octet-stream",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub(super) struct Batch {
+    text: Vec<u8>,
+    /// The index of each operation, and where it begins in the text.
+    starts: Vec<(u64, usize)>,
+    pub(super) searched_through: u64,
+    pub(super) commit_index: u64,
+    pub(super) token: String,
+    pub(super) encoded_at: Instant,
+    pub(super) share: Share,
+}
+
+struct Line<'a>(&'a LoggedOperation);
+
+impl Serialize for Line<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(None)?;
+        object.serialize_entry("index", &self.0.index)?;
+        object.serialize_entry("term", &self.0.term)?;
+        object.serialize_entry("time", &Time(self.0.time_micros))?;
+        object.serialize_entry("subject", &self.0.subject)?;
+        object.serialize_entry("headers", &self.0.headers)?;
+        object.serialize_entry("submitter", &self.0.submitter)?;
+        json::add_bytes(&mut object, ["data", "data_base64"], &self.0.data)?;
+        object.end()
+    }
+}
+
+impl Batch {
+    /// Keeps as much of the share as it needs.
+    pub(super) fn encode(message: WatchResponse, format: Format, mut share: Share) -> Self {
+        let (mut text, mut starts) = (Vec::new(), Vec::with_capacity(message.operations.len()));
+        for operation in &message.operations {
+            starts.push((operation.index, text.len()));
+            match format {
+                Format::Lines => json::write_line(&mut text, &Line(operation)),
+                Format::Events => {
+                    let id = id::of_operation(&message.resume_token, operation);
+                    for part in ["id: ", &id, "\ndata: "] {
+                        text.extend_from_slice(part.as_bytes());
+                    }
+                    json::write_line(&mut text, &Line(operation));
+                    text.push(b'\n');
+                }
+                Format::Data => text.extend_from_slice(&operation.data),
+            }
+        }
+        text.shrink_to_fit();
+        share.shrink_to(size_of::<Self>() + text.len() + size_of_val(&starts[..]));
+        Self {
+            text,
+            starts,
+            searched_through: message.searched_through.unwrap_or_default(),
+            commit_index: message.commit_index,
+            token: message.resume_token,
+            encoded_at: Instant::now(),
+            share,
+        }
+    }
+
+    pub(super) fn text(&self) -> &[u8] {
+        &self.text
+    }
+
+    /// `None` without operations.
+    pub(super) fn first_index(&self) -> Option<u64> {
+        self.starts.first().map(|(index, _)| *index)
+    }
+
+    /// `None` without operations.
+    pub(super) fn last_index(&self) -> Option<u64> {
+        self.starts.last().map(|(index, _)| *index)
+    }
+
+    /// The text of at most `limit` operations above the index `after` and up to `to`, and their number.
+    pub(super) fn part(&self, after: u64, to: u64, limit: u64) -> (&[u8], u64) {
+        let [first, end] = [after, to].map(|bound| self.starts.partition_point(|(index, _)| *index <= bound));
+        let count = end
+            .saturating_sub(first)
+            .min(usize::try_from(limit).unwrap_or(usize::MAX));
+        let at = |position: usize| self.starts.get(position).map_or(self.text.len(), |(_, at)| *at);
+        (&self.text[at(first)..at(first + count)], count as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::budget::Budget;
+    use crate::metrics::Metrics;
+
+    #[test]
+    fn part_has_whole_operations_within_its_bounds() {
+        let operation = |index: u64| LoggedOperation {
+            index,
+            data: index.to_string().into(),
+            ..Default::default()
+        };
+        let message = WatchResponse {
+            operations: [2, 4, 6].map(operation).into(),
+            ..Default::default()
+        };
+        let batch = Batch::encode(message, Format::Data, Budget::new(0, &Metrics::default()).share());
+        for (after, to, limit, expected) in [
+            (0, u64::MAX, u64::MAX, "246"),
+            (2, 9, 9, "46"),
+            (3, 5, 9, "4"),
+            (1, 9, 2, "24"),
+            (6, 9, 9, ""),
+            (5, 1, 9, ""),
+        ] {
+            assert_eq!(
+                batch.part(after, to, limit),
+                (expected.as_bytes(), expected.len() as u64)
+            );
+        }
+    }
+}

@@ -1,0 +1,91 @@
+//! The `id` of an event is a resume token, by which any replicator can tell whether its log is the same. Where there is none, as in an
+//! empty log, it is the index after which the stream goes on.
+//!
+//! Replicators give a token only for the last operation of a message, so this knows their format: `1.`, and then the cluster, the index
+//! and the running hash, with 16 hex digits each.
+
+use raftlog_proto::v1::LoggedOperation;
+
+use crate::parameters;
+
+const VERSION: &str = "1.";
+const DIGITS: usize = 16;
+const INDEX_AT: usize = VERSION.len() + DIGITS;
+
+/// Where a response goes on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Position {
+    /// The client wants no operation up to this index.
+    pub(super) after: u64,
+    /// The resume token of that operation, or empty.
+    pub(super) token: String,
+}
+
+impl Position {
+    pub(super) fn after(after: u64) -> Self {
+        let token = String::new();
+        Self { after, token }
+    }
+
+    /// The replicator checks the rest of a token.
+    pub(super) fn parse(id: &str) -> Option<Self> {
+        let of_token = index_of(id).map(|after| Self {
+            after,
+            token: id.to_owned(),
+        });
+        of_token.or_else(|| parameters::number(id).map(Self::after))
+    }
+}
+
+fn index_of(token: &str) -> Option<u64> {
+    let is_known = token.starts_with(VERSION) && token.len() == INDEX_AT + 2 * DIGITS;
+    let digits = token.get(INDEX_AT..INDEX_AT + DIGITS).filter(|_| is_known)?;
+    u64::from_str_radix(digits, 16).ok()
+}
+
+/// The ID of an operation in a message with this token.
+pub(super) fn of_operation(token: &str, operation: &LoggedOperation) -> String {
+    match index_of(token).and_then(|_| token.get(..INDEX_AT)) {
+        Some(cluster) => format!("{cluster}{:016x}{:016x}", operation.index, operation.running_hash),
+        None => operation.index.to_string(),
+    }
+}
+
+/// The ID of a stream that has passed the index `after`, and gets a message with this token.
+pub(super) fn of_idle(token: &str, after: u64) -> String {
+    if index_of(token) == Some(after) {
+        token.to_owned()
+    } else {
+        after.to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TOKEN: &str = "1.00000000000000aa000000000000001000000000000000ff";
+
+    #[test]
+    fn every_id_resumes_where_its_stream_is() {
+        let operation = LoggedOperation {
+            index: 15,
+            running_hash: 0xee,
+            ..Default::default()
+        };
+        let id = of_operation(TOKEN, &operation);
+        assert_eq!(id, "1.00000000000000aa000000000000000f00000000000000ee");
+        assert_eq!(of_idle(TOKEN, 16), TOKEN);
+        for (id, after) in [
+            (id, 15),
+            (of_operation("2.later", &operation), 15),
+            (of_idle(TOKEN, 20), 20),
+            (of_idle("", 0), 0),
+        ] {
+            assert_eq!(Position::parse(&id).unwrap().after, after, "{id}");
+        }
+        for id in ["", "x", "-1", &TOKEN[..49], &format!("1.{}", "é".repeat(24))] {
+            assert_eq!(Position::parse(id), None, "{id}");
+        }
+    }
+}

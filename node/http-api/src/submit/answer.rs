@@ -1,0 +1,158 @@
+//! The response to a submission.
+
+use axum::http::StatusCode;
+use axum::response::Response;
+use raftlog_proto::v1;
+use serde::ser::SerializeMap;
+use serde::{Serialize, Serializer};
+
+use super::Form;
+use crate::json::{self, Time};
+use crate::problem::Problem;
+
+const RESULT: [&str; 2] = ["result", "result_base64"];
+
+/// A submission that is committed.
+struct Committed<'a> {
+    outcome: &'a v1::SubmissionOutcome,
+    form: Form,
+    count: usize,
+    execution: Execution<'a>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Execution<'a> {
+    NotAwaited,
+    Executed,
+    NotExecuted { cause: &'a str, detail: &'a str },
+}
+
+/// The result of an operation, as an element of `results`.
+struct Element<'a>(&'a [u8]);
+
+pub(super) fn response(
+    outcome: v1::SubmissionOutcome,
+    form: Form,
+    count: usize,
+    wait_for: v1::WaitFor,
+) -> Result<Response, Problem> {
+    if outcome.first_index == 0 {
+        return Err(Problem::of_service(
+            outcome.error_reason,
+            outcome.error_message,
+            outcome.error_metadata,
+        ));
+    }
+    let execution = match wait_for {
+        v1::WaitFor::Committed => Execution::NotAwaited,
+        v1::WaitFor::Executed => execution(&outcome),
+    };
+    // Not 5xx, after which clients and proxies would submit it again.
+    let status = match execution {
+        Execution::NotExecuted { .. } => StatusCode::ACCEPTED,
+        _ => StatusCode::OK,
+    };
+    let committed = Committed {
+        outcome: &outcome,
+        form,
+        count,
+        execution,
+    };
+    Ok(json::response(status, &committed))
+}
+
+fn execution(outcome: &v1::SubmissionOutcome) -> Execution<'_> {
+    let any = |test: fn(&v1::ExecutionResult) -> bool| outcome.results.iter().any(test);
+    let (cause, detail) = if !outcome.error_reason.is_empty() {
+        // The service gives no cause if it has merely stopped waiting.
+        let cause = outcome.error_metadata.get("cause");
+        (cause.map_or("timeout", String::as_str), &*outcome.error_message)
+    } else if any(|it| it.skipped == Some(true)) {
+        (
+            "skipped",
+            "it is committed, but the executor has given it up; see 'raftctl health'",
+        )
+    } else if any(|it| it.skipped.is_none() && !it.result_available) {
+        (
+            "unknown",
+            "it is committed, but the leader does not know whether it was executed or given up",
+        )
+    } else {
+        return Execution::Executed;
+    };
+    Execution::NotExecuted { cause, detail }
+}
+
+impl Committed<'_> {
+    fn result(&self, position: usize) -> Option<&[u8]> {
+        let result = self.outcome.results.get(position);
+        result.filter(|it| it.result_available).map(|it| &it.result[..])
+    }
+}
+
+impl Serialize for Committed<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(None)?;
+        if self.form == Form::Operation {
+            object.serialize_entry("index", &self.outcome.first_index)?;
+        } else {
+            object.serialize_entry("first_index", &self.outcome.first_index)?;
+            object.serialize_entry("count", &self.count)?;
+        }
+        object.serialize_entry("time", &Time(self.outcome.time_micros))?;
+        if self.execution == Execution::NotAwaited {
+            return object.end();
+        }
+        object.serialize_entry("executed", &(self.execution == Execution::Executed))?;
+        if let Execution::NotExecuted { cause, detail } = self.execution {
+            object.serialize_entry("cause", cause)?;
+            object.serialize_entry("detail", detail)?;
+        }
+        match (self.form, self.result(0)) {
+            (Form::Operation, Some(result)) => json::add_bytes(&mut object, RESULT, result)?,
+            (Form::Operation, None) => object.serialize_entry("result", &())?,
+            (Form::Document, _) => {
+                let results = (0..self.count).map(|position| self.result(position).map(Element));
+                object.serialize_entry("results", &results.collect::<Vec<_>>())?;
+            }
+        }
+        object.end()
+    }
+}
+
+impl Serialize for Element<'_> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut object = serializer.serialize_map(None)?;
+        json::add_bytes(&mut object, RESULT, self.0)?;
+        object.end()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn operation_that_may_have_been_given_up_is_not_reported_as_executed() {
+        for (skipped, result_available, expected) in [
+            (Some(false), false, None),
+            (None, true, None),
+            (Some(true), false, Some("skipped")),
+            (None, false, Some("unknown")),
+        ] {
+            let outcome = v1::SubmissionOutcome {
+                results: vec![v1::ExecutionResult {
+                    result_available,
+                    skipped,
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let cause = match execution(&outcome) {
+                Execution::NotExecuted { cause, .. } => Some(cause),
+                _ => None,
+            };
+            assert_eq!(cause, expected);
+        }
+    }
+}

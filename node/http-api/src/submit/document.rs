@@ -1,0 +1,209 @@
+//! A submission in JSON. Lists end at their limits, so that a short document cannot become a large value.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::marker::PhantomData;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use raftlog_proto::v1;
+use serde::de::value::MapAccessDeserializer;
+use serde::de::{Error, MapAccess, SeqAccess, Visitor};
+use serde::{Deserialize, Deserializer};
+
+use crate::problem::{Problem, quoted};
+
+const OPERATIONS_MAX: usize = 1_024;
+const CONDITIONS_MAX: usize = 64;
+const HEADERS_MAX: usize = 16;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Submission {
+    #[serde(deserialize_with = "objects::<_, _, OPERATIONS_MAX>")]
+    operations: Vec<Operation>,
+    #[serde(default, deserialize_with = "objects::<_, _, CONDITIONS_MAX>")]
+    conditions: Vec<Condition>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Operation {
+    #[serde(default, deserialize_with = "not_null")]
+    data: Option<String>,
+    #[serde(default, deserialize_with = "not_null")]
+    data_base64: Option<String>,
+    #[serde(default)]
+    subject: String,
+    #[serde(default, deserialize_with = "headers")]
+    headers: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Condition {
+    subject: String,
+    unchanged_since: u64,
+}
+
+/// Takes the document, so that its memory is free while the submission waits.
+pub(super) fn parse(mut document: Bytes) -> Result<(Vec<v1::NewOperation>, Vec<v1::Condition>), Problem> {
+    const BOM: &[u8] = "\u{feff}".as_bytes();
+    if document.starts_with(BOM) {
+        document = document.slice(BOM.len()..);
+    }
+    let Object::<Submission>(submission) = serde_json::from_slice(&document).map_err(|error| {
+        Problem::invalid(format!(
+            "the body is not a submission such as {{\"operations\": [{{\"data\": \"hello\"}}]}}: {}",
+            quoted(&error.to_string())
+        ))
+    })?;
+    let operations = submission
+        .operations
+        .into_iter()
+        .zip(1..)
+        .map(|(operation, number)| {
+            let data = match (operation.data, operation.data_base64) {
+                (Some(text), None) => Ok(text.into_bytes()),
+                (None, Some(encoded)) => STANDARD
+                    .decode(encoded)
+                    .map_err(|_| "valid Base64 with padding in data_base64"),
+                _ => Err("either data or data_base64"),
+            };
+            let data = data.map_err(|what| {
+                Problem::invalid(format!("operation {number} of the submission needs {what}"))
+            })?;
+            Ok(v1::NewOperation {
+                data: data.into(),
+                subject: operation.subject,
+                headers: operation.headers,
+            })
+        });
+    let conditions = submission.conditions.into_iter().map(|condition| v1::Condition {
+        subject: condition.subject,
+        unchanged_since: condition.unchanged_since,
+    });
+    Ok((operations.collect::<Result<_, Problem>>()?, conditions.collect()))
+}
+
+fn not_null<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Option<String>, D::Error> {
+    String::deserialize(deserializer).map(Some)
+}
+
+/// A struct, which serde would also take from an array of its fields.
+struct Object<T>(T);
+
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        struct Fields<T>(PhantomData<T>);
+        impl<'de, T: Deserialize<'de>> Visitor<'de> for Fields<T> {
+            type Value = T;
+
+            fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+                formatter.write_str("an object")
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, fields: A) -> Result<T, A::Error> {
+                T::deserialize(MapAccessDeserializer::new(fields))
+            }
+        }
+        deserializer.deserialize_map(Fields(PhantomData)).map(Self)
+    }
+}
+
+fn objects<'de, D, T, const MAX: usize>(deserializer: D) -> Result<Vec<T>, D::Error>
+where
+    D: Deserializer<'de>,
+    T: Deserialize<'de>,
+{
+    struct List<T>(usize, PhantomData<T>);
+    impl<'de, T: Deserialize<'de>> Visitor<'de> for List<T> {
+        type Value = Vec<T>;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(formatter, "an array of at most {} objects", self.0)
+        }
+
+        fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Vec<T>, A::Error> {
+            let mut all = Vec::new();
+            while let Some(Object(item)) = items.next_element()? {
+                if all.len() == self.0 {
+                    return Err(Error::invalid_length(all.len() + 1, &self));
+                }
+                all.push(item);
+            }
+            Ok(all)
+        }
+    }
+    deserializer.deserialize_seq(List(MAX, PhantomData))
+}
+
+fn headers<'de, D: Deserializer<'de>>(deserializer: D) -> Result<BTreeMap<String, String>, D::Error> {
+    struct Pairs;
+    impl<'de> Visitor<'de> for Pairs {
+        type Value = BTreeMap<String, String>;
+
+        fn expecting(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+            write!(formatter, "an object with at most {HEADERS_MAX} headers")
+        }
+
+        fn visit_map<A: MapAccess<'de>>(self, mut pairs: A) -> Result<Self::Value, A::Error> {
+            let mut all = BTreeMap::new();
+            while let Some((name, value)) = pairs.next_entry()? {
+                if all.insert(name, value).is_some() {
+                    return Err(Error::custom("duplicate header"));
+                }
+                if all.len() > HEADERS_MAX {
+                    return Err(Error::invalid_length(all.len(), &self));
+                }
+            }
+            Ok(all)
+        }
+    }
+    deserializer.deserialize_map(Pairs)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn document_is_understood_completely_or_refused() {
+        let valid = r#"{"operations":[{"data":"a","headers":{"h":"1"}},{"data_base64":"/w==","subject":"s"}],
+            "conditions":[{"subject":"s","unchanged_since":7}]}"#;
+        let (operations, conditions) = parse(format!("\u{feff}{valid}\r\n").into()).unwrap();
+        assert_eq!(
+            (&operations[0].data[..], &*operations[0].headers["h"]),
+            (&b"a"[..], "1")
+        );
+        assert_eq!(
+            (&operations[1].data[..], &*operations[1].subject),
+            (&[255][..], "s")
+        );
+        assert_eq!(conditions[0].unchanged_since, 7);
+        let many_operations = format!("[{}", r#"{"data":"a"},"#.repeat(OPERATIONS_MAX - 1));
+        let many_headers: String = (0..HEADERS_MAX).map(|n| format!(r#""{n}":"","#)).collect();
+        for (from, to) in [
+            ("conditions", "condition"),
+            ("unchanged_since", "unchangedSince"),
+            (r#","unchanged_since":7"#, ""),
+            ("7", "null"),
+            ("7", "-7"),
+            (r#"{"subject":"s","unchanged_since":7}"#, r#"["s",7]"#),
+            ("7}]", r#"7}],"conditions":[]"#),
+            (r#""data":"a""#, r#""data":"a","data":"a""#),
+            (r#""data":"a""#, r#""data":"a","data_base64":"YQ==""#),
+            (r#""data":"a""#, r#""data":null,"data_base64":"YQ==""#),
+            (r#""data":"a","#, ""),
+            (r#""a""#, r#""\ud800""#),
+            ("/w==", "/w"),
+            (r#""h":"1""#, r#""h":"1","h":"1""#),
+            (r#""h""#, &format!(r#"{many_headers}"h""#)),
+            ("[", &many_operations),
+            ("7}]}", "7}]}{}"),
+        ] {
+            assert!(parse(valid.replacen(from, to, 1).into()).is_err(), "{to}");
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! The HTTP headers that belong to a submission.
+
+use std::collections::BTreeMap;
+
+use axum::http::{HeaderMap, HeaderName};
+
+use crate::parameters::percent_decoded;
+use crate::problem::{Problem, quoted};
+
+static IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+
+/// The key; empty without the header.
+pub(super) fn idempotency_key(headers: &HeaderMap) -> Result<String, Problem> {
+    let mut values = headers.get_all(&IDEMPOTENCY_KEY).iter();
+    let Some(value) = values.next() else {
+        return Ok(String::new());
+    };
+    let key = str::from_utf8(value.as_bytes()).ok().and_then(unquoted);
+    key.filter(|key| !key.is_empty() && values.next().is_none()).ok_or_else(|| {
+        Problem::invalid("Idempotency-Key has to be given once, as 1 to 256 bytes of UTF-8 with or without double quotes")
+    })
+}
+
+/// The content of a string of RFC 8941, or text without quotes as it is.
+fn unquoted(text: &str) -> Option<String> {
+    let Some(rest) = text.strip_prefix('"') else {
+        return Some(text.to_owned());
+    };
+    let (mut rest, mut content) = (rest.chars(), String::new());
+    loop {
+        content.push(match rest.next()? {
+            '"' => return rest.next().is_none().then_some(content),
+            '\\' => rest.next().filter(|escaped| ['"', '\\'].contains(escaped))?,
+            other => other,
+        });
+    }
+}
+
+/// The headers of the operation, from `Raftlog-Header-NAME`.
+pub(super) fn of_operation(headers: &HeaderMap) -> Result<BTreeMap<String, String>, Problem> {
+    let mut found = BTreeMap::new();
+    for (name, value) in headers {
+        let Some(name) = name.as_str().strip_prefix("raftlog-header-") else {
+            continue;
+        };
+        let value = percent_decoded(value.as_bytes());
+        if value.is_none_or(|value| found.insert(name.to_owned(), value.into_owned()).is_some()) {
+            return Err(Problem::invalid(format!(
+                "Raftlog-Header-{} has to be given once, as UTF-8 in percent-encoding",
+                quoted(name)
+            )));
+        }
+    }
+    Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keys_are_the_same_with_and_without_quotes() {
+        for text in [r#"a"b\c"#, r#""a\"b\\c""#] {
+            assert_eq!(unquoted(text).as_deref(), Some(r#"a"b\c"#), "{text}");
+        }
+        for text in [r#"""#, r#""a"#, r#""a"b"#, r#""a\n""#, r#""a\""#] {
+            assert_eq!(unquoted(text), None, "{text}");
+        }
+    }
+}

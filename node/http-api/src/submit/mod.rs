@@ -1,0 +1,143 @@
+//! `POST /v1/operations` and `POST /v1/submissions`. `headers` and `document` read the request, and `answer` writes the response.
+
+mod answer;
+mod document;
+mod headers;
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use axum::extract::{Request, State};
+use axum::http::StatusCode;
+use axum::response::Response;
+use raftlog_proto::{MESSAGE_BYTES_MAX, OPERATION_BYTES_MAX, reason, v1};
+
+use crate::api::{Shared, address};
+use crate::backend::Client;
+use crate::body;
+use crate::parameters::{Parameters, wrong};
+use crate::problem::Problem;
+
+const RPC: &str = "/raftlog.v1.Operations/Append";
+pub(crate) const OPERATION_PARAMETERS: &[&str] = &["subject", "unchanged_since", "wait", "timeout"];
+pub(crate) const SUBMISSION_PARAMETERS: &[&str] = &["wait", "timeout"];
+
+/// What the body of a request is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Form {
+    /// The data of one operation.
+    Operation,
+    /// A submission in JSON.
+    Document,
+}
+
+pub(crate) async fn operation(
+    State(shared): State<Arc<Shared>>,
+    request: Request,
+) -> Result<Response, Problem> {
+    submit(&shared, request, Form::Operation).await
+}
+
+pub(crate) async fn submission(
+    State(shared): State<Arc<Shared>>,
+    request: Request,
+) -> Result<Response, Problem> {
+    submit(&shared, request, Form::Document).await
+}
+
+async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Response, Problem> {
+    let (request, body) = request.into_parts();
+    let pass = shared.admit(RPC, &request).await?;
+    // In JSON, a byte takes up to six.
+    let (known, body_max) = match form {
+        Form::Operation => (OPERATION_PARAMETERS, OPERATION_BYTES_MAX),
+        Form::Document => (SUBMISSION_PARAMETERS, MESSAGE_BYTES_MAX),
+    };
+    let parameters = Parameters::of(&request.uri, known)?;
+    let (wait_for, timeout) = (wait_for(&parameters)?, parameters.timeout()?);
+    let subject = parameters.text("subject")?.unwrap_or_default();
+    let condition = condition(&parameters, subject)?;
+    let idempotency_key = headers::idempotency_key(&request.headers)?;
+    let headers = headers::of_operation(&request.headers)?;
+    if form == Form::Document && !headers.is_empty() {
+        return Err(Problem::invalid(
+            "Raftlog-Header-NAME is for POST /v1/operations: give each operation of a submission its \"headers\"",
+        ));
+    }
+    let client = Client {
+        identity: pass.identity(),
+        address: address(&request),
+        request: &request,
+    };
+    let appending = async {
+        let data = body::receive(&request.headers, body, body_max, &shared.arriving).await?;
+        let (operations, conditions) = match form {
+            Form::Operation => {
+                let subject = subject.to_owned();
+                (
+                    vec![v1::NewOperation {
+                        data,
+                        subject,
+                        headers,
+                    }],
+                    Vec::from_iter(condition),
+                )
+            }
+            Form::Document => document::parse(data)?,
+        };
+        check_size(&operations)?;
+        let count = operations.len();
+        let submission = v1::AppendSubmission {
+            operations,
+            conditions,
+            sequence: 0,
+            idempotency_key,
+        };
+        let outcome = shared
+            .backend
+            .append(client, submission, wait_for, timeout)
+            .await?;
+        answer::response(outcome, form, count, wait_for)
+    };
+    pass.while_valid(pin!(appending)).await?
+}
+
+fn wait_for(parameters: &Parameters<'_>) -> Result<v1::WaitFor, Problem> {
+    match parameters.text("wait")? {
+        None | Some("committed") => Ok(v1::WaitFor::Committed),
+        Some("executed") => Ok(v1::WaitFor::Executed),
+        Some(_) => Err(wrong("wait", "committed or executed")),
+    }
+}
+
+fn condition(parameters: &Parameters<'_>, subject: &str) -> Result<Option<v1::Condition>, Problem> {
+    match parameters.number("unchanged_since", 0)? {
+        Some(_) if subject.is_empty() => Err(wrong("unchanged_since", "given together with subject")),
+        given => Ok(given.map(|unchanged_since| v1::Condition {
+            subject: subject.to_owned(),
+            unchanged_since,
+        })),
+    }
+}
+
+/// The service checks this too, but its reason does not tell it from other faults.
+fn check_size(operations: &[v1::NewOperation]) -> Result<(), Problem> {
+    let size = |operation: &v1::NewOperation| {
+        let headers = operation
+            .headers
+            .iter()
+            .map(|(name, value)| name.len() + value.len());
+        operation.data.len() + operation.subject.len() + headers.sum::<usize>()
+    };
+    let bytes: usize = operations.iter().map(size).sum();
+    if bytes <= OPERATION_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Problem::new(
+        StatusCode::PAYLOAD_TOO_LARGE,
+        reason::INVALID_OPERATION,
+        format!(
+            "the submission has {bytes} bytes of data, subjects and headers; the maximum is {OPERATION_BYTES_MAX}"
+        ),
+    ))
+}

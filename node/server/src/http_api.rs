@@ -1,0 +1,174 @@
+//! The services of this node for the HTTP API.
+
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_http_api::{Backend, Client, Reader, Reading};
+use raftlog_proto::{error, reason, v1};
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_telemetry::http::Probe as _;
+use raftlog_trace::{Kind, Span, TraceContext};
+use tokio::time::Instant;
+use tonic::{Request, Status};
+
+use crate::grpc::append::fail;
+use crate::grpc::operations::OperationsService;
+use crate::grpc::origin::Origin;
+use crate::relay::Relay;
+use crate::telemetry::probe::NodeProbe;
+
+pub(crate) struct HttpBackend {
+    pub(crate) operations: OperationsService,
+    pub(crate) relay: Relay,
+    pub(crate) probe: Arc<NodeProbe>,
+}
+
+#[tonic::async_trait]
+impl Backend for HttpBackend {
+    async fn append(
+        &self,
+        client: Client<'_>,
+        submission: v1::AppendSubmission,
+        wait_for: v1::WaitFor,
+        timeout: Duration,
+    ) -> Result<v1::SubmissionOutcome, Status> {
+        let span = span(client);
+        let context = span.as_ref().map(|span| span.context().clone());
+        let submitting = pin!(self.submit(client, submission, wait_for, timeout));
+        let appended = raftlog_trace::scope(context, submitting).await;
+        match (span, &appended) {
+            (None, _) => {}
+            (Some(span), Ok(outcome)) if outcome.error_reason.is_empty() => span.succeed(),
+            (Some(span), Ok(outcome)) => span.fail(&outcome.error_reason),
+            (Some(span), Err(status)) => span.fail(status.message()),
+        }
+        appended
+    }
+
+    async fn query(&self, request: v1::QueryRequest, timeout: Duration) -> Result<v1::QueryResponse, Status> {
+        self.operations.log("Query");
+        self.operations.timed_query(request, Some(timeout)).await
+    }
+
+    fn status(&self) -> serde_json::Value {
+        self.probe.status()
+    }
+
+    fn reader(&self, reading: Reading, address: Option<SocketAddr>) -> Result<Arc<dyn Reader>, Status> {
+        self.relay.reader(reading, address)
+    }
+}
+
+impl HttpBackend {
+    async fn submit(
+        &self,
+        client: Client<'_>,
+        submission: v1::AppendSubmission,
+        wait_for: v1::WaitFor,
+        timeout: Duration,
+    ) -> Result<v1::SubmissionOutcome, Status> {
+        let service = &self.operations;
+        service.log("Append");
+        let published = service.core.published();
+        let mut origin = Origin::of(&request((), client), published.member_id)?;
+        origin.from = client.address;
+        let lacks_level = published.feature_level < Some(FeatureLevel::ATTRIBUTES);
+        drop(published);
+        let fallback = plain(&submission).filter(|_| lacks_level);
+        let fallback = fallback.map(|data| (data.clone(), Instant::now() + timeout));
+        let append = v1::AppendRequest {
+            submissions: vec![submission],
+            wait_for: wait_for.into(),
+            ..Default::default()
+        };
+        let status = match service.append_request(append, &origin, Some(timeout)).await {
+            Ok(mut response) => return response.outcomes.pop().ok_or_else(no_outcome),
+            Err(status) => status,
+        };
+        if let Some((data, deadline)) = fallback
+            && error::reason_of(&status).as_deref() == Some(reason::FEATURE_UNAVAILABLE)
+        {
+            return Box::pin(self.submit_plain(client, data, wait_for, deadline)).await;
+        }
+        service.metrics.refused(&status);
+        Err(status)
+    }
+
+    /// Submits an operation as every feature level can.
+    async fn submit_plain(
+        &self,
+        client: Client<'_>,
+        operation: Bytes,
+        wait_for: v1::WaitFor,
+        deadline: Instant,
+    ) -> Result<v1::SubmissionOutcome, Status> {
+        let message = v1::SubmitClientRequestRequest {
+            operation,
+            wait_for: wait_for.into(),
+            ..Default::default()
+        };
+        let mut request = request(message, client);
+        request.set_timeout(deadline.saturating_duration_since(Instant::now()));
+        let mut outcome = v1::SubmissionOutcome::default();
+        match self.operations.submit_unary(request).await {
+            Ok(response) => {
+                let response = response.into_inner();
+                outcome.first_index = response.index;
+                outcome.results.push(v1::ExecutionResult {
+                    result: response.result,
+                    result_available: response.result_available,
+                    skipped: response.skipped,
+                });
+            }
+            Err(status) => {
+                let Some(index) = error::committed_index_of(&status) else {
+                    return Err(status);
+                };
+                outcome.first_index = index;
+                fail(&mut outcome, &status);
+            }
+        }
+        Ok(outcome)
+    }
+}
+
+/// The request of a gRPC client with the same identity. No header of the client becomes metadata.
+fn request<T>(message: T, client: Client<'_>) -> Request<T> {
+    let mut request = Request::new(message);
+    if let Some(identity) = client.identity {
+        request.extensions_mut().insert(identity.clone());
+    }
+    request
+}
+
+/// The data of a submission that needs nothing of feature level 3.
+fn plain(submission: &v1::AppendSubmission) -> Option<&Bytes> {
+    let [operation] = &submission.operations[..] else {
+        return None;
+    };
+    let is_plain = operation.subject.is_empty()
+        && operation.headers.is_empty()
+        && submission.conditions.is_empty()
+        && submission.idempotency_key.is_empty();
+    is_plain.then_some(&operation.data)
+}
+
+fn no_outcome() -> Status {
+    let message = "the leader has answered without an outcome, so that is unknown";
+    error::status(tonic::Code::Aborted, reason::FORWARD_BROKEN, message)
+}
+
+fn span(client: Client<'_>) -> Option<Span> {
+    if !raftlog_trace::is_on() {
+        return None;
+    }
+    let parent = TraceContext::from_headers(&client.request.headers);
+    let route = client.request.uri.path();
+    let mut span = Span::start(&format!("POST {route}"), Kind::Server, parent.as_ref())?;
+    span.text("http.request.method", "POST");
+    span.text("http.route", route);
+    Some(span)
+}
