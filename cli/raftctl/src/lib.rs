@@ -28,6 +28,7 @@ mod saved_clusters;
 mod text;
 mod traced;
 mod usage;
+mod user_process;
 
 use std::process::ExitCode;
 

@@ -6,14 +6,21 @@ use std::{
     process::{ExitStatus, Stdio},
 };
 
+use rustix::process::Signal;
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncRead, BufReader},
     process::{Child, Command},
     sync::{mpsc, watch},
 };
 
-use super::{plan::Process, restart::Cause};
-use crate::binary::{Binary, PARENT_VARIABLE};
+use super::{
+    plan::{self, Process},
+    restart::Cause,
+};
+use crate::{
+    binary::{Binary, PARENT_VARIABLE},
+    user_process::Group,
+};
 
 /// Maximum length of a line in bytes; longer lines are split.
 const LINE_BYTES_MAX: usize = 64 << 10;
@@ -44,11 +51,25 @@ pub(super) enum Event {
     },
 }
 
-/// Starts this binary under the name of another binary. The process has its own process group, so that Ctrl-C in a terminal reaches
-/// only the demo. The kernel kills it when the calling thread ends.
-pub(super) fn spawn(binary: &Path, process: &Process) -> io::Result<Child> {
+/// A running process, and for a state machine also the processes that it has started.
+pub(super) struct Running {
+    child: Child,
+    group: Option<Group>,
+}
+
+/// Starts a state machine, or this binary under the name of another binary. The process has its own process group, so that Ctrl-C in a
+/// terminal reaches only the demo. It is killed when the calling thread ends.
+pub(super) fn spawn(binary: &Path, process: &Process) -> io::Result<Running> {
+    let (name, arguments) = match &process.command {
+        plan::Command::Own(own, arguments) => (own.name(), arguments),
+        plan::Command::User(launch) => {
+            let (child, group) = launch.spawn(Stdio::piped(), Stdio::piped())?;
+            let group = Some(group);
+            return Ok(Running { child, group });
+        }
+    };
     let mut command = Command::new(binary);
-    command.arg0(process.binary.name()).args(&process.arguments);
+    command.arg0(name).args(arguments);
     for (name, _) in std::env::vars_os() {
         if name
             .to_str()
@@ -62,14 +83,15 @@ pub(super) fn spawn(binary: &Path, process: &Process) -> io::Result<Child> {
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    command.process_group(0).kill_on_drop(true).spawn()
+    let child = command.process_group(0).kill_on_drop(true).spawn()?;
+    Ok(Running { child, group: None })
 }
 
 /// Reports the lines of a child process and then its exit, and carries out requests.
 pub(super) async fn supervise(
     place: usize,
     stop_order: u8,
-    mut child: Child,
+    Running { mut child, group }: Running,
     mut requests: watch::Receiver<Request>,
     events: mpsc::Sender<Event>,
 ) {
@@ -84,9 +106,11 @@ pub(super) async fn supervise(
     let status = loop {
         tokio::select! {
             status = child.wait() => break status,
-            Ok(()) = requests.changed() => carry_out(*requests.borrow_and_update(), stop_order, &mut child),
+            Ok(()) = requests.changed() => carry_out(*requests.borrow_and_update(), stop_order, &mut child, group.as_ref()),
         }
     };
+    // Processes that it has left behind would hold the pipes open.
+    drop(group);
     // The remaining output is reported before the exit.
     for reader in [stdout, stderr].into_iter().flatten() {
         let _ = reader.await;
@@ -95,17 +119,18 @@ pub(super) async fn supervise(
 }
 
 /// Ignores errors, which mean that the process has already ended.
-fn carry_out(request: Request, stop_order: u8, child: &mut Child) {
+fn carry_out(request: Request, stop_order: u8, child: &mut Child, group: Option<&Group>) {
     match request {
         Request::Run => {}
         Request::Stop(turn) if turn < stop_order => {}
+        Request::Stop(_) if let Some(group) = group => group.signal(Signal::TERM),
         Request::Stop(_) => {
             let pid = child
                 .id()
                 .and_then(|id| i32::try_from(id).ok())
                 .and_then(rustix::process::Pid::from_raw);
             if let Some(pid) = pid {
-                let _ = rustix::process::kill_process(pid, rustix::process::Signal::TERM);
+                let _ = rustix::process::kill_process(pid, Signal::TERM);
             }
         }
         Request::Kill => {
@@ -174,7 +199,7 @@ pub(super) fn describe_exit(status: &io::Result<ExitStatus>) -> String {
 /// Whether a process was killed or stopped, or failed by itself.
 pub(super) fn cause_of_exit(status: &io::Result<ExitStatus>) -> Cause {
     use std::os::unix::process::ExitStatusExt as _;
-    let kill = rustix::process::Signal::KILL.as_raw();
+    let kill = Signal::KILL.as_raw();
     match status {
         Ok(status) if status.success() || status.signal() == Some(kill) => Cause::Killed,
         _ => Cause::Failed,
@@ -187,10 +212,11 @@ pub(super) fn is_success(status: &io::Result<ExitStatus>) -> bool {
 }
 
 /// The binary of a process, for error messages.
-pub(super) fn binary_of(process: &Process) -> &'static str {
-    match process.binary {
-        Binary::Raftctl => "raftctl client",
-        other => other.name(),
+pub(super) fn binary_of(process: &Process) -> String {
+    match &process.command {
+        plan::Command::Own(Binary::Raftctl, _) => "raftctl client".to_owned(),
+        plan::Command::Own(other, _) => other.name().to_owned(),
+        plan::Command::User(launch) => launch.binary(),
     }
 }
 

@@ -12,6 +12,7 @@ mod ready;
 mod restart;
 
 use std::{
+    ffi::OsString,
     io::IsTerminal as _,
     path::{Path, PathBuf},
     time::Duration,
@@ -38,7 +39,7 @@ use self::{
     progress::Progress,
     restart::Cause,
 };
-use crate::{failure::Failure, flags::duration, text};
+use crate::{failure::Failure, flags::duration, text, user_process};
 
 /// Maximum number of lines that wait to be printed.
 const EVENTS_QUEUE: usize = 1024;
@@ -49,6 +50,7 @@ const ATTEMPTS_MAX: u64 = 5;
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Clone, Debug, Args)]
+#[allow(clippy::struct_excessive_bools)]
 pub(crate) struct DemoArgs {
     /// Number of nodes, each with a replicator
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -75,6 +77,13 @@ pub(crate) struct DemoArgs {
     /// Require TLS and certificates on all connections
     #[arg(long)]
     tls: bool,
+    /// Run COMMAND as the state machine of each member, with `STATE_MACHINE_LISTEN` and `STATE_MACHINE_DATA_DIR`. The test client runs
+    /// only with --operations
+    #[arg(long, requires = "command")]
+    state_machine: bool,
+    /// The state machine and its arguments
+    #[arg(last = true, value_name = "COMMAND", requires = "state_machine")]
+    command: Vec<OsString>,
 }
 
 pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
@@ -88,10 +97,15 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
     } else {
         None
     };
+    let sockets = arguments.state_machine.then(user_process::private_directory).transpose()?;
     let options = plan::Options {
         nodes: arguments.nodes,
         host,
         base_port: arguments.base_port,
+        state_machine: sockets.as_ref().map(|sockets| plan::StateMachine {
+            command: &arguments.command,
+            sockets: sockets.path(),
+        }),
         data: data.path(),
         interval: arguments.interval,
         operations: arguments.operations,
@@ -111,7 +125,7 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
         .await;
     }
     demo.say(&page::serve(&options).await).await;
-    let end = demo.watch(ready::wait(&options), &mut signals).await;
+    let end = demo.watch(&options, &mut signals).await;
     let result = demo.stop(end, &mut signals).await;
     data.remove()?;
     result
@@ -249,8 +263,14 @@ impl Demo {
             .filter(|process| process.role == Role::Node)
             .count();
         let nodes = text::count(u64::try_from(nodes).unwrap_or(u64::MAX), "node");
+        let has = |role| self.children.processes().iter().any(|process| process.role == role);
+        let others = match (has(Role::StateMachine), has(Role::Client)) {
+            (false, _) => "replicators and a client",
+            (true, false) => "replicators and state machines",
+            (true, true) => "replicators, state machines and a client",
+        };
         let line = format!(
-            "{nodes} with replicators and a client, data in {}; Ctrl-C ends it",
+            "{nodes} with {others}, data in {}; Ctrl-C ends it",
             data.display()
         );
         self.say(&line).await;
@@ -263,12 +283,18 @@ impl Demo {
         self.printer.print("demo", 0, line).await;
     }
 
-    /// Prints log lines until the demo has to end, and the line of `ready` when it comes.
-    async fn watch(&mut self, ready: impl Future<Output = String>, signals: &mut Signals) -> End {
-        let (mut ready, mut is_ready) = (Box::pin(ready), false);
+    /// Prints log lines until the demo has to end, and a line when it is ready.
+    async fn watch(&mut self, options: &plan::Options<'_>, signals: &mut Signals) -> End {
+        let (mut ready, mut is_ready) = (Box::pin(ready::wait(options)), false);
+        let mut executed = None;
         loop {
+            if executed.is_none() {
+                let last_index = self.progress.last_index();
+                executed = last_index.map(|index| Box::pin(ready::executed(options, index)));
+            }
             let event = tokio::select! {
                 event = self.events.recv() => event,
+                Some(()) = async { executed.as_mut()?.await; Some(()) } => return End::Done,
                 line = &mut ready, if !is_ready => {
                     is_ready = true;
                     tokio::select! {

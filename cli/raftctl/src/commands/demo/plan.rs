@@ -8,7 +8,7 @@ use std::{
 };
 
 use super::certificates::Certificates;
-use crate::binary::Binary;
+use crate::{binary::Binary, user_process::Launch};
 
 /// Distance of a replicator's port from the port of its node.
 const REPLICATOR_OFFSET: u16 = 1000;
@@ -28,6 +28,7 @@ pub(super) enum Role {
     Node,
     /// With the number of its node.
     Replicator(u16),
+    StateMachine,
     Client,
 }
 
@@ -38,6 +39,7 @@ impl Role {
             Self::Client => 1,
             Self::Node => 2,
             Self::Replicator(_) => 3,
+            Self::StateMachine => 4,
         }
     }
 }
@@ -49,10 +51,24 @@ pub(super) struct Process {
     pub(super) role: Role,
     /// Number of its node; 0 for the client.
     pub(super) number: u16,
-    pub(super) binary: Binary,
-    pub(super) arguments: Vec<OsString>,
+    pub(super) command: Command,
     /// Ports that it listens on.
     pub(super) ports: Vec<u16>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Command {
+    /// A binary that raftctl contains, and its arguments.
+    Own(Binary, Vec<OsString>),
+    User(Launch),
+}
+
+/// The user's state machine.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct StateMachine<'a> {
+    pub(super) command: &'a [OsString],
+    /// The directory of its sockets.
+    pub(super) sockets: &'a Path,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -61,6 +77,7 @@ pub(super) struct Options<'a> {
     /// The address that all processes listen on.
     pub(super) host: IpAddr,
     pub(super) base_port: u16,
+    pub(super) state_machine: Option<StateMachine<'a>>,
     pub(super) data: &'a Path,
     pub(super) interval: Duration,
     pub(super) operations: Option<u64>,
@@ -69,13 +86,16 @@ pub(super) struct Options<'a> {
     pub(super) certificates: Option<&'a Certificates>,
 }
 
-/// All processes in the order of their start: replicators first, as nodes connect to them immediately.
+/// All processes in the order of their start: each before those that connect to it.
 pub(super) fn processes(options: &Options<'_>) -> Vec<Process> {
     let numbers = || 1..=options.nodes;
+    // A state machine would not understand the operations of the test client, so it gets them only on request.
+    let has_client = options.state_machine.is_none() || options.operations.is_some();
     numbers()
-        .map(|number| replicator(options, number))
+        .filter_map(|number| state_machine(options, number))
+        .chain(numbers().map(|number| replicator(options, number)))
         .chain(numbers().map(|number| node(options, number)))
-        .chain([client(options)])
+        .chain(has_client.then(|| client(options)))
         .collect()
 }
 
@@ -90,6 +110,26 @@ fn port(options: &Options<'_>, number: u16, offset: u16) -> u16 {
 /// The address of a port, with brackets for IPv6.
 fn address(options: &Options<'_>, port: u16) -> SocketAddr {
     SocketAddr::new(options.host, port)
+}
+
+/// How to start the state machine of a member, if the demo has one.
+pub(super) fn launch(options: &Options<'_>, number: u16) -> Option<Launch> {
+    let StateMachine { command, sockets } = options.state_machine?;
+    Some(Launch {
+        command: command.to_vec(),
+        socket: sockets.join(format!("machine{number}.sock")),
+        data: options.data.join(format!("machine{number}")),
+    })
+}
+
+fn state_machine(options: &Options<'_>, number: u16) -> Option<Process> {
+    Some(Process {
+        name: format!("machine{number}"),
+        role: Role::StateMachine,
+        number,
+        command: Command::User(launch(options, number)?),
+        ports: Vec::new(),
+    })
 }
 
 fn replicator(options: &Options<'_>, number: u16) -> Process {
@@ -111,12 +151,14 @@ fn replicator(options: &Options<'_>, number: u16) -> Process {
         options.data.join(&name).into(),
     ];
     arguments.extend(member_flags(options, number));
+    if let Some(launch) = launch(options, number) {
+        arguments.extend(["--executor", "state-machine", "--state-machine", &launch.url()].map(Into::into));
+    }
     Process {
         name,
         role: Role::Replicator(number),
         number,
-        binary: Binary::RaftReplicator,
-        arguments,
+        command: Command::Own(Binary::RaftReplicator, arguments),
         ports: vec![listen, http],
     }
 }
@@ -154,8 +196,7 @@ fn node(options: &Options<'_>, number: u16) -> Process {
         name,
         role: Role::Node,
         number,
-        binary: Binary::RaftNode,
-        arguments,
+        command: Command::Own(Binary::RaftNode, arguments),
         ports: vec![listen, http],
     }
 }
@@ -198,8 +239,7 @@ fn client(options: &Options<'_>) -> Process {
         name: "client".to_owned(),
         role: Role::Client,
         number: 0,
-        binary: Binary::Raftctl,
-        arguments,
+        command: Command::Own(Binary::Raftctl, arguments),
         ports: Vec::new(),
     }
 }
@@ -217,6 +257,7 @@ mod tests {
             nodes,
             host: Ipv4Addr::LOCALHOST.into(),
             base_port,
+            state_machine: None,
             data,
             interval: Duration::from_millis(1500),
             operations: Some(3),
@@ -226,12 +267,14 @@ mod tests {
     }
 
     fn line(process: &Process) -> String {
-        let arguments: Vec<&str> = process
-            .arguments
+        let Command::Own(binary, arguments) = &process.command else {
+            panic!("{process:?} is a state machine");
+        };
+        let arguments: Vec<&str> = arguments
             .iter()
             .map(|argument| argument.to_str().unwrap())
             .collect();
-        format!("{} {}", process.binary.name(), arguments.join(" "))
+        format!("{} {}", binary.name(), arguments.join(" "))
     }
 
     #[test]

@@ -30,7 +30,7 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::{binary::Binary, commands::demo::plan::Role};
+    use crate::{binary::Binary, commands::demo::plan::{Command, Role}};
 
     #[test]
     fn error_names_the_busy_port_and_its_process() {
@@ -41,8 +41,7 @@ mod tests {
             name: "node3".to_owned(),
             role: Role::Node,
             number: 3,
-            binary: Binary::RaftNode,
-            arguments: Vec::new(),
+            command: Command::Own(Binary::RaftNode, Vec::new()),
             ports: vec![port],
         };
         let error = check(host, std::slice::from_ref(&process)).unwrap_err();

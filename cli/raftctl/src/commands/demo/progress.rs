@@ -40,13 +40,18 @@ impl Progress {
                     *executed = index.max(*executed);
                 }
             }
-            Role::Node => {}
+            Role::Node | Role::StateMachine => {}
         }
     }
 
     /// Whether all replicators have executed the requested number of operations.
     pub(super) fn is_done(&self) -> bool {
         self.are_accepted() && self.executed.values().all(|&index| index >= self.committed)
+    }
+
+    /// The index of the last operation, once the client has submitted all.
+    pub(super) fn last_index(&self) -> Option<u64> {
+        self.are_accepted().then_some(self.committed)
     }
 
     /// Whether the client has submitted the requested number of operations, after which it ends.

@@ -1,4 +1,4 @@
-//! Waits until a demo offers all features.
+//! Waits until a demo offers all features, and until its state machines have executed its operations.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Time limit for the answer of each node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns a line when all nodes are ready at feature level 3. The level is raised at once if the cluster did not start with it, as with
-/// the data of an earlier version.
+/// Returns a line when all state machines listen and all nodes are ready at feature level 3. The level is raised at once if the cluster
+/// did not start with it, as with the data of an earlier version.
 pub(super) async fn wait(options: &plan::Options<'_>) -> String {
     let client = match page::cluster(options).and_then(|common| common.client(Options::default())) {
         Ok(client) => client,
@@ -24,6 +24,11 @@ pub(super) async fn wait(options: &plan::Options<'_>) -> String {
         }
         Err(Failure::OutputClosed) => return "cannot tell when the cluster is up".to_owned(),
     };
+    for launch in (1..=options.nodes).filter_map(|number| plan::launch(options, number)) {
+        while !launch.is_listening().await {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+        }
+    }
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         let nodes = cluster_status::fetch_given(&client, ANSWER_TIMEOUT).await;
@@ -36,5 +41,21 @@ pub(super) async fn wait(options: &plan::Options<'_>) -> String {
         }
         // A refusal ends when all members answer, and the next round asks again.
         let _ = client.raise_feature_level().await;
+    }
+}
+
+/// Returns when all state machines have executed the operation at `index`. Their replicators print no line that says so.
+pub(super) async fn executed(options: &plan::Options<'_>, index: u64) {
+    let client = page::cluster(options).and_then(|common| common.client(Options::default()));
+    let (Some(_), Ok(client)) = (options.state_machine, client) else {
+        return std::future::pending().await;
+    };
+    loop {
+        let nodes = cluster_status::fetch_given(&client, ANSWER_TIMEOUT).await;
+        let mut executed = nodes.iter().map(|node| node.status.as_ref()?.executed_index);
+        if executed.all(|executed| executed >= Some(index)) {
+            return;
+        }
+        tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
