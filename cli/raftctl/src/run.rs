@@ -13,7 +13,7 @@ use crate::{
         leader::{self, LeaderCommand},
         member, query,
         snapshot::{self, SnapshotCommand},
-        status, submit, ui, verify, version, watch,
+        state_machine, status, submit, ui, verify, version, watch,
     },
     common::{Common, Origin},
     failure::Failure,
@@ -51,7 +51,7 @@ pub(crate) fn main(arguments: impl Iterator<Item = OsString>, origin: Option<Ori
         Command::Cert(command) => cert::run(common.output, &command),
         Command::Completions { shell } => completions::print(shell, Arguments::command()),
         Command::Version => version::print(common.output),
-        Command::Demo(_) => {
+        Command::Demo(_) | Command::StateMachine(_) => {
             Common::on_localhost(common.output).and_then(|common| run_with_threads(&common, command))
         }
         command => saved_clusters::resolve(common, chosen).and_then(|common| {
@@ -111,6 +111,7 @@ async fn run(common: &Common, command: Command) -> Result<(), Failure> {
         Command::FeatureLevel(level) => feature_level::run(common, &level).await,
         Command::Snapshot(command) => snapshot::run(common, command).await,
         Command::Archive(archive) => archive::run(common, *archive).await,
+        Command::StateMachine(command) => state_machine::run(common.output, &command).await,
         Command::Bench(bench) => bench::run(common, &bench).await,
         Command::Context(_) | Command::Cert(_) | Command::Completions { .. } | Command::Version => Ok(()),
     }
@@ -141,6 +142,7 @@ fn wait(common: &Common, command: &Command) -> Option<Wait> {
         | Command::FeatureLevel(_)
         | Command::Snapshot(_)
         | Command::Archive(_)
+        | Command::StateMachine(_)
         | Command::Context(_)
         | Command::Cert(_)
         | Command::Completions { .. }

@@ -17,6 +17,7 @@ pub(crate) mod member;
 pub(crate) mod query;
 mod restored;
 pub(crate) mod snapshot;
+pub(crate) mod state_machine;
 pub(crate) mod status;
 pub(crate) mod submit;
 pub(crate) mod ui;
@@ -108,6 +109,9 @@ pub(crate) enum Command {
     ///
     /// Runs until it is stopped. Everyone who can read the archive can read all operations.
     Archive(Box<archive::ArchiveArgs>),
+    /// Test a state machine
+    #[command(subcommand)]
+    StateMachine(state_machine::StateMachineCommand),
     /// Measure throughput and latency
     ///
     /// Also prints the floor: the lowest latency that this host allows, which is the sum of two gRPC round trips and of

@@ -97,7 +97,10 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
     } else {
         None
     };
-    let sockets = arguments.state_machine.then(user_process::private_directory).transpose()?;
+    let sockets = arguments
+        .state_machine
+        .then(user_process::private_directory)
+        .transpose()?;
     let options = plan::Options {
         nodes: arguments.nodes,
         host,
@@ -263,7 +266,12 @@ impl Demo {
             .filter(|process| process.role == Role::Node)
             .count();
         let nodes = text::count(u64::try_from(nodes).unwrap_or(u64::MAX), "node");
-        let has = |role| self.children.processes().iter().any(|process| process.role == role);
+        let has = |role| {
+            self.children
+                .processes()
+                .iter()
+                .any(|process| process.role == role)
+        };
         let others = match (has(Role::StateMachine), has(Role::Client)) {
             (false, _) => "replicators and a client",
             (true, false) => "replicators and state machines",

@@ -30,7 +30,10 @@ mod tests {
     use std::net::Ipv4Addr;
 
     use super::*;
-    use crate::{binary::Binary, commands::demo::plan::{Command, Role}};
+    use crate::{
+        binary::Binary,
+        commands::demo::plan::{Command, Role},
+    };
 
     #[test]
     fn error_names_the_busy_port_and_its_process() {

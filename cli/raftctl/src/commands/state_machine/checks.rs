@@ -1,0 +1,198 @@
+//! The order of the checks, and those that neither kill nor restore. Each check changes one thing compared with the first instance, so a
+//! difference shows which rule is broken.
+
+use std::time::Duration;
+
+use super::{
+    TestArgs,
+    input::Input,
+    instance::{Instance, Instances},
+    kills::{self, State},
+    reference::{Reference, is_alike, quote},
+    report::{Blame as _, Broken, Report, Rule},
+    restores,
+};
+
+/// The second instance applies each operation at least this much later than the first, so that a clock with whole seconds differs.
+const LATER: Duration = Duration::from_millis(1_050);
+/// A query follows each of this many operations.
+const QUERIES_MAX: u64 = 256;
+const LARGE_BATCH: u64 = 1_000;
+
+pub(super) async fn run(instances: &Instances, input: &Input, arguments: &TestArgs, report: &mut Report) {
+    let Some(reference) = Box::pin(basics(instances, input, arguments, report)).await else {
+        return;
+    };
+    report.doing("reconnecting");
+    let reconnects = report.record(Rule::Reconnection, reconnection(instances, &reference).await);
+    if instances.has_timed_out() {
+        return;
+    }
+    report.doing("killing");
+    let killed = Box::pin(kills::check(instances, &reference, arguments.kills)).await;
+    let state = report.record(Rule::Position, killed);
+    match state {
+        Some(State::Stored) => drop(report.record(Rule::Durability, Ok(()))),
+        Some(State::InMemory) => {
+            for rule in [Rule::Durability, Rule::RestoreDurable] {
+                report.skip(rule, "its state is in memory");
+            }
+        }
+        None => {}
+    }
+    // A restore is followed by a new stream.
+    if reconnects.is_some() && !instances.has_timed_out() {
+        report.doing("restoring");
+        Box::pin(restores::check(instances, &reference, state, report)).await;
+    }
+}
+
+/// The checks without which no comparison means anything. Returns the first instance if their rules hold.
+async fn basics<'a>(
+    instances: &'a Instances,
+    input: &'a Input,
+    arguments: &TestArgs,
+    report: &mut Report,
+) -> Option<Reference<'a>> {
+    report.doing("starting");
+    let first = report.record(Rule::Start, start(instances).await)?;
+    report.doing("applying the operations");
+    let mut reference = report.record(Rule::Apply, Reference::record(first, input).await)?;
+    report.operations = reference.last();
+    report.record(Rule::Snapshot, Ok(()));
+    if reference.has_deadlines() {
+        report.record(Rule::Timers, Ok(()));
+    } else {
+        report.skip(Rule::Timers, "it has reported no deadline");
+    }
+    report.doing("applying them to other instances");
+    let is_text = !arguments.opaque_snapshots && reference.has_text_snapshots();
+    let is_repeatable = report.record(
+        Rule::Determinism,
+        determinism(instances, &reference, is_text).await,
+    )?;
+    reference.compares_snapshots =
+        report.record(Rule::Batches, batches(instances, &reference, is_repeatable).await)?;
+    report.compared = reference.compared();
+    report.record(Rule::Queries, queries(instances, &reference, input).await)?;
+    Some(reference)
+}
+
+pub(super) async fn start(instances: &Instances) -> Result<Instance<'_>, Broken> {
+    instances.start().await.blame(Rule::Start)
+}
+
+/// Applies the log as to the first instance, later and on another member. Returns whether the snapshots are alike, if they are text.
+async fn determinism(
+    instances: &Instances,
+    reference: &Reference<'_>,
+    is_text: bool,
+) -> Result<bool, Broken> {
+    let mut second = start(instances).await?;
+    tokio::time::sleep_until((reference.finished + LATER).into()).await;
+    let compare = async {
+        for checkpoint in reference.checkpoints.iter().filter(|_| is_text) {
+            reference.follow(&mut second, checkpoint.index, 1).await?;
+            let snapshot = second.snapshot().await?;
+            if is_alike(&snapshot, &checkpoint.snapshot) {
+                continue;
+            }
+            // The difference belongs to the state only if a restore takes it over. Otherwise it may be the name of the member.
+            let restored = second
+                .restore(checkpoint.index, checkpoint.snapshot.len(), &checkpoint.snapshot)
+                .await;
+            if restored.is_ok()
+                && second
+                    .snapshot()
+                    .await
+                    .is_ok_and(|again| is_alike(&again, &checkpoint.snapshot))
+            {
+                reference.compare_snapshot(&snapshot, checkpoint).await?;
+            }
+            return Ok(None);
+        }
+        reference.follow(&mut second, reference.last(), 1).await?;
+        Ok(Some(is_text))
+    };
+    let compared = compare
+        .await
+        .map_err(|error: String| format!("on a second instance, {error}"));
+    match compared.blame(Rule::Determinism)? {
+        Some(is_alike) => Ok(is_alike),
+        // The restore has ended the comparison of results.
+        None => Box::pin(determinism(instances, reference, false)).await,
+    }
+}
+
+/// Returns whether the snapshots are alike here too.
+async fn batches(
+    instances: &Instances,
+    reference: &Reference<'_>,
+    mut are_alike: bool,
+) -> Result<bool, Broken> {
+    let mut instance = start(instances).await?;
+    let compare = async {
+        for checkpoint in &reference.checkpoints {
+            reference
+                .follow(&mut instance, checkpoint.index, LARGE_BATCH)
+                .await?;
+            are_alike = are_alike && is_alike(&instance.snapshot().await?, &checkpoint.snapshot);
+        }
+        Ok(are_alike)
+    };
+    let compared = compare
+        .await
+        .map_err(|error: String| format!("in large batches, {error}"));
+    compared.blame(Rule::Batches)
+}
+
+/// Sends a query after each operation. Without a file of queries, the operations serve as queries, which it may refuse.
+async fn queries(instances: &Instances, reference: &Reference<'_>, input: &Input) -> Result<(), Broken> {
+    let operations = input.operations.iter().map(|operation| &operation.data);
+    let operations =
+        operations.filter(|data| input.queries.is_empty() && data.len() <= raftlog_proto::QUERY_BYTES_MAX);
+    let queries = input.queries.iter().chain(operations).cycle();
+    let mut instance = start(instances).await?;
+    let compare = async {
+        for (query, index) in queries.zip(1..=reference.last().min(QUERIES_MAX)) {
+            reference.follow(&mut instance, index, 1).await?;
+            if let Ok(answer) = instance.query(query).await?
+                && answer.applied_index != index
+            {
+                let (query, reported) = (quote(query), answer.applied_index);
+                return Err(format!(
+                    "the answer to {query} after operation {index} has the index {reported}"
+                ));
+            }
+        }
+        reference.finish(&mut instance).await
+    };
+    let compared = compare
+        .await
+        .map_err(|error| format!("with queries between the operations, {error}"));
+    compared.blame(Rule::Queries)
+}
+
+/// Opens a new stream at each checkpoint, while the old stream still looks alive.
+async fn reconnection(instances: &Instances, reference: &Reference<'_>) -> Result<(), Broken> {
+    let mut instance = start(instances).await?;
+    let compare = async {
+        for checkpoint in &reference.checkpoints {
+            reference
+                .follow(&mut instance, checkpoint.index, LARGE_BATCH)
+                .await?;
+            let _old = instance.attach().await?;
+            expect_position(&instance, checkpoint.index)?;
+        }
+        reference.finish(&mut instance).await
+    };
+    let compared = compare.await.map_err(|error| format!("on a new stream, {error}"));
+    compared.blame(Rule::Reconnection)
+}
+
+pub(super) fn expect_position(instance: &Instance<'_>, index: u64) -> Result<(), String> {
+    match instance.applied {
+        applied if applied == index => Ok(()),
+        applied => Err(format!("it reports position {applied} instead of {index}")),
+    }
+}

@@ -1,0 +1,433 @@
+//! A process of the state machine, and the calls of a replicator. An error is a phrase that says what the state machine has done.
+
+use std::{
+    cell::Cell,
+    ffi::OsString,
+    fs::File,
+    io::{Read as _, Seek as _, SeekFrom},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use raftlog_proto::{
+    MESSAGE_BYTES_MAX,
+    v1::{
+        AppliedOperation, ApplyHello, ApplyOperations, ApplyRequest, ApplyResponse, RestoreHeader,
+        RestoreRequest, StateMachineQueryRequest, StateMachineQueryResponse, StateMachineSnapshotRequest,
+        StateMachineSnapshotResponse, apply_request, apply_response::Message, restore_request,
+        state_machine_client::StateMachineClient,
+    },
+};
+use rustix::process::Signal;
+use tempfile::TempDir;
+use tokio::{process::Child, sync::mpsc};
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::{
+    Code, Status, Streaming,
+    transport::{Channel, Endpoint},
+};
+
+use crate::{
+    failure::Failure,
+    text,
+    user_process::{self, Group, Launch},
+};
+
+/// As half of all cluster IDs, it does not fit into a signed integer.
+const CLUSTER: u64 = 0xd6e8_feb8_6659_fd93;
+const PROTOCOL_VERSION: u32 = 2;
+const PIECE_BYTES: usize = 1 << 20;
+/// Snapshots are held in memory.
+const SNAPSHOT_BYTES_MAX: usize = 256 << 20;
+const START_POLL: Duration = Duration::from_millis(5);
+/// After a call has failed, the process may take this long to end.
+const EXIT_WAIT: Duration = Duration::from_millis(300);
+
+/// Starts instances, and owns their files.
+pub(super) struct Instances {
+    command: Vec<OsString>,
+    timeout: Duration,
+    sockets: TempDir,
+    data: TempDir,
+    started: Cell<u32>,
+    has_timed_out: Cell<bool>,
+}
+
+impl Instances {
+    pub(super) fn new(command: Vec<OsString>, timeout: Duration) -> Result<Self, Failure> {
+        let data = tempfile::Builder::new().prefix("raftctl-test-").tempdir();
+        Ok(Self {
+            command,
+            timeout,
+            sockets: user_process::private_directory()?,
+            data: data.map_err(|error| {
+                Failure::failed(format!(
+                    "cannot create a temporary directory: {error}; set TMPDIR to another directory"
+                ))
+            })?,
+            started: Cell::new(0),
+            has_timed_out: Cell::new(false),
+        })
+    }
+
+    /// Whether a call had no answer. Further checks would only wait again.
+    pub(super) fn has_timed_out(&self) -> bool {
+        self.has_timed_out.get()
+    }
+
+    /// Starts another member with an empty directory, and opens its Apply stream.
+    pub(super) async fn start(&self) -> Result<Instance<'_>, String> {
+        let node = self.started.get() + 1;
+        self.started.set(node);
+        let launch = Launch {
+            command: self.command.clone(),
+            socket: self.sockets.path().join(format!("{node}.sock")),
+            data: self.data.path().join(format!("machine{node}")),
+        };
+        let instance = Instance::start(self, launch, node).await?;
+        match instance.applied {
+            0 => Ok(instance),
+            index => Err(format!(
+                "instance {node} reports position {index} with an empty directory, as if it stored its state elsewhere"
+            )),
+        }
+    }
+
+    async fn in_time<T>(
+        &self,
+        what: &str,
+        work: impl Future<Output = Result<T, String>>,
+    ) -> Result<T, String> {
+        tokio::time::timeout(self.timeout, work)
+            .await
+            .unwrap_or_else(|_| {
+                self.has_timed_out.set(true);
+                let limit = humantime::format_duration(self.timeout);
+                Err(format!("it did not {what} within {limit} (--timeout)"))
+            })
+    }
+}
+
+/// An open Apply stream.
+pub(super) struct Stream {
+    requests: mpsc::Sender<ApplyRequest>,
+    responses: Streaming<ApplyResponse>,
+}
+
+/// A running state machine. Its processes are killed when it is dropped.
+pub(super) struct Instance<'a> {
+    instances: &'a Instances,
+    launch: Launch,
+    node: u32,
+    child: Child,
+    group: Group,
+    client: Option<StateMachineClient<Channel>>,
+    stream: Option<Stream>,
+    /// The last operation that it has reported.
+    pub(super) applied: u64,
+    /// The deadline that it has reported with that operation; 0 if none.
+    pub(super) wake_at: u64,
+    has_timers: bool,
+    /// Its state was compared since the last operation or hello. Doing it again would send more queries than the first instance got.
+    pub(super) is_compared: bool,
+    pub(super) results_may_differ: bool,
+}
+
+impl<'a> Instance<'a> {
+    async fn start(instances: &'a Instances, launch: Launch, node: u32) -> Result<Self, String> {
+        let (child, group) = File::create(log_of(&launch))
+            .and_then(|log| launch.spawn(log.try_clone()?.into(), log.into()))
+            .map_err(|error| format!("cannot start {}: {error}", launch.binary()))?;
+        let mut instance = Self {
+            instances,
+            launch,
+            node,
+            child,
+            group,
+            client: None,
+            stream: None,
+            applied: 0,
+            wake_at: 0,
+            has_timers: false,
+            is_compared: false,
+            results_may_differ: false,
+        };
+        let listening = async {
+            while !instance.launch.is_listening().await {
+                if !matches!(instance.child.try_wait(), Ok(None)) {
+                    return Err("it did not listen".to_owned());
+                }
+                tokio::time::sleep(START_POLL).await;
+            }
+            Ok(())
+        };
+        let listening = instances.in_time("listen", listening).await;
+        instance.explain(listening).await?;
+        instance.attach().await?;
+        Ok(instance)
+    }
+
+    pub(super) fn data(&self) -> &Path {
+        &self.launch.data
+    }
+
+    pub(super) fn kill(&self) {
+        self.group.signal(Signal::KILL);
+    }
+
+    /// Kills it, and starts it again with the same directory.
+    pub(super) async fn restart(self) -> Result<Self, String> {
+        self.kill();
+        let (instances, launch, node) = (self.instances, self.launch.clone(), self.node);
+        drop(self);
+        let started = Self::start(instances, launch, node).await;
+        started.map_err(|error| format!("at the start after a kill, {error}"))
+    }
+
+    /// Adds to an error that the process has ended, and its last line.
+    async fn explain<T>(&mut self, outcome: Result<T, String>) -> Result<T, String> {
+        let Err(mut error) = outcome else { return outcome };
+        if let Ok(Ok(status)) = tokio::time::timeout(EXIT_WAIT, self.child.wait()).await {
+            error += &format!("; it ended with {status}");
+        }
+        if let Some(line) = last_line(&log_of(&self.launch)) {
+            error += &format!("; its last line: {line}");
+        }
+        Err(error)
+    }
+
+    /// `window` is the number of bytes that a stream may send ahead of its reader.
+    async fn connect(&self, window: Option<u32>) -> Result<StateMachineClient<Channel>, String> {
+        let channel = async {
+            let endpoint = Endpoint::from_shared(self.launch.url())?;
+            endpoint.initial_stream_window_size(window).connect().await
+        };
+        let channel = channel
+            .await
+            .map_err(|error| format!("it refuses connections: {error}"))?;
+        Ok(StateMachineClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX))
+    }
+
+    fn client(&self) -> StateMachineClient<Channel> {
+        self.client.clone().expect("a started instance is connected")
+    }
+
+    /// Opens an Apply stream on a new connection, and takes the position. Returns the previous stream, which is still open.
+    pub(super) async fn attach(&mut self) -> Result<Option<Stream>, String> {
+        let (requests, outgoing) = mpsc::channel(1);
+        let hello = apply_request::Message::Hello(ApplyHello {
+            protocol_version: PROTOCOL_VERSION,
+            cluster_id: CLUSTER,
+            node: self.node,
+        });
+        let greeting = async {
+            let _ = requests.send(ApplyRequest { message: Some(hello) }).await;
+            let mut client = self.connect(None).await?;
+            let opened = client.apply(ReceiverStream::new(outgoing)).await;
+            let mut responses = opened.map_err(failed("Apply"))?.into_inner();
+            let first = responses.message().await.map_err(failed("Apply"))?;
+            match first.and_then(|first| first.message) {
+                Some(Message::Position(position)) => Ok((client, responses, position)),
+                _ => Err("its first answer on Apply is not its position".to_owned()),
+            }
+        };
+        let greeted = self.instances.in_time("answer the hello", greeting).await;
+        let (client, responses, position) = self.explain(greeted).await?;
+        let (version, cluster) = (position.protocol_version, position.cluster_id);
+        if !(1..=PROTOCOL_VERSION).contains(&version) {
+            return Err(format!("it reports protocol version {version}, and not 1 or 2"));
+        }
+        if position.applied_index > 0 && cluster != CLUSTER {
+            return Err(format!(
+                "it reports the cluster ID {cluster} instead of {CLUSTER}"
+            ));
+        }
+        self.client = Some(client);
+        self.applied = position.applied_index;
+        self.is_compared = false;
+        self.has_timers = version >= 2;
+        self.wake_at = if self.has_timers {
+            position.wake_at_micros
+        } else {
+            0
+        };
+        self.results_may_differ = position.results_may_differ;
+        Ok(self.stream.replace(Stream { requests, responses }))
+    }
+
+    /// Sends operations. If the stream is broken, [`Self::receive`] says why.
+    pub(super) fn send(&self, operations: Vec<AppliedOperation>) {
+        let message = Some(apply_request::Message::Operations(ApplyOperations { operations }));
+        if let Some(stream) = &self.stream {
+            let _ = stream.requests.try_send(ApplyRequest { message });
+        }
+    }
+
+    /// Waits until the operations up to `last` are acknowledged, and returns their indexes and results, as far as it gives any.
+    pub(super) async fn receive(&mut self, last: u64) -> Result<Vec<(u64, Bytes)>, String> {
+        let what = format!("acknowledge operation {last}");
+        let received = self.instances.in_time(&what, self.results_through(last)).await;
+        self.explain(received).await
+    }
+
+    async fn results_through(&mut self, last: u64) -> Result<Vec<(u64, Bytes)>, String> {
+        let stream = self.stream.as_mut().expect("operations follow a hello");
+        let mut all = Vec::new();
+        while self.applied < last {
+            let response = stream.responses.message().await.map_err(failed("Apply"))?;
+            let answer = match response.and_then(|response| response.message) {
+                Some(Message::Results(answer)) => answer,
+                Some(Message::Failed(failure)) => {
+                    let message = text::printable(failure.message.as_bytes());
+                    return Err(format!("it answered ApplyFailed: {message}"));
+                }
+                _ => return Err("it ended the Apply stream, or answered without results".to_owned()),
+            };
+            let (index, count) = (answer.applied_index, answer.results.len() as u64);
+            if !(self.applied..=last).contains(&index) {
+                return Err(format!("it acknowledged operation {index} instead of {last}"));
+            }
+            if count != 0 && count != index - self.applied {
+                let operations = text::count(index - self.applied, "operation");
+                return Err(format!(
+                    "it gave {} for {operations}",
+                    text::count(count, "result")
+                ));
+            }
+            all.extend((self.applied + 1..).zip(answer.results));
+            (self.applied, self.is_compared) = (index, false);
+            self.wake_at = if self.has_timers { answer.wake_at_micros } else { 0 };
+        }
+        Ok(all)
+    }
+
+    /// The answer, or the code with which it has refused the query.
+    pub(super) async fn query(
+        &self,
+        query: &Bytes,
+    ) -> Result<Result<StateMachineQueryResponse, Code>, String> {
+        let request = StateMachineQueryRequest { query: query.clone() };
+        let answer = async {
+            let answer = self.client().query(request).await;
+            Ok(answer
+                .map(tonic::Response::into_inner)
+                .map_err(|status| status.code()))
+        };
+        self.instances.in_time("answer a query", answer).await
+    }
+
+    /// A snapshot of the current state.
+    pub(super) async fn snapshot(&self) -> Result<Bytes, String> {
+        let (index, data) = self.begin_snapshot(None).await?.read().await?;
+        if index == self.applied {
+            Ok(data)
+        } else {
+            Err(format!(
+                "its snapshot after operation {} has the index {index}",
+                self.applied
+            ))
+        }
+    }
+
+    /// Returns when the response begins. The state machine can send only `window` bytes of it before it is read.
+    pub(super) async fn begin_snapshot(&self, window: Option<u32>) -> Result<Copying<'a>, String> {
+        let opening = async {
+            let mut client = self.connect(window).await?;
+            let response = client.snapshot(StateMachineSnapshotRequest {}).await;
+            Ok(Copying {
+                instances: self.instances,
+                messages: response.map_err(failed("Snapshot"))?.into_inner(),
+                index: None,
+                data: Vec::new(),
+            })
+        };
+        self.instances.in_time("begin a snapshot", opening).await
+    }
+
+    /// Closes the Apply stream, announces a snapshot of `size` bytes, and sends `data`.
+    pub(super) async fn restore(&mut self, index: u64, size: usize, data: &Bytes) -> Result<(), String> {
+        self.stream = None;
+        let header = restore_request::Message::Header(RestoreHeader {
+            applied_index: index,
+            cluster_id: CLUSTER,
+            size: size as u64,
+        });
+        // Even a short snapshot comes in pieces.
+        let pieces = data.chunks(data.len().div_ceil(2).clamp(1, PIECE_BYTES));
+        let pieces = pieces.map(|piece| restore_request::Message::Data(data.slice_ref(piece)));
+        let requests: Vec<RestoreRequest> = std::iter::once(header)
+            .chain(pieces)
+            .map(|message| RestoreRequest {
+                message: Some(message),
+            })
+            .collect();
+        let restoring = async {
+            let response = self.client().restore(tokio_stream::iter(requests)).await;
+            response.map(drop).map_err(failed("Restore"))
+        };
+        let restored = self.instances.in_time("answer the restore", restoring).await;
+        if data.len() < size {
+            return restored;
+        }
+        self.explain(restored).await?;
+        self.applied = index;
+        Ok(())
+    }
+}
+
+/// A snapshot that is being read.
+pub(super) struct Copying<'a> {
+    instances: &'a Instances,
+    messages: Streaming<StateMachineSnapshotResponse>,
+    index: Option<u64>,
+    data: Vec<u8>,
+}
+
+impl Copying<'_> {
+    /// Reads a message; false at the end.
+    pub(super) async fn next(&mut self) -> Result<bool, String> {
+        let message = async { self.messages.message().await.map_err(failed("Snapshot")) };
+        let Some(message) = self.instances.in_time("continue its snapshot", message).await? else {
+            return Ok(false);
+        };
+        self.index.get_or_insert(message.applied_index);
+        self.data.extend_from_slice(&message.data);
+        if self.data.len() > SNAPSHOT_BYTES_MAX {
+            let limit = SNAPSHOT_BYTES_MAX >> 20;
+            return Err(format!(
+                "its snapshot exceeds {limit} MiB, the limit of this test"
+            ));
+        }
+        Ok(true)
+    }
+
+    /// The index and all data.
+    pub(super) async fn read(mut self) -> Result<(u64, Bytes), String> {
+        while self.next().await? {}
+        let index = self.index.ok_or("it ended Snapshot without a message")?;
+        Ok((index, self.data.into()))
+    }
+}
+
+fn failed(call: &str) -> impl Fn(Status) -> String {
+    move |status| {
+        let message = text::printable(status.message().as_bytes());
+        format!("{call} failed with {:?}: {message}", status.code())
+    }
+}
+
+/// The file with the output of an instance.
+fn log_of(launch: &Launch) -> PathBuf {
+    launch.data.with_extension("log")
+}
+
+fn last_line(log: &Path) -> Option<String> {
+    const TAIL_BYTES: u64 = 4 << 10;
+    let (mut file, mut tail) = (File::open(log).ok()?, Vec::new());
+    let start = file.metadata().ok()?.len().saturating_sub(TAIL_BYTES);
+    file.seek(SeekFrom::Start(start)).ok()?;
+    file.take(TAIL_BYTES).read_to_end(&mut tail).ok()?;
+    let line = tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?;
+    (!line.is_empty()).then(|| text::printable(line))
+}

@@ -1,0 +1,131 @@
+//! Kills an instance while it stores an operation, and compares what it has kept.
+
+use std::{
+    os::fd::OwnedFd,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use rustix::{
+    event::{PollFd, PollFlags, Timespec},
+    fs::inotify::{self, CreateFlags, WatchFlags},
+};
+
+use super::{
+    checks::start,
+    instance::{Instance, Instances},
+    reference::Reference,
+    report::{Blame as _, Broken, Rule},
+};
+
+/// A kill follows one of the first changes of files that an operation causes.
+const CHANGES_MAX: u16 = 6;
+/// Added to the time for which a kill waits for such a change.
+const CHANGE_WAIT: Duration = Duration::from_millis(20);
+const BATCH_MAX: u64 = 3;
+
+/// Where a state machine keeps its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum State {
+    InMemory,
+    Stored,
+}
+
+pub(super) async fn check(
+    instances: &Instances,
+    reference: &Reference<'_>,
+    kills: u16,
+) -> Result<State, Broken> {
+    let after_kill = |error| Broken(Rule::Position, format!("after a kill, {error}"));
+    let last = reference.last();
+    let mut instance = start(instances).await?;
+    reference.finish(&mut instance).await.blame(Rule::Determinism)?;
+    instance = instance.restart().await.blame(Rule::Position)?;
+    if instance.applied == 0 {
+        let finished = reference.finish(&mut instance).await;
+        finished.map_err(|error| after_kill(format!("it reports position 0, but {error}")))?;
+        return Ok(State::InMemory);
+    }
+    check_position(&mut instance, reference, last, last).await?;
+    for kill in 0..kills {
+        if instance.applied + 1 + BATCH_MAX > last {
+            reference.finish(&mut instance).await.map_err(after_kill)?;
+            instance = start(instances).await?;
+        }
+        // This operation shows how long one takes.
+        let acknowledged = instance.applied + 1;
+        reference
+            .follow(&mut instance, acknowledged - 1, 1)
+            .await
+            .map_err(after_kill)?;
+        let began = Instant::now();
+        reference
+            .replay(&mut instance, acknowledged, 1)
+            .await
+            .map_err(after_kill)?;
+        let usual = began.elapsed();
+        reference
+            .follow(&mut instance, acknowledged, 1)
+            .await
+            .map_err(after_kill)?;
+
+        let size = if kill % 5 == 4 { BATCH_MAX } else { 1 };
+        let changes = watch(instance.data()).filter(|_| kill % 2 == 0);
+        instance.send(reference.batch(acknowledged, acknowledged + size));
+        // This blocks, because the timers of the runtime are too coarse. Other threads serve the connection.
+        match changes {
+            Some(changes) => wait_for(&changes, kill / 2 % CHANGES_MAX + 1, usual * 2 + CHANGE_WAIT),
+            None => std::thread::sleep(usual * u32::from(kill) / u32::from(kills)),
+        }
+        instance = instance.restart().await.blame(Rule::Position)?;
+        check_position(&mut instance, reference, acknowledged, acknowledged + size).await?;
+    }
+    reference.finish(&mut instance).await.map_err(after_kill)?;
+    Ok(State::Stored)
+}
+
+/// Checks the position of an instance that was killed between these operations.
+async fn check_position(
+    instance: &mut Instance<'_>,
+    reference: &Reference<'_>,
+    acknowledged: u64,
+    sent: u64,
+) -> Result<(), Broken> {
+    let position = instance.applied;
+    let reported = format!("after a kill, it reports position {position}");
+    if position > sent {
+        return Err(Broken(
+            Rule::Position,
+            format!("{reported}, but it was sent only {sent} operations"),
+        ));
+    }
+    if position < acknowledged {
+        let reported = format!("{reported}, although it had acknowledged operation {acknowledged}");
+        // Whether the state has gone back with the position tells the two rules apart.
+        return Err(match reference.finish(instance).await {
+            Ok(()) => Broken(Rule::Durability, reported),
+            Err(error) => Broken(Rule::Position, format!("{reported}, and then {error}")),
+        });
+    }
+    Ok(())
+}
+
+/// Watches the files in a directory; `None` if the host allows no further watch.
+fn watch(directory: &Path) -> Option<OwnedFd> {
+    let changes = inotify::init(CreateFlags::CLOEXEC).ok()?;
+    let kinds = WatchFlags::MODIFY | WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO;
+    inotify::add_watch(&changes, directory, kinds).ok()?;
+    Some(changes)
+}
+
+/// Blocks until files have changed `count` times, or for `limit`.
+fn wait_for(changes: &OwnedFd, count: u16, limit: Duration) {
+    let end = Instant::now() + limit;
+    for _ in 0..count {
+        let remaining = Timespec::try_from(end.saturating_duration_since(Instant::now())).unwrap_or_default();
+        let ready = rustix::event::poll(&mut [PollFd::new(changes, PollFlags::IN)], Some(&remaining));
+        if ready != Ok(1) || rustix::io::read(changes, &mut [0; 1024]).is_err() {
+            return;
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! `state-machine test`: plays the replicator for several instances of a state machine, and compares them with the first.
+
+mod checks;
+mod input;
+mod instance;
+mod kills;
+mod reference;
+mod report;
+mod restores;
+
+use std::{ffi::OsString, path::PathBuf, time::Duration};
+
+use clap::{Args, Subcommand};
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::{instance::Instances, report::Report};
+use crate::{
+    failure::Failure,
+    flags::duration,
+    output::{Format, Output},
+};
+
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum StateMachineCommand {
+    /// Check that a state machine follows the rules, without a cluster
+    ///
+    /// Applies the lines of a file to several instances while it kills, snapshots and restores them, compares them, and names each
+    /// broken rule. Exits with 1 if a rule is broken.
+    Test(TestArgs),
+}
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TestArgs {
+    /// File with an operation on each line. Include operations whose results depend on the state, and invalid operations
+    #[arg(long, env = "RAFTCTL_TEST_OPERATIONS", value_name = "FILE")]
+    operations: PathBuf,
+    /// Each line of --operations is JSON with `operation`, `subject` and `headers`, as `raftctl watch -o json` prints it
+    #[arg(long, env = "RAFTCTL_TEST_JSON_LINES")]
+    json_lines: bool,
+    /// File with a query on each line, whose answers are compared as well
+    #[arg(long, env = "RAFTCTL_TEST_QUERIES", value_name = "FILE")]
+    queries: Option<PathBuf>,
+    /// Do not compare the content of snapshots, because equal states may be written in different ways
+    #[arg(long, env = "RAFTCTL_TEST_OPAQUE_SNAPSHOTS")]
+    opaque_snapshots: bool,
+    /// How often a state machine that stores its state is killed during an operation
+    #[arg(long, env = "RAFTCTL_TEST_KILLS", value_name = "N", default_value_t = 24)]
+    kills: u16,
+    /// Time limit for each start of COMMAND, and for each answer
+    #[arg(long, env = "RAFTCTL_TEST_TIMEOUT", value_name = "DURATION", default_value = "30s", value_parser = duration)]
+    timeout: Duration,
+    /// The state machine and its arguments. It gets `STATE_MACHINE_LISTEN` and `STATE_MACHINE_DATA_DIR`
+    #[arg(last = true, required = true, value_name = "COMMAND")]
+    command: Vec<OsString>,
+}
+
+pub(crate) async fn run(format: Format, command: &StateMachineCommand) -> Result<(), Failure> {
+    let StateMachineCommand::Test(arguments) = command;
+    let input = input::read(arguments)?;
+    let listen =
+        |kind| signal(kind).map_err(|error| Failure::failed(format!("cannot listen for signals: {error}")));
+    let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
+    let instances = Instances::new(arguments.command.clone(), arguments.timeout)?;
+    let mut report = Report::new();
+    let interrupted = || Failure::failed("the test was interrupted; nothing is known about the rules");
+    // Dropping the checks kills their processes.
+    tokio::select! {
+        () = Box::pin(checks::run(&instances, &input, arguments, &mut report)) => {}
+        _ = interrupt.recv() => return Err(interrupted()),
+        _ = terminate.recv() => return Err(interrupted()),
+    }
+    let summary = report.finish();
+    let printed = Output::stdout().result(format, &summary, || summary.table(), || summary.raw());
+    summary.failure().map_or(printed, Err)
+}

@@ -1,0 +1,360 @@
+//! The first instance, which is never disturbed. It decides where the log has ticks, and all other instances are compared with it.
+
+use std::time::{Instant, SystemTime};
+
+use bytes::Bytes;
+use raftlog_proto::v1::AppliedOperation;
+use tonic::Code;
+
+use super::{
+    input::Input,
+    instance::Instance,
+    report::{Blame as _, Broken, Rule},
+};
+use crate::{attributes, text};
+
+/// A short file is repeated until the log has this many of its lines. Every file is applied twice at least, as results often show the
+/// state only when an operation is repeated.
+const LINES_MIN: usize = 64;
+/// The time between two lines.
+const STEP_MICROS: u64 = 100_000;
+/// The last three digits of the times of operations. A deadline that ends with them was computed from such a time.
+const MARK_MICROS: u64 = 457;
+/// Later deadlines stand for "never".
+const HORIZON_MICROS: u64 = 100 * 365 * 86_400 * 1_000_000;
+/// A timer may set itself again for ever.
+const TICKS_MAX: usize = 16;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// An operation, and what the first instance has made of it.
+struct Step {
+    operation: AppliedOperation,
+    result: Option<Bytes>,
+    wake_at: u64,
+}
+
+/// The state of the first instance after an operation.
+pub(super) struct Checkpoint {
+    pub(super) index: u64,
+    pub(super) snapshot: Bytes,
+    answers: Vec<Result<Bytes, Code>>,
+}
+
+pub(super) struct Reference<'a> {
+    instance: Instance<'a>,
+    queries: &'a [Bytes],
+    steps: Vec<Step>,
+    /// The time of the last step.
+    time: u64,
+    horizon: u64,
+    /// In ascending order, at least three. The last is at the end of the log.
+    pub(super) checkpoints: Vec<Checkpoint>,
+    pub(super) finished: Instant,
+    /// Whether snapshots with different content show different states.
+    pub(super) compares_snapshots: bool,
+}
+
+impl<'a> Reference<'a> {
+    /// Applies the input one by one. The log begins now and runs faster than the clock, so a timer that looks at the clock does not fire.
+    pub(super) async fn record(instance: Instance<'a>, input: &'a Input) -> Result<Self, Broken> {
+        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+        let time = now.as_secs() * 1_000_000 + MARK_MICROS;
+        let mut this = Self {
+            instance,
+            queries: &input.queries,
+            steps: Vec::new(),
+            time,
+            horizon: time + HORIZON_MICROS,
+            checkpoints: Vec::new(),
+            finished: Instant::now(),
+            compares_snapshots: false,
+        };
+        let lines = input.operations.len();
+        let total = lines * LINES_MIN.div_ceil(lines).max(2);
+        for (line, count) in input.operations.iter().cycle().zip(1..=total) {
+            let next = this.time + STEP_MICROS;
+            match this.deadline() {
+                // After the first pass, ordinary operations have to fire timers too.
+                Some(due) if count > lines && count % 5 == 0 => this.apply(line, next.max(due)).await?,
+                Some(due) if count <= lines && due < next => {
+                    this.tick(1).await?;
+                    this.apply(line, next).await?;
+                }
+                _ => this.apply(line, next).await?,
+            }
+            if [lines.div_ceil(2).min(8), lines, total * 3 / 4].contains(&count) {
+                this.checkpoint().await?;
+            }
+            if count == lines || count == total {
+                this.tick(TICKS_MAX).await?;
+            }
+        }
+        this.checkpoint().await?;
+        this.finished = Instant::now();
+        Ok(this)
+    }
+
+    fn deadline(&self) -> Option<u64> {
+        Some(self.instance.wake_at).filter(|due| (1..self.horizon).contains(due))
+    }
+
+    /// Appends a tick at each of the next deadlines.
+    async fn tick(&mut self, count: usize) -> Result<(), Broken> {
+        let tick = AppliedOperation {
+            data: "tick".into(),
+            subject: "$tick".to_owned(),
+            submitter: "member".to_owned(),
+            ..AppliedOperation::default()
+        };
+        for _ in 0..count {
+            let Some(due) = self.deadline() else { break };
+            self.apply(&tick, due.max(self.time)).await?;
+        }
+        Ok(())
+    }
+
+    async fn apply(&mut self, line: &AppliedOperation, time: u64) -> Result<(), Broken> {
+        let (index, due) = (self.last() + 1, self.deadline().filter(|due| *due <= time));
+        let operation = AppliedOperation {
+            index,
+            term: 1,
+            time_micros: time,
+            ..line.clone()
+        };
+        self.time = time;
+        self.instance.send(vec![operation.clone()]);
+        let results = self.instance.receive(index).await;
+        let at = |error| format!("at {}: {error}", describe(&operation));
+        let result = results.map_err(at).blame(Rule::Apply)?.pop();
+        let wake_at = self.instance.wake_at;
+        // An ordinary operation may set a deadline of the past again, if its data contain that time.
+        if due == Some(wake_at)
+            && (line.subject == "$tick" || wake_at < time && wake_at % 1_000 == MARK_MICROS)
+        {
+            let (deadline, time) = (deadline(wake_at), deadline(time));
+            let error = format!("it still reports the deadline {deadline}, although the time is {time}");
+            return Err(Broken(Rule::Timers, at(error)));
+        }
+        self.steps.push(Step {
+            operation,
+            result: result.map(|(_, result)| result),
+            wake_at,
+        });
+        Ok(())
+    }
+
+    async fn checkpoint(&mut self) -> Result<(), Broken> {
+        let checkpoint = Checkpoint {
+            index: self.last(),
+            snapshot: self.instance.snapshot().await.blame(Rule::Snapshot)?,
+            answers: self.answers(&self.instance).await.blame(Rule::Queries)?,
+        };
+        self.checkpoints.push(checkpoint);
+        Ok(())
+    }
+
+    async fn answers(&self, instance: &Instance<'_>) -> Result<Vec<Result<Bytes, Code>>, String> {
+        let mut answers = Vec::new();
+        for query in self.queries {
+            answers.push(instance.query(query).await?.map(|answer| answer.result));
+        }
+        Ok(answers)
+    }
+
+    /// The index of the last operation.
+    pub(super) fn last(&self) -> u64 {
+        self.steps.len() as u64
+    }
+
+    pub(super) fn has_deadlines(&self) -> bool {
+        self.steps.iter().any(|step| step.wake_at != 0)
+    }
+
+    /// What shows whether two instances are equal.
+    pub(super) fn compared(&self) -> Vec<&'static str> {
+        let has_results = self.steps.iter().any(|step| step.result.is_some());
+        let kinds = [
+            (has_results && !self.instance.results_may_differ, "results"),
+            (self.has_deadlines(), "deadlines"),
+            (!self.queries.is_empty(), "queries"),
+            (self.compares_snapshots, "snapshots"),
+        ];
+        kinds
+            .into_iter()
+            .filter_map(|(is_compared, kind)| is_compared.then_some(kind))
+            .collect()
+    }
+
+    fn step(&self, index: u64) -> Option<&Step> {
+        self.steps.get(usize::try_from(index.checked_sub(1)?).ok()?)
+    }
+
+    /// The operations after `applied` up to `through`, as far as they fit into a message.
+    pub(super) fn batch(&self, applied: u64, through: u64) -> Vec<AppliedOperation> {
+        let mut bytes = 0;
+        (applied + 1..=through)
+            .map_while(|index| self.step(index))
+            .take_while(|Step { operation, .. }| {
+                let headers = operation
+                    .headers
+                    .iter()
+                    .map(|(name, value)| name.len() + value.len());
+                bytes += operation.data.len() + operation.subject.len() + headers.sum::<usize>();
+                bytes <= BATCH_BYTES_MAX || operation.index == applied + 1
+            })
+            .map(|step| step.operation.clone())
+            .collect()
+    }
+
+    /// Applies the log up to `through` in batches of up to `size`, and compares results and deadlines.
+    pub(super) async fn replay(
+        &self,
+        instance: &mut Instance<'_>,
+        through: u64,
+        size: u64,
+    ) -> Result<(), String> {
+        while instance.applied < through {
+            let batch = self.batch(instance.applied, through.min(instance.applied + size));
+            let last = instance.applied + batch.len() as u64;
+            instance.send(batch);
+            for (index, result) in instance.receive(last).await? {
+                if let Some(step) = self.step(index).filter(|_| !self.instance.results_may_differ)
+                    && let Some(expected) = step.result.as_ref().filter(|expected| **expected != result)
+                {
+                    let (operation, result, expected) =
+                        (describe(&step.operation), quote(&result), quote(expected));
+                    return Err(format!("{operation} gave {result} instead of {expected}"));
+                }
+            }
+            self.compare_deadline(instance)?;
+        }
+        Ok(())
+    }
+
+    /// Compares the state of an instance, and again at each checkpoint while it applies the log up to `through`.
+    pub(super) async fn follow(
+        &self,
+        instance: &mut Instance<'_>,
+        through: u64,
+        size: u64,
+    ) -> Result<(), String> {
+        self.compare_deadline(instance)?;
+        for checkpoint in &self.checkpoints {
+            if (instance.applied..=through).contains(&checkpoint.index) {
+                self.replay(instance, checkpoint.index, size).await?;
+                if !std::mem::replace(&mut instance.is_compared, true) {
+                    self.compare_state(instance, checkpoint).await?;
+                }
+            }
+        }
+        self.replay(instance, through, size).await
+    }
+
+    /// Follows the log to its end.
+    pub(super) async fn finish(&self, instance: &mut Instance<'_>) -> Result<(), String> {
+        const BATCH: u64 = 32;
+        self.follow(instance, self.last(), BATCH).await
+    }
+
+    fn compare_deadline(&self, instance: &Instance<'_>) -> Result<(), String> {
+        match self.step(instance.applied) {
+            Some(step) if step.wake_at != instance.wake_at => Err(format!(
+                "after {}, its deadline is {} instead of {}",
+                describe(&step.operation),
+                deadline(instance.wake_at),
+                deadline(step.wake_at)
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    async fn compare_state(&self, instance: &Instance<'_>, checkpoint: &Checkpoint) -> Result<(), String> {
+        let index = checkpoint.index;
+        if self.compares_snapshots {
+            self.compare_snapshot(&instance.snapshot().await?, checkpoint)
+                .await?;
+        }
+        let show = |answer: &Result<Bytes, Code>| {
+            answer
+                .as_ref()
+                .map_or_else(|code| format!("{code:?}"), |data| quote(data))
+        };
+        let answers = self.answers(instance).await?;
+        for ((query, answer), expected) in self.queries.iter().zip(&answers).zip(&checkpoint.answers) {
+            if answer != expected {
+                let (query, answer, expected) = (quote(query), show(answer), show(expected));
+                return Err(format!(
+                    "after operation {index}, the query {query} gave {answer} instead of {expected}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if the snapshot shows another state than the checkpoint.
+    pub(super) async fn compare_snapshot(
+        &self,
+        snapshot: &[u8],
+        checkpoint: &Checkpoint,
+    ) -> Result<(), String> {
+        if is_alike(snapshot, &checkpoint.snapshot) || !self.repeats_snapshot().await {
+            return Ok(());
+        }
+        let same = snapshot
+            .iter()
+            .zip(&checkpoint.snapshot)
+            .take_while(|(one, other)| one == other);
+        let from = same.count().saturating_sub(24);
+        let part = |data: &[u8]| quote(&data.iter().skip(from).take(72).copied().collect::<Vec<u8>>());
+        Err(format!(
+            "after operation {}, its snapshot has {} instead of {}",
+            checkpoint.index,
+            part(snapshot),
+            part(&checkpoint.snapshot)
+        ))
+    }
+
+    /// Whether the first instance still gives the same snapshot. Otherwise snapshots contain more than the state, such as their time.
+    async fn repeats_snapshot(&self) -> bool {
+        let (again, last) = (self.instance.snapshot().await, self.checkpoints.last());
+        matches!((again, last), (Ok(again), Some(last)) if is_alike(&again, &last.snapshot))
+    }
+
+    /// Binary formats often depend on more than the state, as the pages of a database do.
+    pub(super) fn has_text_snapshots(&self) -> bool {
+        let is_text = |text: &str| {
+            text.chars()
+                .all(|letter| !letter.is_control() || letter.is_ascii_whitespace())
+        };
+        self.checkpoints
+            .iter()
+            .all(|checkpoint| str::from_utf8(&checkpoint.snapshot).is_ok_and(is_text))
+    }
+}
+
+/// Whether both have the same bytes in any order: a snapshot may list the entries of a hash map in any order.
+pub(super) fn is_alike(one: &[u8], other: &[u8]) -> bool {
+    let counts = |data: &[u8]| {
+        let mut counts = [0_usize; 256];
+        for &byte in data {
+            counts[usize::from(byte)] += 1;
+        }
+        counts
+    };
+    counts(one) == counts(other)
+}
+
+pub(super) fn quote(data: &[u8]) -> String {
+    format!("'{}'", text::printable(data))
+}
+
+fn describe(operation: &AppliedOperation) -> String {
+    format!("operation {} ({})", operation.index, quote(&operation.data))
+}
+
+fn deadline(micros: u64) -> String {
+    match micros {
+        0 => "none".to_owned(),
+        _ => attributes::time(micros).unwrap_or_else(|| micros.to_string()),
+    }
+}

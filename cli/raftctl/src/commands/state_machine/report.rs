@@ -1,0 +1,209 @@
+//! The rules, and what the test has found about each.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use indicatif::ProgressBar;
+use serde::Serialize;
+
+use crate::{failure::Failure, output, text};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Rule {
+    Start,
+    Apply,
+    Timers,
+    Snapshot,
+    Determinism,
+    Batches,
+    Queries,
+    Reconnection,
+    Position,
+    Durability,
+    Restore,
+    RestoreReplaces,
+    RestoreDurable,
+    RestoreIncomplete,
+    SnapshotStable,
+}
+
+/// Each rule with its name, and the sentence for a state machine that breaks it.
+#[rustfmt::skip]
+const RULES: [(Rule, &str, &str); 15] = [
+    (Rule::Start, "start", "It must listen at STATE_MACHINE_LISTEN, and report position 0 while STATE_MACHINE_DATA_DIR is empty."),
+    (Rule::Apply, "apply", "It must apply and acknowledge every operation, and reject an invalid operation by its result instead of failing."),
+    (Rule::Timers, "timers", "It must fire the timers whose deadline the time of an operation has reached, before it applies that operation, and never by its own clock."),
+    (Rule::Snapshot, "snapshot", "It must provide a snapshot of the state after the last operation that it has acknowledged."),
+    (Rule::Determinism, "determinism", "It must be deterministic, but it depends on something else than the operations, such as the clock, random numbers, the order of a hash map, or the member."),
+    (Rule::Batches, "batches", "Its results and state must not depend on how the operations are divided into batches."),
+    (Rule::Queries, "queries", "A query must not change the state, and must report the last operation that was applied."),
+    (Rule::Reconnection, "reconnection", "A new Apply stream must replace the old stream, and get the current position, cluster ID and deadline."),
+    (Rule::Position, "position", "It must store the position atomically with the state, so that after a crash no operation is lost or applied twice."),
+    (Rule::Durability, "durability", "It must acknowledge an operation only once its effect is durable, or else report position 0 after a start."),
+    (Rule::Restore, "restore", "A snapshot must contain the whole state, timers included, and a restore must bring back that state and its position."),
+    (Rule::RestoreReplaces, "restore-replaces", "A restore must replace the whole state, and keep nothing of the old state."),
+    (Rule::RestoreDurable, "restore-durable", "It must store a restored state and its position before it answers the restore."),
+    (Rule::RestoreIncomplete, "restore-incomplete", "A restore that ends before the last byte must leave the old state, or an empty state."),
+    (Rule::SnapshotStable, "snapshot-stable", "A snapshot must not change while it is read, although further operations are applied: copy the state first, or read it in a transaction."),
+];
+
+/// A broken rule, and what has shown it.
+#[derive(Clone, Debug)]
+pub(super) struct Broken(pub(super) Rule, pub(super) String);
+
+pub(super) trait Blame<T> {
+    /// The error shows that this rule is broken.
+    fn blame(self, rule: Rule) -> Result<T, Broken>;
+}
+
+impl<T> Blame<T> for Result<T, String> {
+    fn blame(self, rule: Rule) -> Result<T, Broken> {
+        self.map_err(|evidence| Broken(rule, evidence))
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Status {
+    Holds,
+    Broken,
+    NotChecked,
+}
+
+/// The findings so far. Shows the progress in a terminal.
+pub(super) struct Report {
+    findings: BTreeMap<Rule, (Status, Option<String>)>,
+    progress: ProgressBar,
+    /// The number of operations that each instance gets, ticks included.
+    pub(super) operations: u64,
+    /// What the instances were compared by.
+    pub(super) compared: Vec<&'static str>,
+}
+
+impl Report {
+    pub(super) fn new() -> Self {
+        let progress = ProgressBar::new_spinner();
+        progress.enable_steady_tick(Duration::from_millis(200));
+        Self {
+            findings: BTreeMap::new(),
+            progress,
+            operations: 0,
+            compared: Vec::new(),
+        }
+    }
+
+    pub(super) fn doing(&self, what: &'static str) {
+        self.progress.set_message(what);
+    }
+
+    /// Records the outcome of a check of `rule`, which may also have found that another rule is broken.
+    pub(super) fn record<T>(&mut self, rule: Rule, outcome: Result<T, Broken>) -> Option<T> {
+        match outcome {
+            Ok(value) => {
+                self.findings.entry(rule).or_insert((Status::Holds, None));
+                Some(value)
+            }
+            Err(Broken(rule, evidence)) => {
+                self.findings.insert(rule, (Status::Broken, Some(evidence)));
+                None
+            }
+        }
+    }
+
+    pub(super) fn skip(&mut self, rule: Rule, why: &str) {
+        self.findings
+            .insert(rule, (Status::NotChecked, Some(why.to_owned())));
+    }
+
+    pub(super) fn finish(mut self) -> Summary {
+        self.progress.finish_and_clear();
+        let rules = RULES.map(|(rule, name, sentence)| {
+            let unreached = || (Status::NotChecked, Some("another rule is broken".to_owned()));
+            let (status, detail) = self.findings.remove(&rule).unwrap_or_else(unreached);
+            Finding {
+                rule: name,
+                status,
+                message: (status == Status::Broken).then_some(sentence),
+                detail,
+            }
+        });
+        Summary {
+            passed: rules.iter().all(|finding| finding.status != Status::Broken),
+            operations: self.operations,
+            compared: self.compared,
+            rules: rules.into(),
+        }
+    }
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Summary {
+    passed: bool,
+    operations: u64,
+    compared: Vec<&'static str>,
+    rules: Vec<Finding>,
+}
+
+#[derive(Debug, Serialize)]
+struct Finding {
+    rule: &'static str,
+    status: Status,
+    /// The rule as a sentence, if it is broken.
+    message: Option<&'static str>,
+    /// What has shown that it is broken, or why it was not checked.
+    detail: Option<String>,
+}
+
+impl Summary {
+    fn broken(&self) -> impl Iterator<Item = &Finding> {
+        self.rules
+            .iter()
+            .filter(|finding| finding.status == Status::Broken)
+    }
+
+    /// The broken rules, or else all rules.
+    pub(super) fn table(&self) -> String {
+        let detail = |finding: &Finding| finding.detail.clone().unwrap_or_default();
+        if !self.passed {
+            let describe = |finding: &Finding| {
+                let (rule, sentence) = (finding.rule, finding.message.unwrap_or_default());
+                format!("broken rule {rule}: {sentence}\n  {}\n", detail(finding))
+            };
+            return self.broken().map(describe).collect();
+        }
+        let rows = self.rules.iter().map(|finding| {
+            let status = match finding.status {
+                Status::NotChecked => format!("not checked: {}", detail(finding)),
+                Status::Holds | Status::Broken => "holds".to_owned(),
+            };
+            vec![finding.rule.to_owned(), status]
+        });
+        let compared = if self.compared.is_empty() {
+            "only positions could be compared: return results, or give --queries".to_owned()
+        } else {
+            format!("compared: {}", self.compared.join(", "))
+        };
+        format!(
+            "{}\nno rule is broken in {}; {compared}",
+            output::table(&["RULE", "STATUS"], rows.collect()),
+            text::count(self.operations, "operation")
+        )
+    }
+
+    /// The names of the broken rules.
+    pub(super) fn raw(&self) -> String {
+        self.broken()
+            .map(|finding| format!("{}\n", finding.rule))
+            .collect()
+    }
+
+    pub(super) fn failure(&self) -> Option<Failure> {
+        let broken: Vec<&str> = self.broken().map(|finding| finding.rule).collect();
+        (!self.passed).then(|| {
+            Failure::failed(format!(
+                "the state machine breaks {} ({}): correct it and test again",
+                text::count(broken.len() as u64, "rule"),
+                broken.join(", ")
+            ))
+        })
+    }
+}

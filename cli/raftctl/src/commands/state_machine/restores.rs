@@ -1,0 +1,193 @@
+//! The checks of restores, and of snapshots that are read while operations are applied.
+
+use std::{pin::pin, time::Duration};
+
+use bytes::Bytes;
+
+use super::{
+    checks::{expect_position, start},
+    instance::{Instance, Instances},
+    kills::State,
+    reference::{Checkpoint, Reference},
+    report::{Blame as _, Broken, Report, Rule},
+};
+
+/// Less than the first message of a snapshot, so the state machine waits in the middle of that message. Its copy has to exist by then.
+const NARROW_WINDOW: u32 = 4;
+/// A longer snapshot would take too long through the narrow window.
+const NARROW_BYTES_MAX: usize = 4 << 10;
+const WIDE_WINDOW: u32 = 4 << 10;
+/// Some libraries begin a response before its first message exists.
+const FIRST_MESSAGE_WAIT: Duration = Duration::from_millis(150);
+/// A state machine may hold operations back until its snapshot is read.
+const APPLY_WAIT: Duration = Duration::from_millis(500);
+const BATCH: u64 = 32;
+
+/// `state` is `None` if a rule about kills is broken.
+pub(super) async fn check(
+    instances: &Instances,
+    reference: &Reference<'_>,
+    state: Option<State>,
+    report: &mut Report,
+) -> Option<()> {
+    let [first, .., later, _] = reference.checkpoints.as_slice() else {
+        unreachable!("the log has three checkpoints at least");
+    };
+    // The checkpoint before the end may have seen all timers fire.
+    let middle = reference.checkpoints.get(1).unwrap_or(later);
+    let mut instance = report.record(Rule::Start, start(instances).await)?;
+    let restored = restore_and_finish(&mut instance, reference, middle.index, &middle.snapshot).await;
+    report.record(Rule::Restore, restored.blame(Rule::Restore))?;
+
+    let replaced = restore_and_finish(&mut instance, reference, first.index, &first.snapshot).await;
+    let replaced = replaced.map_err(|error| format!("over a later state, {error}"));
+    if report
+        .record(Rule::RestoreReplaces, replaced.blame(Rule::RestoreReplaces))
+        .is_some()
+    {
+        if later.snapshot.is_empty() {
+            report.skip(Rule::RestoreIncomplete, "its snapshot is empty");
+        } else {
+            let outcome = incomplete(instance, reference, first, later).await;
+            report.record(Rule::RestoreIncomplete, outcome.blame(Rule::RestoreIncomplete));
+        }
+    }
+    if state == Some(State::Stored) && !instances.has_timed_out() {
+        let outcome = durable(
+            report.record(Rule::Start, start(instances).await)?,
+            reference,
+            middle,
+        )
+        .await;
+        report.record(Rule::RestoreDurable, outcome.blame(Rule::RestoreDurable));
+    }
+    if instances.has_timed_out() {
+        return None;
+    }
+    report.doing("reading snapshots during operations");
+    report.record(Rule::SnapshotStable, stable(instances, reference).await)
+}
+
+async fn restore(instance: &mut Instance<'_>, index: u64, snapshot: &Bytes) -> Result<(), String> {
+    instance.restore(index, snapshot.len(), snapshot).await?;
+    instance.attach().await?;
+    expect_position(instance, index)
+}
+
+async fn restore_and_finish(
+    instance: &mut Instance<'_>,
+    reference: &Reference<'_>,
+    index: u64,
+    snapshot: &Bytes,
+) -> Result<(), String> {
+    let compare = async {
+        restore(instance, index, snapshot).await?;
+        reference.finish(instance).await
+    };
+    compare
+        .await
+        .map_err(|error| format!("after a restore at operation {index}, {error}"))
+}
+
+/// Restores `first`, and then sends half of `later`.
+async fn incomplete(
+    mut instance: Instance<'_>,
+    reference: &Reference<'_>,
+    first: &Checkpoint,
+    later: &Checkpoint,
+) -> Result<(), String> {
+    restore(&mut instance, first.index, &first.snapshot).await?;
+    let size = later.snapshot.len();
+    // An error is the right answer, and the process may end.
+    let _ = instance
+        .restore(later.index, size, &later.snapshot.slice(..size / 2))
+        .await;
+    let compare = async {
+        if instance.attach().await.is_err() {
+            instance = instance.restart().await?;
+        }
+        if instance.applied != 0 {
+            expect_position(&instance, first.index)?;
+        }
+        reference.finish(&mut instance).await
+    };
+    compare
+        .await
+        .map_err(|error| format!("after {} of {size} bytes, {error}", size / 2))
+}
+
+async fn durable(
+    mut instance: Instance<'_>,
+    reference: &Reference<'_>,
+    checkpoint: &Checkpoint,
+) -> Result<(), String> {
+    let Checkpoint { index, snapshot, .. } = checkpoint;
+    let compare = async {
+        instance.restore(*index, snapshot.len(), snapshot).await?;
+        let mut instance = instance.restart().await?;
+        expect_position(&instance, *index)?;
+        reference.finish(&mut instance).await
+    };
+    compare
+        .await
+        .map_err(|error| format!("after a restore and a kill, {error}"))
+}
+
+/// Begins a snapshot at each checkpoint, and reads it only after further operations.
+async fn stable(instances: &Instances, reference: &Reference<'_>) -> Result<(), Broken> {
+    let mut instance = start(instances).await?;
+    for pair in reference.checkpoints.windows(2) {
+        let [checkpoint, next] = pair else { continue };
+        let index = checkpoint.index;
+        let broken = |error| {
+            let evidence =
+                format!("operations were applied while the snapshot of operation {index} was read; {error}");
+            Broken(Rule::SnapshotStable, evidence)
+        };
+        reference
+            .replay(&mut instance, index, BATCH)
+            .await
+            .map_err(broken)?;
+        let (copied, snapshot) = read_late(&mut instance, reference, checkpoint, next.index)
+            .await
+            .map_err(broken)?;
+        // With another index, the copy was begun only after the operations, which a replicator would have waited for.
+        if copied != index || snapshot == checkpoint.snapshot {
+            continue;
+        }
+        if reference.compares_snapshots {
+            reference
+                .compare_snapshot(&snapshot, checkpoint)
+                .await
+                .map_err(broken)?;
+        }
+        let mut other = start(instances).await?;
+        restore_and_finish(&mut other, reference, index, &snapshot)
+            .await
+            .map_err(broken)?;
+    }
+    Ok(())
+}
+
+/// Returns the index and the data of a snapshot, during which the log was applied up to `through`.
+async fn read_late(
+    instance: &mut Instance<'_>,
+    reference: &Reference<'_>,
+    checkpoint: &Checkpoint,
+    through: u64,
+) -> Result<(u64, Bytes), String> {
+    let is_short = checkpoint.snapshot.len() <= NARROW_BYTES_MAX;
+    let window = if is_short { NARROW_WINDOW } else { WIDE_WINDOW };
+    let mut copying = instance.begin_snapshot(Some(window)).await?;
+    if is_short {
+        tokio::time::sleep(FIRST_MESSAGE_WAIT).await;
+    } else {
+        copying.next().await?;
+    }
+    let mut applying = pin!(reference.replay(instance, through, BATCH));
+    if let Ok(applied) = tokio::time::timeout(APPLY_WAIT, &mut applying).await {
+        applied?;
+        return copying.read().await;
+    }
+    Ok(tokio::try_join!(copying.read(), applying)?.0)
+}
