@@ -41,7 +41,7 @@ step_lint() {
   git grep -lzE '^#!.*\b(ba)?sh\b' | xargs -0 shellcheck --external-sources
   shellcheck --shell=bash .ci/*.sh
   git ls-files -z '*.py' | xargs -0 ruff check
-  (cd sdk/examples/ledger && mypy --ignore-missing-imports -- *.py)
+  sdk/python/lint
 }
 
 step_clippy() {

@@ -10,12 +10,12 @@ step_tools() {
   done
   # Debian's Python, even if another comes first on PATH.
   /usr/bin/python3 -c 'import grpc' 2>/dev/null || missing+=(python3-grpcio)
-  /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
+  /usr/bin/python3 -c 'import ensurepip, pip, setuptools, wheel' 2>/dev/null || missing+=(python3-venv)
   if ((${#missing[@]})); then
     apt-get -qq update
     DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends \
       buildah containerd runc mount iproute2 iptables util-linux g++ libc6-dev btrfs-progs \
-      mmdebstrap python3-grpcio python3-venv protobuf-compiler protobuf-compiler-grpc shellcheck dpkg-dev faketime \
+      mmdebstrap python3-grpcio python3-venv python3-pip python3-setuptools python3-wheel protobuf-compiler protobuf-compiler-grpc shellcheck dpkg-dev faketime \
       chromium openssl valgrind xz-utils >/dev/null
   fi
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
@@ -30,11 +30,13 @@ step_tools() {
 }
 
 python_linters() {
-  if [ -x target/ci/tools/bin/mypy ]; then return; fi
+  local requirements=sdk/python/requirements-dev.txt
+  if cmp -s "$requirements" target/ci/python/requirements.txt; then return; fi
   /usr/bin/python3 -m venv target/ci/python
-  target/ci/python/bin/pip install --quiet ruff mypy
+  target/ci/python/bin/pip install --quiet -r "$requirements"
   mkdir -p target/ci/tools/bin
-  ln -sf "$PWD"/target/ci/python/bin/{ruff,mypy} target/ci/tools/bin
+  ln -sf "$PWD"/target/ci/python/bin/{ruff,mypy,protoc-gen-mypy,protoc-gen-mypy_grpc} target/ci/tools/bin
+  cp "$requirements" target/ci/python/requirements.txt
 }
 
 # conda-forge saves minutes of compiling.

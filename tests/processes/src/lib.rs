@@ -39,6 +39,7 @@ pub mod namespace;
 pub mod network;
 pub mod ports;
 pub mod process;
+pub mod python;
 pub mod readers;
 mod real_time;
 pub mod reaper;

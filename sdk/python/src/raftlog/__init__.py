@@ -1,0 +1,75 @@
+"""Client and state machine server for the Raft Log Replicator.
+
+    with raftlog.Client("127.0.0.1:5001") as client:
+        history = client.read("orders/42")
+        client.append("paid", subject="orders/42", unchanged_since=history.searched_through)
+
+`AsyncClient` is the same for asyncio. `serve` runs a `StateMachine`, or the simpler `InMemory`.
+"""
+
+from ._async_client import AsyncClient, AsyncWatch
+from ._blocking_client import Client, Watch
+from ._credentials import Credentials
+from ._errors import (
+    AppendError,
+    ConditionFailedError,
+    ConditionTooOldError,
+    Error,
+    FeatureUnavailableError,
+    IdempotencyKeyReusedError,
+    NoLongerHeldError,
+    NotAppendedError,
+    NotExecutedError,
+    OtherPastError,
+    OutcomeUnknownError,
+)
+from ._in_memory import InMemory
+from ._machine import (
+    ApplyError,
+    InvalidQueryError,
+    InvalidSnapshotError,
+    NotFoundError,
+    Position,
+    StateMachine,
+)
+from ._server import serve
+from ._timers import Timers
+from ._types import Appended, History, NewOperation, Operation, QueryAnswer
+
+__all__ = [
+    "AppendError",
+    "Appended",
+    "ApplyError",
+    "AsyncClient",
+    "AsyncWatch",
+    "Client",
+    "ConditionFailedError",
+    "ConditionTooOldError",
+    "Credentials",
+    "Error",
+    "FeatureUnavailableError",
+    "History",
+    "IdempotencyKeyReusedError",
+    "InMemory",
+    "InvalidQueryError",
+    "InvalidSnapshotError",
+    "NewOperation",
+    "NoLongerHeldError",
+    "NotAppendedError",
+    "NotExecutedError",
+    "NotFoundError",
+    "Operation",
+    "OtherPastError",
+    "OutcomeUnknownError",
+    "Position",
+    "QueryAnswer",
+    "StateMachine",
+    "Timers",
+    "Watch",
+    "serve",
+]
+
+# Tracebacks show the public names.
+for _name in __all__:
+    if _name.endswith("Error"):
+        globals()[_name].__module__ = __name__

@@ -1,0 +1,134 @@
+"""A call of append: its limits, its retries, and the error that says whether anything was appended."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Mapping
+
+from ._batches import Sender, Submission
+from ._errors import (
+    AppendError,
+    ConditionFailedError,
+    ConditionTooOldError,
+    FeatureUnavailableError,
+    IdempotencyKeyReusedError,
+    NotAppendedError,
+    NotExecutedError,
+    OutcomeUnknownError,
+)
+from ._retry import TIMED_OUT, Attempts, Failure
+from ._types import Appended, NewOperation, to_bytes
+from .v1.operations_pb2 import AppendSubmission
+
+OPERATIONS_MAX = 1_024
+BYTES_MAX = 1 << 20
+CONDITIONS_MAX = 64
+TEXT_BYTES_MAX = 256
+# Added to the size of a submission for each header, so that a request is full before it has too many of them.
+HEADER_BYTES = 16
+
+REFUSALS: dict[str, type[NotAppendedError]] = {
+    "CONDITION_FAILED": ConditionFailedError,
+    "CONDITION_TOO_OLD": ConditionTooOldError,
+    "IDEMPOTENCY_KEY_REUSED": IdempotencyKeyReusedError,
+    "FEATURE_UNAVAILABLE": FeatureUnavailableError,
+}
+# The leader looks for a duplicate first, so these show that no earlier attempt was appended, and that none can be.
+CONCLUSIVE = {"CONDITION_FAILED", "IDEMPOTENCY_KEY_REUSED"}
+# The session has ended, or belongs to an identity that this client had before.
+SESSION_ENDS = {"SESSION_EXPIRED", "FORBIDDEN"}
+
+
+def prepare(
+    operations: Iterable[NewOperation], conditions: Mapping[str, int] | None, idempotency_key: str | None
+) -> tuple[AppendSubmission, int]:
+    """The message and its size. Checks the limits that keep a request small enough; the cluster checks the texts."""
+    message = AppendSubmission()
+    size = headers = 0
+    for operation in operations:
+        data = to_bytes(operation.data)
+        if not data:
+            raise _invalid("an operation is empty: it must have at least 1 byte")
+        added = message.operations.add(data=data, subject=operation.subject)
+        size += len(data) + len(operation.subject.encode())
+        if operation.headers:
+            added.headers.update(operation.headers)
+            headers += len(operation.headers)
+            size += sum(len(name.encode()) + len(value.encode()) for name, value in operation.headers.items())
+    if not 1 <= len(message.operations) <= OPERATIONS_MAX:
+        raise _invalid(f"the submission has {len(message.operations)} operations: it must have 1 to {OPERATIONS_MAX}")
+    if size > BYTES_MAX:
+        raise _invalid(f"the submission has {size} bytes with subjects and headers: at most {BYTES_MAX} are allowed")
+    if conditions:
+        if len(conditions) > CONDITIONS_MAX:
+            raise _invalid(f"the submission has {len(conditions)} conditions: at most {CONDITIONS_MAX} are allowed")
+        for subject, index in conditions.items():
+            size += _length(subject, "the subject of a condition")
+            message.conditions.add(subject=subject, unchanged_since=index)
+    if idempotency_key is not None:
+        size += _length(idempotency_key, "the idempotency key")
+        message.idempotency_key = idempotency_key
+    return message, size + HEADER_BYTES * headers
+
+
+def _length(text: str, what: str) -> int:
+    length = len(text.encode())
+    if not 1 <= length <= TEXT_BYTES_MAX:
+        raise _invalid(f"{what} must have 1 to {TEXT_BYTES_MAX} bytes")
+    return length
+
+
+def _invalid(problem: str) -> NotAppendedError:
+    return NotAppendedError(f"cannot append: {problem}; nothing was appended", "INVALID_OPERATION")
+
+
+async def append(sender: Sender, submission: Submission) -> Appended:
+    try:
+        outcome = await sender.attempt(submission)
+        return outcome if isinstance(outcome, Appended) else await _retry(sender, submission, outcome)
+    finally:
+        submission.leave()
+
+
+async def _retry(sender: Sender, submission: Submission, failure: Failure) -> Appended:
+    loop, attempts = asyncio.get_running_loop(), Attempts(sender.cluster.count)
+    may_have_appended, may_reopen = False, True
+    committed: Failure | None = None
+    # The last failure with a reason says more than a timeout of the last attempt.
+    telling = failure
+    while True:
+        may_have_appended |= failure.may_have_appended
+        committed = failure if failure.first_index else committed
+        telling = failure if failure.reason or not telling.reason else telling
+        delay = attempts.delay_after(failure)
+        if delay is None and failure.reason in SESSION_ENDS and submission.session is not None:
+            submission.session.has_ended = True
+            if may_reopen and not may_have_appended and committed is None:
+                submission.leave()
+                submission.is_sent, may_reopen, delay = False, False, 0
+        if delay is None:
+            raise _error(failure, failure.reason, may_have_appended, committed)
+        await asyncio.sleep(min(delay, submission.deadline - loop.time()))
+        if loop.time() >= submission.deadline:
+            raise _error(telling, TIMED_OUT, may_have_appended, committed)
+        outcome = await sender.attempt(submission)
+        if isinstance(outcome, Appended):
+            return outcome
+        failure = outcome
+
+
+def _error(failure: Failure, reason: str, may_have_appended: bool, committed: Failure | None) -> AppendError:
+    if committed is not None:
+        index = committed.first_index
+        message = f"committed at index {index}, but not known to be executed: {committed}; do not append it again"
+        return NotExecutedError(message, "NOT_EXECUTED", {**committed.metadata, "first_index": str(index)})
+    if may_have_appended and reason not in CONCLUSIVE:
+        advice = "it may have been appended, read the log before you append it again"
+        return OutcomeUnknownError(
+            f"cannot append: outcome unknown; last {failure}; {advice}", reason, failure.metadata
+        )
+    if reason == TIMED_OUT:
+        message = f"cannot append in time; last {failure}; nothing was appended, see `raftctl explain`"
+        return NotAppendedError(message, reason)
+    error = REFUSALS.get(reason, NotAppendedError)
+    return error(f"cannot append: {failure}; nothing was appended", reason, failure.metadata)

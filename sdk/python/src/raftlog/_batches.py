@@ -1,0 +1,278 @@
+"""Sends submissions: concurrent ones in shared requests of a session, and repeated ones by themselves.
+
+Only its caller repeats a submission, so it is never sent after the caller has an answer or has given up.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import dataclasses
+from collections import deque
+from collections.abc import Sequence
+
+from ._cluster import Cluster, Connection
+from ._retry import KINDS, Failure, Kind
+from ._types import Appended
+from .v1 import operations_pb2 as messages
+
+# The cluster remembers this many answers of a session.
+SEQUENCES_MAX = 1_024
+SUBMISSIONS_MAX = 256
+# A request takes no further submission once it has this size.
+REQUEST_BYTES_MAX = 1 << 20
+# Longer submissions gain nothing from a shared request.
+SHARED_BYTES_MAX = 64 << 10
+REQUESTS_MAX = 4
+# Beyond this number, only full requests are sent: each costs every member an fsync.
+PARTIAL_REQUESTS_MAX = 2
+# A request that takes longer, as between regions, no longer counts as partial, and not at all if it waits for results.
+SLOW = 0.025
+# A shared request waits this long for results, so that a slow operation does not hold up the others.
+RESULTS_TIMEOUT = 1.0
+RESULTS_TIMEOUT_MIN = 0.1
+# A response with more bytes of results may have had no room for further results.
+CROWDED_BYTES = 2 << 20
+OPEN_TIMEOUT = 3.0
+GATHERING_TURNS_MAX = 16
+CLEAN_AT_MIN = 1_024
+
+Outcome = Appended | Failure
+
+
+class Session:
+    """The sequences of a session whose answers are still needed."""
+
+    def __init__(self, client_id: str) -> None:
+        self.client_id = client_id
+        self.has_ended = False
+        self._next = 1
+        # In ascending order.
+        self._pending: dict[int, None] = {}
+
+    def acknowledged_through(self) -> int:
+        return next(iter(self._pending), self._next) - 1
+
+    def room(self) -> int:
+        return SEQUENCES_MAX - (self._next - 1 - self.acknowledged_through())
+
+    def begin(self) -> int:
+        self._pending[self._next] = None
+        self._next += 1
+        return self._next - 1
+
+    def end(self, sequence: int) -> None:
+        del self._pending[sequence]
+
+
+class Submission:
+    """A call of append."""
+
+    __slots__ = ("deadline", "is_sent", "message", "session", "size", "wait")
+
+    def __init__(self, message: messages.AppendSubmission, size: int, wait: bool, deadline: float) -> None:
+        self.message = message
+        self.size = size
+        self.wait = wait
+        self.deadline = deadline
+        self.is_sent = False
+        self.session: Session | None = None
+
+    def join(self, session: Session | None) -> None:
+        if session is not None:
+            self.session = session
+            self.message.sequence = session.begin()
+
+    def leave(self) -> None:
+        if self.session is not None:
+            self.session.end(self.message.sequence)
+            self.session = None
+
+
+class Sender:
+    """Makes the attempts of all appends of a client."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self._session: Session | None = None
+        self._opening = asyncio.Lock()
+        # A request waits for results or not, and has a session or idempotency keys.
+        self._queues = {(wait, keys): Queue(self, wait, keys) for wait in (False, True) for keys in (False, True)}
+
+    async def attempt(self, submission: Submission) -> Outcome:
+        """Returns by the deadline of the submission."""
+        has_key = bool(submission.message.idempotency_key)
+        loop = asyncio.get_running_loop()
+        if submission.is_sent or submission.size > SHARED_BYTES_MAX:
+            return await self._alone(submission, has_key, loop)
+        answer: asyncio.Future[Outcome] = loop.create_future()
+        self._queues[submission.wait, has_key].add(submission, answer)
+        timer = loop.call_at(submission.deadline, self._time_out, submission, answer)
+        try:
+            return await answer
+        finally:
+            timer.cancel()
+
+    def _time_out(self, submission: Submission, answer: asyncio.Future[Outcome]) -> None:
+        if not answer.done():
+            kind = Kind.REPEAT if submission.is_sent else Kind.UNSENT
+            answer.set_result(Failure(kind, self.cluster.target, "no answer in time"))
+
+    async def _alone(self, submission: Submission, has_key: bool, loop: asyncio.AbstractEventLoop) -> Outcome:
+        try:
+            connection = await self.cluster.connect(submission.deadline - loop.time())
+            if not has_key and submission.session is None:
+                submission.join(await asyncio.wait_for(self.session(connection), submission.deadline - loop.time()))
+        except Failure as failure:
+            return failure
+        except asyncio.TimeoutError:
+            return Failure(Kind.UNSENT, self.cluster.target, "no answer in time")
+        submission.is_sent = True
+        (outcome,) = await self.send(connection, [submission], submission.deadline - loop.time())
+        return outcome
+
+    async def session(self, connection: Connection) -> Session:
+        """A session with room for a sequence. A submission without an answer can use up the room of a session."""
+        async with self._opening:
+            if self._session is None or self._session.has_ended or self._session.room() == 0:
+                request = messages.OpenSessionRequest()
+                try:
+                    response = await self.cluster.call(
+                        connection, "OpenSession", request, messages.OpenSessionResponse, OPEN_TIMEOUT
+                    )
+                except Failure as failure:
+                    # Whatever became of the session, no operation was sent.
+                    kind = {Kind.REPEAT: Kind.RETRY, Kind.UNKNOWN: Kind.REFUSED}.get(failure.kind, failure.kind)
+                    raise dataclasses.replace(failure, kind=kind) from None
+                if not response.client_id:
+                    raise Failure(Kind.RETRY, connection.address, "it opened a session without an ID")
+                self._session = Session(response.client_id)
+            return self._session
+
+    async def send(self, connection: Connection, submissions: Sequence[Submission], timeout: float) -> list[Outcome]:
+        """Sends submissions of one session in a request."""
+        first, address = submissions[0], connection.address
+        request = messages.AppendRequest(submissions=[submission.message for submission in submissions])
+        if first.wait:
+            request.wait_for = messages.WAIT_FOR_EXECUTED
+        if first.session is not None:
+            request.client_id = first.session.client_id
+            request.acknowledged_through = first.session.acknowledged_through()
+        try:
+            response = await self.cluster.call(connection, "Append", request, messages.AppendResponse, timeout)
+        except Failure as failure:
+            return [failure] * len(submissions)
+        if len(response.outcomes) != len(submissions):
+            return [Failure(Kind.REPEAT, address, "it answered without an outcome")] * len(submissions)
+        self.cluster.consider_leader(connection, response.leader_address)
+        is_crowded = first.wait and len(submissions) > 1 and response.ByteSize() >= CROWDED_BYTES
+        return [self._outcome(connection, outcome, is_crowded) for outcome in response.outcomes]
+
+    def _outcome(self, connection: Connection, outcome: messages.SubmissionOutcome, is_crowded: bool) -> Outcome:
+        address, index, reason = connection.address, outcome.first_index, outcome.error_reason
+        if reason:
+            metadata = dict(outcome.error_metadata)
+            kind = Kind.UNKNOWN if reason == "NOT_EXECUTED" and "cause" in metadata else KINDS.get(reason, Kind.REPEAT)
+            return self.cluster.failed(
+                connection, Failure(kind, address, outcome.error_message, reason, metadata, index)
+            )
+        if index == 0:
+            return Failure(Kind.REPEAT, address, "it answered without an index")
+        results = [executed.result if executed.result_available else None for executed in outcome.results]
+        if is_crowded and None in results:
+            return Failure(Kind.REPEAT, address, "its response had no room for the result", first_index=index)
+        return Appended(index, outcome.time_micros, results)
+
+
+class Queue:
+    """Submissions that wait for their first request."""
+
+    def __init__(self, sender: Sender, wait: bool, has_keys: bool) -> None:
+        self._sender = sender
+        self._wait = wait
+        self._has_keys = has_keys
+        self._waiting: deque[tuple[Submission, asyncio.Future[Outcome]]] = deque()
+        self._clean_at = CLEAN_AT_MIN
+        self._is_gathering = False
+        # The requests in progress that count towards the limits, and whether each is slow.
+        self._requests: dict[object, bool] = {}
+
+    def add(self, submission: Submission, answer: asyncio.Future[Outcome]) -> None:
+        if len(self._waiting) >= self._clean_at:
+            self._waiting = deque(entry for entry in self._waiting if not entry[1].done())
+            self._clean_at = max(CLEAN_AT_MIN, 2 * len(self._waiting))
+        self._waiting.append((submission, answer))
+        self._start_if_needed()
+
+    def _start_if_needed(self) -> None:
+        if self._is_gathering or not self._waiting or len(self._requests) >= REQUESTS_MAX:
+            return
+        quick = sum(not is_slow for is_slow in self._requests.values())
+        if quick < PARTIAL_REQUESTS_MAX or len(self._waiting) >= SUBMISSIONS_MAX:
+            self._is_gathering = True
+            self._sender.cluster.spawn(self._run())
+
+    async def _run(self) -> None:
+        loop, request = asyncio.get_running_loop(), object()
+        try:
+            await self._gather()
+            connection = await self._sender.cluster.connect(OPEN_TIMEOUT)
+            taken = self._take(None if self._has_keys else await self._sender.session(connection), loop.time())
+        except Failure as failure:
+            while self._waiting:
+                _answer(self._waiting.popleft()[1], failure)
+            return
+        finally:
+            self._is_gathering = False
+        self._requests[request] = False
+        timer = loop.call_later(SLOW, self._is_slow, request)
+        self._start_if_needed()
+        try:
+            if taken:
+                submissions = [submission for submission, _ in taken]
+                outcomes = await self._sender.send(connection, submissions, self._timeout(submissions, loop.time()))
+                for (_, answer), outcome in zip(taken, outcomes, strict=True):
+                    _answer(answer, outcome)
+        finally:
+            timer.cancel()
+            self._requests.pop(request, None)
+        self._start_if_needed()
+
+    async def _gather(self) -> None:
+        """Lets other tasks run for as long as they add submissions: the callers of an answer share a request."""
+        for _ in range(GATHERING_TURNS_MAX):
+            before = len(self._waiting)
+            await asyncio.sleep(0)
+            if len(self._waiting) == before:
+                return
+
+    def _take(self, session: Session | None, now: float) -> list[tuple[Submission, asyncio.Future[Outcome]]]:
+        taken: list[tuple[Submission, asyncio.Future[Outcome]]] = []
+        room, size = SUBMISSIONS_MAX if session is None else min(SUBMISSIONS_MAX, session.room()), 0
+        while self._waiting and len(taken) < room and size < REQUEST_BYTES_MAX:
+            submission, answer = entry = self._waiting.popleft()
+            if not answer.done() and submission.deadline > now:
+                submission.join(session)
+                submission.is_sent = True
+                size += submission.size
+                taken.append(entry)
+        return taken
+
+    def _timeout(self, submissions: Sequence[Submission], now: float) -> float:
+        deadlines = [submission.deadline for submission in submissions]
+        if self._wait:
+            # Just before this time, the leader tells which operations are committed.
+            return min(max(min(deadlines) - now, RESULTS_TIMEOUT_MIN), RESULTS_TIMEOUT)
+        return max(deadlines) - now
+
+    def _is_slow(self, request: object) -> None:
+        if self._wait:
+            del self._requests[request]
+        else:
+            self._requests[request] = True
+        self._start_if_needed()
+
+
+def _answer(answer: asyncio.Future[Outcome], outcome: Outcome) -> None:
+    # The caller may have given up.
+    if not answer.done():
+        answer.set_result(outcome)

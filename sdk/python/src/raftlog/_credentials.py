@@ -1,0 +1,97 @@
+"""Certificates and tokens, in files that may change."""
+
+from __future__ import annotations
+
+import codecs
+import logging
+import os
+import ssl
+from dataclasses import dataclass, field
+from pathlib import Path
+
+logger = logging.getLogger("raftlog")
+
+
+@dataclass(frozen=True, kw_only=True)
+class Credentials:
+    """Makes a client use TLS, and says how it proves its identity.
+
+    The files are read again when they change. If a new version is unusable, the previous version stays in use.
+    """
+
+    ca_file: str | os.PathLike[str] | None = None
+    """The CAs of the servers, as PEM. Default: the public CAs that gRPC trusts."""
+    cert_file: str | os.PathLike[str] | None = None
+    """The client's certificate, as PEM."""
+    key_file: str | os.PathLike[str] | None = None
+    """Its private key, without a password."""
+    token_file: str | os.PathLike[str] | None = None
+    """A token to send with every call, such as that of a Kubernetes ServiceAccount."""
+    server_name: str | None = None
+    """The name to expect in the certificates of servers, whatever their addresses are."""
+
+
+@dataclass(frozen=True)
+class Identity:
+    """The content of the files at one time."""
+
+    ca: bytes | None = None
+    cert: bytes | None = None
+    key: bytes | None = field(default=None, repr=False)
+    token: str | None = field(default=None, repr=False)
+
+
+class Files:
+    """Follows the files of credentials."""
+
+    def __init__(self, credentials: Credentials) -> None:
+        if (credentials.cert_file is None) != (credentials.key_file is None):
+            raise ValueError("a client certificate needs both cert_file and key_file")
+        self.server_name = credentials.server_name
+        given = (credentials.ca_file, credentials.cert_file, credentials.key_file, credentials.token_file)
+        self._paths = [None if path is None else Path(path).absolute() for path in given]
+        self._versions = self._stat()
+        self._identity = self._read()
+
+    def identity(self) -> Identity:
+        versions = self._stat()
+        if versions != self._versions:
+            self._versions = versions
+            try:
+                self._identity = self._read()
+            except (OSError, ValueError) as error:
+                logger.warning("the previous credentials stay in use: %s", error)
+        return self._identity
+
+    def _stat(self) -> list[tuple[int, int, int]]:
+        try:
+            found = [path.stat() for path in self._paths if path]
+        except OSError:
+            return []
+        return [(file.st_ino, file.st_size, file.st_ctime_ns) for file in found]
+
+    def _read(self) -> Identity:
+        ca, cert, key, token = (
+            path.read_bytes().removeprefix(codecs.BOM_UTF8) if path else None for path in self._paths
+        )
+        ca_file, cert_file, key_file, token_file = self._paths
+        # gRPC would only fail to connect, without saying why.
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        try:
+            if ca_file:
+                context.load_verify_locations(ca_file)
+        except ssl.SSLError:
+            raise ValueError(f"{ca_file} has no certificate: give the CA as PEM") from None
+        try:
+            if cert_file:
+                context.load_cert_chain(cert_file, key_file, password="")
+        except ssl.SSLError:
+            raise ValueError(
+                f"{cert_file} and {key_file} are not a certificate and its key: give both as PEM, without a password"
+            ) from None
+        if token is None:
+            return Identity(ca, cert, key)
+        token = token.strip()
+        if not token or not all(0x20 < byte < 0x7F for byte in token):
+            raise ValueError(f"{token_file} has no token: it must have one line of ASCII without spaces")
+        return Identity(ca, cert, key, token.decode())

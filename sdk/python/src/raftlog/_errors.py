@@ -1,0 +1,110 @@
+"""The errors of a client. Their types say whether anything was appended."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import ClassVar
+
+
+class Error(Exception):
+    """A call has failed."""
+
+    reason: str
+    """A name of `ErrorReason`, such as `FORBIDDEN`; `TIMED_OUT` if the time of the call ran out; empty if unknown."""
+    metadata: Mapping[str, str]
+
+    def __init__(self, message: str, reason: str = "", metadata: Mapping[str, str] | None = None) -> None:
+        super().__init__(message)
+        self.reason = reason
+        self.metadata = dict(metadata or {})
+
+
+class AppendError(Error):
+    """An append has failed."""
+
+    appended: ClassVar[bool | None] = None
+    """Whether the operations are in the log; None if that is unknown."""
+
+
+class NotAppendedError(AppendError):
+    """Nothing was appended, and nothing will be."""
+
+    appended = False
+
+
+class ConditionFailedError(NotAppendedError):
+    """A subject has changed: read it again, and decide again."""
+
+    @property
+    def subject(self) -> str:
+        return self.metadata.get("subject", "")
+
+    @property
+    def index(self) -> int:
+        """The last operation of the subject."""
+        return number(self.metadata, "index")
+
+
+class ConditionTooOldError(NotAppendedError):
+    """The cluster has dropped operations that a condition depends on."""
+
+    @property
+    def first_index(self) -> int:
+        """Where its history begins."""
+        return number(self.metadata, "first_index")
+
+
+class IdempotencyKeyReusedError(NotAppendedError):
+    """The idempotency key was used for other operations."""
+
+    @property
+    def index(self) -> int:
+        """The first of those operations."""
+        return number(self.metadata, "index")
+
+
+class FeatureUnavailableError(NotAppendedError):
+    """The cluster is below feature level 3: see `raftctl feature-level`."""
+
+
+class OutcomeUnknownError(AppendError):
+    """The operations may have been appended, or may still be.
+
+    It is safe to repeat the call if it has an idempotency key, or a condition on a subject of its own operations.
+    """
+
+
+class NotExecutedError(AppendError):
+    """The operations are committed, but not known to be executed. Do not append them again."""
+
+    appended = True
+
+    @property
+    def first_index(self) -> int:
+        return number(self.metadata, "first_index")
+
+    @property
+    def cause(self) -> str | None:
+        """What the executor has done instead, such as `parked`; None if it has not got that far."""
+        return self.metadata.get("cause")
+
+
+class NoLongerHeldError(Error):
+    """No member that answers still holds the requested operations."""
+
+    @property
+    def first_index(self) -> int:
+        """The lowest index that any of them holds."""
+        return number(self.metadata, "first_index")
+
+
+class OtherPastError(Error):
+    """The resume token is from another cluster, or from a history that was lost in a recovery."""
+
+
+def number(metadata: Mapping[str, str], key: str) -> int:
+    """A number in the metadata of an error; 0 if it is absent."""
+    try:
+        return int(metadata.get(key, ""))
+    except ValueError:
+        return 0

@@ -1,0 +1,131 @@
+"""State machines whose state is in memory."""
+
+from __future__ import annotations
+
+import json
+from abc import ABC, abstractmethod
+from collections.abc import Sequence
+from typing import Any, BinaryIO, Generic, TypeVar
+
+from ._machine import InvalidSnapshotError, Position, StateMachine
+from ._timers import DEADLINE_MAX, Timers
+from ._types import Operation, to_bytes
+
+State = TypeVar("State")
+
+
+class InMemory(ABC, Generic[State]):
+    """A state machine that needs only `apply` and `query`. Timers, snapshots and the position are kept for it.
+
+    Keep all state in `self.state`, as JSON can express it: dicts with text keys, lists, text, numbers, booleans and
+    None. For other types, override `to_json` and `from_json`. After a start, the cluster rebuilds the state.
+    """
+
+    state: State
+    results_may_differ: bool = False
+    """Equal states may give different results. Otherwise `raftctl verify` reports these as diverged."""
+
+    def __init__(self, state: State) -> None:
+        """`state` is the state before the first operation, and the same on every member."""
+        self.state = state
+
+    @abstractmethod
+    def apply(self, operation: Operation, timers: Timers) -> bytes | str:
+        """Changes the state, and returns the result. It must be deterministic.
+
+        Reject an invalid operation by its result. An exception ends `serve`, on every member and after every start.
+        """
+
+    @abstractmethod
+    def query(self, query: bytes) -> bytes | str:
+        """Answers with up to 64 KiB, and changes nothing. May raise `InvalidQueryError` or `NotFoundError`."""
+
+    def fire(self, key: str, timers: Timers) -> None:
+        """Handles a timer that is due, before the first operation at or after its deadline is applied."""
+        raise NotImplementedError(f"{type(self).__name__} sets timers, so it needs the method fire(key, timers)")
+
+    def to_json(self, state: State) -> Any:
+        """Converts the state for a snapshot."""
+        return state
+
+    def from_json(self, value: Any) -> State:
+        """The reverse of `to_json`."""
+        state: State = value
+        return state
+
+
+class Adapter(StateMachine):
+    """Adds the rest of a state machine to an `InMemory`."""
+
+    def __init__(self, machine: InMemory[Any]) -> None:
+        self._machine = machine
+        self._position = Position()
+        self._timers = Timers()
+        self.results_may_differ = machine.results_may_differ
+        # Fails at the start, and not at the first snapshot.
+        self.snapshot()
+
+    def position(self) -> Position:
+        return self._position
+
+    def wake_at_micros(self) -> int | None:
+        return self._timers._earliest()
+
+    def apply(self, operations: Sequence[Operation], position: Position) -> list[bytes]:
+        machine, timers, results = self._machine, self._timers, []
+        for operation in operations:
+            try:
+                while (key := timers._next_due(operation.time_micros)) is not None:
+                    machine.fire(key, timers)
+                results.append(b"" if operation.is_tick else to_bytes(machine.apply(operation, timers)))
+            except Exception as error:
+                # Also for an ApplyError: the state may be half changed.
+                raise RuntimeError(f"operation {operation.index} raised {error!r}") from error
+        self._position = position
+        return results
+
+    def query(self, query: bytes) -> bytes | str:
+        return self._machine.query(query)
+
+    def snapshot(self) -> bytes:
+        state = self._machine.to_json(self._machine.state)
+        _check_json(state)
+        timers = [{"key": key, "at_micros": deadline} for deadline, key in self._timers._in_order()]
+        # Keys are not sorted, because a program can see the order of a dict.
+        return json.dumps({"state": state, "timers": timers}, separators=(",", ":")).encode()
+
+    def restore(self, snapshot: BinaryIO, position: Position) -> None:
+        try:
+            content = json.load(snapshot)
+            deadlines = {timer["key"]: timer["at_micros"] for timer in content["timers"]}
+            if not all(
+                type(key) is str and type(at) is int and 0 < at <= DEADLINE_MAX for key, at in deadlines.items()
+            ):
+                raise ValueError("a timer is invalid")
+            state = self._machine.from_json(content["state"])
+        except (ValueError, KeyError, TypeError, RecursionError) as error:
+            raise InvalidSnapshotError(f"the snapshot is not of this state machine: {error!r}") from error
+        self._machine.state, self._timers, self._position = state, Timers(deadlines), position
+
+
+def _check_json(state: object) -> None:
+    """Raises an error unless JSON gives the same value back. Otherwise a restored member would diverge."""
+    advice = "change the state, or override to_json and from_json"
+    unchecked, containers = [state], set()
+    while unchecked:
+        value = unchecked.pop()
+        if type(value) in (str, int, float, bool, type(None)):
+            continue
+        if id(value) in containers:
+            raise TypeError(
+                f"the state has the same {type(value).__name__} in two places, which JSON would copy: {advice}"
+            )
+        containers.add(id(value))
+        if type(value) is list:
+            unchecked.extend(value)
+        elif type(value) is not dict:
+            raise TypeError(f"the state has a {type(value).__name__}, which JSON would not restore: {advice}")
+        elif all(type(key) is str for key in value):
+            unchecked.extend(value.values())
+        else:
+            raise TypeError(f"the state has a dict with a key that is not str, which JSON would not restore: {advice}")

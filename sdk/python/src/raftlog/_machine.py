@@ -1,0 +1,80 @@
+"""The interface of a state machine that stores its state itself."""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Sequence
+from typing import BinaryIO, NamedTuple
+
+from ._types import Operation
+
+
+class Position(NamedTuple):
+    """The last operation that a state includes, and its cluster. Both are 0 for an empty state."""
+
+    applied_index: int = 0
+    cluster_id: int = 0
+    """An unsigned 64-bit number, which may not fit into the integers of a database."""
+
+
+class ApplyError(Exception):
+    """This replica cannot apply a batch now, for example because its disk is full, and has applied none of it."""
+
+
+class InvalidQueryError(Exception):
+    """The state machine does not know this query."""
+
+
+class NotFoundError(Exception):
+    """What the query asks for does not exist."""
+
+
+class InvalidSnapshotError(Exception):
+    """The data of a restore are not a complete snapshot."""
+
+
+class StateMachine(ABC):
+    """A state machine that keeps its state and position itself, as in a database. `InMemory` needs less code.
+
+    All methods run on the thread that has called `serve`, one at a time, so they may block and need no locks.
+    """
+
+    results_may_differ: bool = False
+    """Equal states may give different results. Otherwise `raftctl verify` reports these as diverged."""
+
+    @abstractmethod
+    def position(self) -> Position:
+        """The position that was last stored with the state."""
+
+    @abstractmethod
+    def apply(self, operations: Sequence[Operation], position: Position) -> Sequence[bytes | str]:
+        """Applies the operations, stores `position` in the same transaction, and returns a result for each.
+
+        It must be deterministic. Reject an invalid operation by its result. Ticks (`Operation.is_tick`) have an empty
+        result. After an `ApplyError`, the operations come again. Any other exception ends `serve`.
+        """
+
+    @abstractmethod
+    def query(self, query: bytes) -> bytes | str:
+        """Answers with up to 64 KiB, and changes nothing. May raise `InvalidQueryError` or `NotFoundError`."""
+
+    @abstractmethod
+    def snapshot(self) -> bytes | Iterable[bytes]:
+        """The whole state, at once or in pieces.
+
+        Further operations are applied after the first piece: by then, copy the state or begin a read transaction.
+        """
+
+    @abstractmethod
+    def restore(self, snapshot: BinaryIO, position: Position) -> None:
+        """Replaces the whole state and stores `position`, in one transaction. After an exception, the old state stays.
+
+        Read the snapshot to its end before you commit: that raises `InvalidSnapshotError` if it is incomplete.
+        """
+
+    def wake_at_micros(self) -> int | None:
+        """The earliest deadline in the state, as Unix time in microseconds. Then the cluster appends a tick.
+
+        Before `apply` applies any operation, it has to fire the deadlines up to the `time_micros` of that operation.
+        """
+        return None

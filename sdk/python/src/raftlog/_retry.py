@@ -1,0 +1,144 @@
+"""What a failed attempt means, and when to try again."""
+
+from __future__ import annotations
+
+import enum
+import random
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+
+import grpc
+from google.protobuf.message import DecodeError
+from grpc import StatusCode
+
+from . import _status_pb2
+from ._types import one_line
+
+TIMED_OUT = "TIMED_OUT"
+FIRST_DELAY = 0.02
+DELAY_MAX = 0.4
+
+
+class Kind(enum.Enum):
+    UNSENT = enum.auto()
+    """There was no connection."""
+    NOT_A_NODE = enum.auto()
+    """The server does not know the call. Another may."""
+    RETRY = enum.auto()
+    """Nothing was appended, and a retry may succeed."""
+    REFUSED = enum.auto()
+    """Nothing was appended, and a retry does not help."""
+    REPEAT = enum.auto()
+    """The outcome is unknown, and a retry under the same sequence can tell it."""
+    UNKNOWN = enum.auto()
+    """The outcome is unknown, and a retry does not help."""
+
+
+KINDS = {
+    **dict.fromkeys(["NO_LEADER", "NOT_APPENDED", "BACKPRESSURE"], Kind.RETRY),
+    **dict.fromkeys(
+        [
+            "DISK_FULL",
+            "INVALID_OPERATION",
+            "INVALID_QUERY",
+            "SESSION_EXPIRED",
+            "SEQUENCE_REUSED",
+            "FEATURE_UNAVAILABLE",
+            "CONDITION_FAILED",
+            "CONDITION_TOO_OLD",
+            "IDEMPOTENCY_KEY_REUSED",
+            "UNAUTHENTICATED",
+            "FORBIDDEN",
+        ],
+        Kind.REFUSED,
+    ),
+    **dict.fromkeys(["LEADERSHIP_LOST", "FORWARD_BROKEN", "NOT_EXECUTED"], Kind.REPEAT),
+    **dict.fromkeys(["SEQUENCE_FORGOTTEN", "RESULT_TOO_LONG"], Kind.UNKNOWN),
+}
+DENIALS = {StatusCode.UNAUTHENTICATED: "UNAUTHENTICATED", StatusCode.PERMISSION_DENIED: "FORBIDDEN"}
+TRANSIENT = {
+    StatusCode.UNAVAILABLE,
+    StatusCode.ABORTED,
+    StatusCode.CANCELLED,
+    StatusCode.DEADLINE_EXCEEDED,
+    StatusCode.RESOURCE_EXHAUSTED,
+    StatusCode.INTERNAL,
+    StatusCode.UNKNOWN,
+}
+
+
+@dataclass(eq=False)
+class Failure(Exception):
+    """A failed attempt. It never leaves the package."""
+
+    kind: Kind
+    address: str
+    message: str
+    reason: str = ""
+    metadata: Mapping[str, str] = field(default_factory=dict)
+    first_index: int = 0
+    """Where the operations are committed all the same; 0 if unknown."""
+
+    def __str__(self) -> str:
+        reason = f" [{one_line(self.reason)}]" if self.reason and self.reason not in self.message else ""
+        return f"{self.address}: {one_line(self.message)}{reason}"
+
+    @property
+    def may_have_appended(self) -> bool:
+        return self.kind in (Kind.REPEAT, Kind.UNKNOWN)
+
+
+def failure_of(address: str, error: grpc.aio.AioRpcError) -> Failure:
+    code, info = error.code(), _error_info(error)
+    # A proxy gives no reason.
+    reason = info.reason or DENIALS.get(code, "")
+    if reason in KINDS:
+        kind = KINDS[reason]
+    elif code in DENIALS:
+        kind = Kind.REFUSED
+    elif code == StatusCode.UNIMPLEMENTED and not reason:
+        kind = Kind.NOT_A_NODE
+    else:
+        kind = Kind.REPEAT if code in TRANSIENT else Kind.UNKNOWN
+    return Failure(kind, address, error.details() or code.name, reason, dict(info.metadata))
+
+
+def _error_info(error: grpc.aio.AioRpcError) -> _status_pb2.ErrorInfo:
+    """The details of the error; empty if it has none from a cluster."""
+    trailers = error.trailing_metadata()
+    encoded = trailers.get("grpc-status-details-bin") if trailers else None
+    try:
+        for detail in _status_pb2.Status.FromString(encoded if isinstance(encoded, bytes) else b"").details:
+            if detail.type_url.endswith("/google.rpc.ErrorInfo"):
+                info = _status_pb2.ErrorInfo.FromString(detail.value)
+                if info.domain == "raftlog.io":
+                    return info
+    except DecodeError:
+        pass
+    return _status_pb2.ErrorInfo()
+
+
+class Attempts:
+    """The failed attempts of a call that can use any of several addresses."""
+
+    def __init__(self, addresses: int) -> None:
+        self._addresses = addresses
+        self._unreached = 0
+        self._not_nodes = 0
+        self._delay = FIRST_DELAY
+
+    def delay_after(self, failure: Failure) -> float | None:
+        """The seconds until the next attempt; None if there is none."""
+        self._not_nodes = self._not_nodes + 1 if failure.kind is Kind.NOT_A_NODE else 0
+        if failure.kind in (Kind.REFUSED, Kind.UNKNOWN) or self._not_nodes >= self._addresses:
+            return None
+        if failure.kind in (Kind.UNSENT, Kind.NOT_A_NODE):
+            self._unreached += 1
+            if self._unreached % self._addresses:
+                return 0
+        delay, self._delay = self._delay, min(2 * self._delay, DELAY_MAX)
+        return _JITTER.uniform(delay / 2, delay)
+
+
+# The application may have seeded the generator of the module.
+_JITTER = random.Random()

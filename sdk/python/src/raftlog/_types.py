@@ -1,0 +1,124 @@
+"""The values that clients and state machines exchange with a cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta, timezone
+
+from .v1.operation_log_pb2 import LoggedOperation
+from .v1.state_machine_pb2 import AppliedOperation
+
+EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+
+
+@dataclass(frozen=True, slots=True)
+class NewOperation:
+    """An operation to append."""
+
+    data: bytes | str
+    """At least 1 byte. Text is encoded as UTF-8."""
+    subject: str = ""
+    """What the operation is about, such as `orders/42`: up to 256 bytes. Subjects that begin with `$` are reserved."""
+    headers: Mapping[str, str] | None = None
+    """Up to 16 pairs, 4 KiB in all. Names consist of `a-z`, `0-9` and `-`."""
+
+
+@dataclass(frozen=True, slots=True)
+class Operation:
+    """A committed operation."""
+
+    index: int
+    term: int
+    data: bytes
+    subject: str
+    headers: Mapping[str, str]
+    time_micros: int
+    """Unix time in microseconds, never below that of the previous operation. 0 from before feature level 3."""
+    submitter: str
+    """The identity of the client; empty if it was anonymous."""
+    submission_continues: bool
+    """The next operation was appended atomically with this one."""
+
+    @property
+    def time(self) -> datetime | None:
+        """`time_micros` in UTC; None if that is 0."""
+        return to_time(self.time_micros) if self.time_micros else None
+
+    @property
+    def is_tick(self) -> bool:
+        """Whether the cluster has appended it only because a timer was due."""
+        return self.subject == "$tick"
+
+
+@dataclass(frozen=True, slots=True)
+class Appended:
+    """Operations that are committed, with consecutive indexes."""
+
+    first_index: int
+    time_micros: int
+    """Their time. 0 if a retry was answered after the leader had forgotten it."""
+    results: Sequence[bytes | None]
+    """With `wait=True`, one for each operation: None if the executor gives none, or the leader no longer has it."""
+
+    @property
+    def time(self) -> datetime | None:
+        """`time_micros` in UTC; None if that is 0."""
+        return to_time(self.time_micros) if self.time_micros else None
+
+    @property
+    def result(self) -> bytes | None:
+        """The result of the first operation, if there is one."""
+        return self.results[0] if self.results else None
+
+
+@dataclass(frozen=True, slots=True)
+class History:
+    """The result of a read."""
+
+    operations: Sequence[Operation]
+    searched_through: int
+    """The index through which the log was read: the value for `unchanged_since`."""
+
+
+@dataclass(frozen=True, slots=True)
+class QueryAnswer:
+    """The result of a query."""
+
+    result: bytes
+    index: int
+    """The last operation that was executed when the query was answered."""
+
+
+def to_time(micros: int) -> datetime:
+    return EPOCH + timedelta(microseconds=micros)
+
+
+def to_bytes(data: bytes | str) -> bytes:
+    if isinstance(data, bytes):
+        return data
+    if isinstance(data, str):
+        return data.encode()
+    if isinstance(data, bytearray | memoryview):
+        return bytes(data)
+    raise TypeError(f"expected bytes or str, not {type(data).__name__}")
+
+
+def to_operation(message: LoggedOperation | AppliedOperation) -> Operation:
+    headers = message.headers
+    return Operation(
+        message.index,
+        message.term,
+        message.data,
+        message.subject,
+        # The order of a protobuf map differs between processes, which would make state machines diverge.
+        dict(sorted(headers.items())) if headers else {},
+        message.time_micros,
+        message.submitter,
+        message.submission_continues,
+    )
+
+
+def one_line(text: str) -> str:
+    """Makes foreign text safe for a log or a terminal."""
+    return "".join(letter if letter.isprintable() else " " for letter in text[:400]).strip()

@@ -1,0 +1,100 @@
+"""`driver.py ADDRESS[,ADDRESS...]`: makes the calls of the tests that all SDKs share.
+
+Each line of standard input is a call in JSON. Calls run concurrently, and each gets a line of JSON with its `id`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import sys
+from typing import Any
+
+import raftlog
+
+Json = dict[str, Any]
+
+
+def text(data: bytes | None) -> str | None:
+    return None if data is None else data.decode(errors="replace")
+
+
+def view(operation: raftlog.Operation) -> Json:
+    return {"index": operation.index, "subject": operation.subject, "data": text(operation.data)}
+
+
+async def append(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    operations = [
+        raftlog.NewOperation(given.get("data", ""), given.get("subject", ""), given.get("headers"))
+        for given in call.get("operations", [])
+    ]
+    conditions = {given.get("subject", ""): given.get("unchanged_since", 0) for given in call.get("conditions", [])}
+    wait = call.get("wait", False)
+    appended = await client.append_all(
+        operations,
+        conditions=conditions,
+        idempotency_key=call.get("idempotency_key") or None,
+        wait=wait,
+        timeout=timeout,
+    )
+    return {"first_index": appended.first_index, **({"results": list(map(text, appended.results))} if wait else {})}
+
+
+def selection(call: Json) -> Json:
+    subjects, prefixes = call.get("subjects") or None, call.get("prefixes") or None
+    return {"subjects": subjects, "prefixes": prefixes, "from_index": call.get("from", 0)}
+
+
+async def read(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    history = await client.read(**selection(call), timeout=timeout)
+    return {"operations": list(map(view, history.operations)), "searched_through": history.searched_through}
+
+
+async def watch(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    async def collect() -> Json:
+        async with client.watch(**selection(call), timeout=timeout) as operations:
+            return {"operations": [view(await anext(operations)) for _ in range(call.get("count", 0))]}
+
+    return await asyncio.wait_for(collect(), timeout)
+
+
+async def query(client: raftlog.AsyncClient, call: Json, timeout: float) -> Json:
+    answer = await client.query(call.get("query", ""), timeout=timeout)
+    return {"result": text(answer.result), "index": answer.index}
+
+
+def failure(error: raftlog.Error) -> Json:
+    answer: Json = {"error": error.reason, "message": str(error)}
+    if isinstance(error, raftlog.AppendError):
+        answer["appended"] = {False: "no", None: "unknown", True: "yes"}[error.appended]
+    if isinstance(error, raftlog.ConditionFailedError):
+        answer.update(subject=error.subject, index=error.index)
+    if isinstance(error, raftlog.NotExecutedError):
+        answer.update(first_index=error.first_index, cause=error.cause)
+    return answer
+
+
+async def answer(client: raftlog.AsyncClient, call: Json) -> None:
+    make = {"append": append, "read": read, "watch": watch, "query": query}[call["call"]]
+    try:
+        outcome = await make(client, call, call["timeout_ms"] / 1000)
+    except raftlog.Error as error:
+        outcome = failure(error)
+    except asyncio.TimeoutError:
+        outcome = {"error": "TIMED_OUT"}
+    print(json.dumps({"id": call.get("id", 0), **outcome}), flush=True)
+
+
+async def main(addresses: str) -> None:
+    async with raftlog.AsyncClient(addresses) as client:
+        calls: set[asyncio.Task[None]] = set()
+        while line := await asyncio.to_thread(sys.stdin.buffer.readline):
+            if line.strip():
+                task = asyncio.create_task(answer(client, json.loads(line)))
+                calls.add(task)
+                task.add_done_callback(calls.discard)
+        await asyncio.gather(*calls)
+
+
+if __name__ == "__main__":
+    asyncio.run(main(sys.argv[1]))

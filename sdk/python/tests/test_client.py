@@ -1,0 +1,140 @@
+"""What is particular to this client, with a stand-in for a node. The scenarios of all SDKs cover the protocol."""
+
+import asyncio
+import pickle
+import unittest
+from collections.abc import AsyncIterator
+from typing import Any
+
+import grpc
+
+import raftlog
+from raftlog._cluster import parse_addresses
+from raftlog.v1 import operation_log_pb2 as log
+from raftlog.v1 import operations_pb2 as messages
+
+
+class Node:
+    def __init__(self) -> None:
+        self.requests: list[messages.AppendRequest] = []
+        self.has_request = asyncio.Event()
+        self.may_open, self.may_answer = asyncio.Event(), asyncio.Event()
+        self.may_open.set()
+        self.may_answer.set()
+        self.index = 0
+        self.has_operation = asyncio.Event()
+
+    async def open_session(self, request: bytes, context: object) -> bytes:
+        await self.may_open.wait()
+        return messages.OpenSessionResponse(client_id="~1").SerializeToString()
+
+    async def append(self, encoded: bytes, context: object) -> bytes:
+        request, response = messages.AppendRequest.FromString(encoded), messages.AppendResponse()
+        self.requests.append(request)
+        self.has_request.set()
+        await self.may_answer.wait()
+        for _ in request.submissions:
+            self.index += 1
+            response.outcomes.add(first_index=self.index)
+        return response.SerializeToString()
+
+    async def watch(self, request: bytes, context: object) -> AsyncIterator[bytes]:
+        await self.has_operation.wait()
+        operations = [log.LoggedOperation(index=index, data=b"x") for index in (1, 2)]
+        yield log.WatchResponse(operations=operations, resume_token="after-2").SerializeToString()
+        await asyncio.Event().wait()
+
+    def sent(self) -> list[bytes]:
+        return [submission.operations[0].data for request in self.requests for submission in request.submissions]
+
+
+class ClientTests(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self) -> None:
+        asyncio.get_running_loop().set_debug(False)
+        self.node = node = Node()
+        operations: dict[str, Any] = {
+            "OpenSession": grpc.unary_unary_rpc_method_handler(node.open_session),
+            "Append": grpc.unary_unary_rpc_method_handler(node.append),
+        }
+        watch: dict[str, Any] = {"Watch": grpc.unary_stream_rpc_method_handler(node.watch)}
+        server = grpc.aio.server(
+            handlers=[
+                grpc.method_handlers_generic_handler("raftlog.v1.Operations", operations),
+                grpc.method_handlers_generic_handler("raftlog.v1.OperationLog", watch),
+            ]
+        )
+        self.client = raftlog.AsyncClient(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}")
+        await server.start()
+        self.addAsyncCleanup(server.stop, None)
+        self.addAsyncCleanup(self.client.close)
+
+    async def test_concurrent_appends_share_requests(self) -> None:
+        answers = await asyncio.gather(*(self.client.append(str(number)) for number in range(3_000)))
+        self.assertEqual(sorted(answer.first_index for answer in answers), list(range(1, 3_001)))
+        self.assertLess(len(self.node.requests), 30)
+        for request in self.node.requests:
+            self.assertLessEqual(request.submissions[-1].sequence - request.acknowledged_through, 1_024)
+
+    async def test_operation_is_not_sent_after_its_caller_gave_up(self) -> None:
+        self.node.may_open.clear()
+        cancelled = asyncio.create_task(self.client.append("cancelled"))
+        with self.assertRaises(raftlog.NotAppendedError) as raised:
+            await self.client.append("late", timeout=0.05)
+        self.assertEqual((raised.exception.reason, raised.exception.appended), ("TIMED_OUT", False))
+        cancelled.cancel()
+        self.node.may_open.set()
+        await self.client.append("sent")
+        self.assertEqual(self.node.sent(), [b"sent"])
+
+    async def test_close_ends_calls_with_errors(self) -> None:
+        self.node.may_answer.clear()
+        append = asyncio.create_task(self.client.append("sent"))
+        watch = asyncio.ensure_future(anext(self.client.watch()))
+        await self.node.has_request.wait()
+        await self.client.close()
+        with self.assertRaises(raftlog.OutcomeUnknownError):
+            await append
+        with self.assertRaisesRegex(raftlog.Error, "closed"):
+            await watch
+        with self.assertRaisesRegex(raftlog.NotAppendedError, "closed"):
+            await self.client.append("never")
+
+    async def test_watch_survives_a_cancelled_wait(self) -> None:
+        async with self.client.watch() as watch:
+            with self.assertRaises(asyncio.TimeoutError):
+                await asyncio.wait_for(anext(watch), 0.05)
+            self.node.has_operation.set()
+            # The token must not pass an operation that the caller has not got.
+            self.assertEqual(((await anext(watch)).index, watch.resume_token), (1, None))
+            self.assertEqual(((await anext(watch)).index, watch.resume_token), (2, "after-2"))
+            waiting = asyncio.ensure_future(anext(watch, None))
+            await asyncio.sleep(0)
+        self.assertIsNone(await waiting)
+
+    async def test_invalid_calls_send_nothing(self) -> None:
+        new = raftlog.NewOperation
+        for operations in [[], [new("")], [new("x")] * 1_025, [new(bytes(1 << 20), "subject")]]:
+            with self.assertRaises(raftlog.NotAppendedError):
+                await self.client.append_all(operations)
+        with self.assertRaisesRegex(raftlog.NotAppendedError, "subject of a condition"):
+            await self.client.append("x", unchanged_since=0)
+        with self.assertRaisesRegex(raftlog.NotAppendedError, "idempotency key"):
+            await self.client.append("x", idempotency_key="")
+        for subjects in ["", [], ["a", ""]]:
+            with self.assertRaisesRegex(ValueError, "filter is empty"):
+                await self.client.read(subjects)
+        self.assertEqual(self.node.requests, [])
+
+
+class ValueTests(unittest.TestCase):
+    def test_addresses(self) -> None:
+        self.assertEqual(parse_addresses("a:1..2, [::1]:3,a:1"), (["a:1", "a:2", "[::1]:3"], False))
+        self.assertEqual(parse_addresses(["https://a:1/"]), (["a:1"], True))
+        for invalid in ["", "a", "a:0", "a:65536", "a:2..1", "a:1..300", "::1:5", "https://me:secret@a:1"]:
+            with self.assertRaises(ValueError, msg=invalid) as raised:
+                raftlog.Client(invalid)
+            self.assertNotIn("secret", str(raised.exception))
+
+    def test_errors_can_be_passed_between_processes(self) -> None:
+        error = pickle.loads(pickle.dumps(raftlog.ConditionFailedError("text", "REASON", {"index": "7"})))
+        self.assertEqual((str(error), error.reason, error.index), ("text", "REASON", 7))

@@ -1,0 +1,43 @@
+"""The package as a whole."""
+
+import importlib
+import inspect
+import unittest
+from pathlib import Path
+
+from google.protobuf.descriptor_pb2 import DescriptorProto, FileDescriptorProto, FileDescriptorSet
+
+import raftlog
+
+DESCRIPTORS = Path(__file__).parents[3] / "proto/src/generated/descriptors.bin"
+
+
+def normalized(file: FileDescriptorProto) -> str:
+    """Without what differs between compilers."""
+    file.ClearField("source_code_info")
+    messages: list[DescriptorProto] = list(file.message_type)
+    for message in messages:
+        messages.extend(message.nested_type)
+        for field in message.field:
+            field.ClearField("json_name")
+    for service in file.service:
+        for method in service.method:
+            method.ClearField("options")
+            method.client_streaming, method.server_streaming = method.client_streaming, method.server_streaming
+    return str(file)
+
+
+class PackageTests(unittest.TestCase):
+    def test_generated_code_has_the_messages_of_the_servers(self) -> None:
+        files = FileDescriptorSet.FromString(DESCRIPTORS.read_bytes()).file
+        ours = [file for file in files if file.package == "raftlog.v1"]
+        self.assertGreater(len(ours), 10)
+        for file in ours:
+            module = importlib.import_module(f"raftlog.v1.{Path(file.name).stem}_pb2")
+            generated = FileDescriptorProto.FromString(module.DESCRIPTOR.serialized_pb)
+            self.assertEqual(normalized(generated), normalized(file), "run sdk/python/generate")
+
+    def test_both_clients_take_the_same_arguments(self) -> None:
+        for name in ["__init__", *(name for name in vars(raftlog.AsyncClient) if not name.startswith("_"))]:
+            blocking, other = (inspect.signature(getattr(kind, name)) for kind in (raftlog.Client, raftlog.AsyncClient))
+            self.assertEqual(blocking.parameters, other.parameters, name)

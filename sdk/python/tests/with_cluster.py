@@ -1,0 +1,92 @@
+"""`with_cluster.py ADDRESSES`: the clients against a new cluster that runs the example seats."""
+
+import asyncio
+import sys
+import unittest
+from concurrent.futures import ThreadPoolExecutor
+
+import raftlog
+
+ADDRESSES = sys.argv.pop(1)
+
+
+def data(history: raftlog.History) -> list[bytes]:
+    return [operation.data for operation in history.operations]
+
+
+class ClusterTests(unittest.TestCase):
+    def setUp(self) -> None:
+        self.client = raftlog.Client(ADDRESSES, timeout=60)
+        self.addCleanup(self.client.close)
+
+    def test_conditions_and_reads(self) -> None:
+        client, new = self.client, raftlog.NewOperation
+        first = client.append_all(
+            [new("placed", "orders/1", {"b": "2", "a": "1"}), new(b"\xff", "orders/2")], conditions={"orders/1": 0}
+        )
+        with self.assertRaises(raftlog.ConditionFailedError) as raised:
+            client.append("again", subject="orders/1", unchanged_since=0)
+        self.assertEqual((raised.exception.subject, raised.exception.index), ("orders/1", first.first_index))
+        history = client.read("orders/1")
+        (placed,) = history.operations
+        self.assertEqual((list(placed.headers.items()), placed.time), ([("a", "1"), ("b", "2")], first.time))
+        client.append("paid", subject="orders/1", unchanged_since=history.searched_through)
+
+        self.assertEqual(data(client.read(prefixes="orders/")), [b"placed", b"\xff", b"paid"])
+        self.assertEqual(data(client.read(prefixes="orders/", last=2)), [b"\xff", b"paid"])
+        limited = client.read(prefixes="orders/", limit=1)
+        self.assertEqual((data(limited), limited.searched_through), ([b"placed"], first.first_index))
+        self.assertEqual(data(client.read(from_index=placed.index, to_index=placed.index)), [b"placed"])
+        self.assertEqual(data(client.read("orders/none")), [])
+        with self.assertRaises(raftlog.NotAppendedError) as refused:
+            client.append("forged", subject="$tick")
+        self.assertEqual(refused.exception.reason, "INVALID_OPERATION")
+
+    def test_idempotency_keys_and_large_operations(self) -> None:
+        large = bytes(1 << 20)
+        first = self.client.append(large, idempotency_key="key")
+        with raftlog.Client(ADDRESSES) as other:
+            self.assertEqual(other.append(large, idempotency_key="key"), first)
+        with self.assertRaises(raftlog.IdempotencyKeyReusedError) as raised:
+            self.client.append("other", idempotency_key="key")
+        self.assertEqual(raised.exception.index, first.first_index)
+        self.assertEqual(self.client.append(large, wait=True).result, b"invalid")
+
+    def test_timer_fires_and_a_watch_resumes(self) -> None:
+        client = self.client
+        held = client.append("hold T1 ada 1", subject="seats/T1", wait=True)
+        self.assertEqual(held.result, b"held")
+        with client.watch("$tick", from_index=held.first_index) as ticks:
+            self.assertTrue(next(ticks).is_tick)
+            token = ticks.resume_token
+        self.assertEqual(client.query("T1").result, b"free")
+        client.append("hold T1 bob 9999", subject="seats/T1")
+        rest = client.watch("seats/T1", resume_token=token, follow=False)
+        self.assertEqual([operation.data for operation in rest], [b"hold T1 bob 9999"])
+
+    def test_threads_get_their_own_results(self) -> None:
+        def hold(number: int) -> bytes | None:
+            return self.client.append(f"hold S{number // 2} c{number} 9999", wait=True).result
+
+        with ThreadPoolExecutor(32) as threads:
+            results = list(threads.map(hold, range(200)))
+        for seat in range(0, 100, 9):
+            winner = 2 * seat + results[2 * seat : 2 * seat + 2].index(b"held")
+            self.assertEqual(self.client.query(f"S{seat}").result, f"held by c{winner}".encode())
+        self.assertEqual(results.count(b"taken"), 100)
+
+    def test_tasks_append_exactly_once_through_one_address(self) -> None:
+        async def run() -> None:
+            async with raftlog.AsyncClient(ADDRESSES.split(",")[0], timeout=60) as client:
+                answers = await asyncio.gather(*(client.append(str(n), subject="many") for n in range(2_000)))
+                logged = {operation.index: operation.data async for operation in client.watch("many", follow=False)}
+            self.assertEqual(logged, {answer.first_index: b"%d" % n for n, answer in enumerate(answers)})
+
+        # While the blocking client has an event loop too.
+        self.client.query("A1")
+        with self.assertNoLogs("asyncio"):
+            asyncio.run(run())
+
+
+if __name__ == "__main__":
+    unittest.main()
