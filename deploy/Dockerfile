@@ -95,14 +95,6 @@ USER 65532:65532
 STOPSIGNAL SIGTERM
 ENTRYPOINT ["/key-value"]
 
-# The protocol's messages, generated for the Python version of DEBIAN_IMAGE.
-FROM ${DEBIAN_IMAGE} AS ledger-messages
-RUN apt-get update \
-    && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends protobuf-compiler protobuf-compiler-grpc
-COPY proto /src/proto
-COPY sdk/examples/ledger/generate /src/sdk/examples/ledger/
-RUN mkdir /messages && /src/sdk/examples/ledger/generate /messages
-
 # The ledger of sdk/examples, in Python.
 FROM ${DEBIAN_IMAGE} AS ledger
 ARG VERSION
@@ -113,9 +105,8 @@ LABEL org.opencontainers.image.title="ledger" \
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends python3-minimal python3-grpcio \
     && rm -rf /var/lib/apt/lists/*
-COPY --from=ledger-messages /messages /ledger
-COPY sdk/examples/ledger/ledger.py sdk/examples/ledger/service.py \
-     sdk/examples/ledger/store.py sdk/examples/ledger/commands.py /ledger/
+COPY sdk/python/src/raftlog /ledger/raftlog
+COPY sdk/examples/ledger/ledger.py sdk/examples/ledger/commands.py /ledger/
 # Python cannot write compiled files at runtime, as the user may not write to this directory.
 RUN python3 -m compileall -q /ledger
 COPY --chown=65532:65532 deploy/volume/raftlog /var/lib/state-machine

@@ -20,7 +20,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass
-from typing import Union
 
 NAME = re.compile(r"[A-Za-z0-9._-]{1,64}")
 # Every number with 18 digits fits into sqlite's integers.
@@ -65,8 +64,8 @@ class Journal:
     first: int
 
 
-Command = Union[Open, Transfer]
-Query = Union[Balance, Total, Transfers, Journal]
+Command = Open | Transfer
+Query = Balance | Total | Transfers | Journal
 
 
 def parse_command(operation: bytes) -> Command:

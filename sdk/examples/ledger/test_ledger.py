@@ -1,8 +1,9 @@
-"""Tests of the ledger: run `generate`, and then `python3 -m unittest` in this directory."""
+"""Tests of the ledger: `python3 -m unittest` in this directory."""
 
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import random
 import signal
@@ -15,7 +16,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import grpc
-
 from commands import (
     Balance,
     Command,
@@ -29,9 +29,11 @@ from commands import (
     parse_command,
     parse_query,
 )
+from ledger import Ledger
+
+from raftlog import ApplyError, InvalidSnapshotError, Operation, Position
 from raftlog.v1 import state_machine_pb2 as messages
 from raftlog.v1 import state_machine_pb2_grpc
-from store import InvalidSnapshot, Operation, Position, Store
 
 CLUSTER = 2**64 - 1
 HELLO = messages.ApplyRequest(hello=messages.ApplyHello(protocol_version=1, cluster_id=CLUSTER, node=1))
@@ -93,21 +95,22 @@ class DirectoryTestCase(unittest.TestCase):
 
 
 class StoreTests(DirectoryTestCase):
-    def open(self, name: str = "data") -> Store:
-        store = Store(self.directory / name)
+    def open(self, name: str = "data") -> Ledger:
+        store = Ledger(self.directory / name)
         self.addCleanup(store.close)
         return store
 
-    def apply(self, store: Store, first: int, *texts: bytes) -> list[str]:
-        return store.apply(CLUSTER, [Operation(index, text) for index, text in enumerate(texts, first)])
+    def apply(self, store: Ledger, first: int, *texts: bytes) -> list[str]:
+        operations = [Operation(index, 1, text, "", {}, 0, "", False) for index, text in enumerate(texts, first)]
+        return store.apply(operations, Position(operations[-1].index, CLUSTER))
 
-    def filled(self) -> Store:
+    def filled(self) -> Ledger:
         store = self.open()
         self.apply(store, 1, b"open alice 100", b"open bob 0", b"transfer a alice bob 30", b"transfer b bob alice 10")
         return store
 
-    def balances(self, store: Store) -> list[str]:
-        return [store.query(Balance(account))[0] for account in ("alice", "bob")]
+    def balances(self, store: Ledger) -> list[str]:
+        return [store.query(b"balance " + account) for account in (b"alice", b"bob")]
 
     def test_transfers_keep_the_total(self) -> None:
         store = self.open()
@@ -141,14 +144,14 @@ class StoreTests(DirectoryTestCase):
         )
         self.assertTrue(results[9].startswith("invalid: "))
         self.assertEqual(self.balances(store), ["70", "30"])
-        self.assertEqual(store.query(Total()), ("100", Position(10, CLUSTER)))
-        self.assertEqual(store.query(Transfers())[0], "2")
-        self.assertEqual(store.query(Journal(5))[0], "8 e bob bob 30\n")
+        self.assertEqual((store.query(b"total"), store.position()), ("100", Position(10, CLUSTER)))
+        self.assertEqual(store.query(b"transfers"), "2")
+        self.assertEqual(store.query(b"journal 5"), "8 e bob bob 30\n")
 
     def test_only_one_program_opens_a_store(self) -> None:
         self.filled()
         with self.assertRaises(OSError):
-            Store(self.directory / "data")
+            Ledger(self.directory / "data")
 
     def test_applied_operations_survive_a_restart(self) -> None:
         self.filled().close()
@@ -159,24 +162,24 @@ class StoreTests(DirectoryTestCase):
     def test_a_batch_is_applied_completely_or_not_at_all(self) -> None:
         store = self.filled()
         fail = "SELECT RAISE(FAIL, 'disk full')"
-        store._writer.execute(f"CREATE TRIGGER full BEFORE INSERT ON transfers BEGIN {fail}; END")
-        with self.assertRaisesRegex(Exception, "disk full"):
+        store._db.execute(f"CREATE TRIGGER full BEFORE INSERT ON transfers BEGIN {fail}; END")
+        with self.assertRaisesRegex(ApplyError, "disk full"):
             self.apply(store, 5, b"open carol 1", b"transfer c alice bob 1")
         self.assertEqual(store.position(), Position(4, CLUSTER))
-        self.assertEqual(store.query(Total())[0], "100")
+        self.assertEqual(store.query(b"total"), "100")
 
     def test_a_snapshot_ignores_later_operations_and_restores_the_state(self) -> None:
         store = self.filled()
-        position, pieces = store.snapshot()
+        pieces = store.snapshot()
+        first = next(pieces)
         self.apply(store, 5, b"transfer c alice bob 80")
-        copy = b"".join(pieces)
-        self.assertEqual(position, Position(4, CLUSTER))
+        copy = first + b"".join(pieces)
         other = self.open("other")
         self.apply(other, 1, b"open zoe 7")
-        other.restore(Position(4, 5), iter([copy[:10], b"", copy[10:]]))
+        other.restore(io.BytesIO(copy), Position(4, 5))
         self.assertEqual(self.balances(other), ["80", "20"])
         self.assertEqual(other.position(), Position(4, 5))
-        again = b"".join(other.snapshot()[1])
+        again = b"".join(other.snapshot())
         self.assertEqual(again, copy, "equal states have equal snapshots")
         self.assertEqual(self.apply(other, 5, b"open more 999999999999999900"), ["done"], "the total was restored")
         self.assertEqual(self.apply(other, 6, b"open more2 1"), ["refused: there is not that much money"])
@@ -202,8 +205,8 @@ class StoreTests(DirectoryTestCase):
             b"x" * 5000,
             random.Random(1).randbytes(5000),
         ]:
-            with self.assertRaises(InvalidSnapshot, msg=bad):
-                store.restore(Position(9, 9), iter([good, bad]))
+            with self.assertRaises(InvalidSnapshotError, msg=bad):
+                store.restore(io.BytesIO(good + bad), Position(9, 9))
             self.assertEqual(store.position(), Position(4, CLUSTER))
             self.assertEqual(self.balances(store), ["80", "20"])
 
@@ -266,9 +269,9 @@ class ProgramTests(DirectoryTestCase):
         self.assertEqual((position.position.applied_index, position.position.cluster_id), (3, CLUSTER))
         answer = self.query(b"balance bob")
         self.assertEqual((answer.result, answer.applied_index), (b"1", 3))
-        first, *pieces = self.machine.Snapshot(messages.StateMachineSnapshotRequest(), timeout=TIMEOUT)
+        first, *rest = self.machine.Snapshot(messages.StateMachineSnapshotRequest(), timeout=TIMEOUT)
         self.assertEqual((first.applied_index, first.data), (3, b""))
-        copy = b"".join(piece.data for piece in pieces)
+        copy = b"".join(piece.data for piece in rest)
         self.apply(HELLO, operations(4, b"transfer b alice bob 99"))
         header = messages.RestoreHeader(applied_index=9, cluster_id=7, size=len(copy))
         for pieces in [[copy[:-1]], [copy, b"x"], []]:

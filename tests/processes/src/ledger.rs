@@ -8,10 +8,9 @@ use bytes::Bytes;
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
-use std::process::Command;
-use tempfile::TempDir;
-use test_support::requirements;
+use std::path::PathBuf;
+
+pub use crate::python::Python;
 
 /// Number of accounts.
 pub const ACCOUNTS: u64 = 6;
@@ -20,71 +19,9 @@ pub const OPENED: u64 = 1_000;
 /// Highest amount of a transfer, which sometimes exceeds the balance.
 const AMOUNT_MAX: u64 = 1_200;
 
-/// A Python interpreter with gRPC, and the generated protobuf messages.
-#[derive(Debug)]
-pub struct Python {
-    interpreter: PathBuf,
-    messages: TempDir,
-}
-
-impl Python {
-    /// Finds an interpreter, or skips the test.
-    pub fn find() -> Self {
-        Self::try_find().unwrap_or_else(|why| requirements::skip(&why))
-    }
-
-    fn try_find() -> Result<Self, String> {
-        // The first interpreter on PATH may not be that of the system, for which the packages are installed.
-        let on_path = requirements::find_on_path("python3");
-        let interpreter = on_path
-            .into_iter()
-            .chain([PathBuf::from("/usr/bin/python3")])
-            .find(|interpreter| {
-                succeeds(Command::new(interpreter).args(["-c", "import grpc, google.protobuf"]))
-            })
-            .ok_or("no python3 has gRPC: install python3-grpcio")?;
-        let messages = tempfile::tempdir().map_err(|error| format!("cannot make a directory: {error}"))?;
-        let made = Command::new(directory().join("generate"))
-            .arg(messages.path())
-            .output();
-        let made = made.map_err(|error| format!("cannot run the ledger's generate: {error}"))?;
-        if !made.status.success() {
-            return Err(String::from_utf8_lossy(&made.stderr).trim().to_owned());
-        }
-        Ok(Self {
-            interpreter,
-            messages,
-        })
-    }
-
-    /// The command that runs a script.
-    pub fn launcher(&self) -> Vec<String> {
-        vec![
-            "env".to_owned(),
-            format!("PYTHONPATH={}", self.messages.path().display()),
-            // No files are written into the checkout.
-            "PYTHONDONTWRITEBYTECODE=1".to_owned(),
-            self.interpreter.display().to_string(),
-        ]
-    }
-
-    /// The ledger script.
-    pub fn script(&self) -> PathBuf {
-        directory().join("ledger.py")
-    }
-
-    /// The tests of the ledger.
-    pub fn tests(&self) -> PathBuf {
-        directory().join("test_ledger.py")
-    }
-}
-
-fn directory() -> PathBuf {
-    binaries::workspace().join(Path::new("sdk/examples/ledger"))
-}
-
-fn succeeds(command: &mut Command) -> bool {
-    command.output().is_ok_and(|output| output.status.success())
+/// A file of the ledger, such as `ledger.py`.
+pub fn file(name: &str) -> PathBuf {
+    binaries::workspace().join("sdk/examples/ledger").join(name)
 }
 
 /// The name of an account, 0 to [`ACCOUNTS`] - 1.

@@ -54,7 +54,7 @@ impl Machines {
                 Kind::KeyValue => binaries::path("key-value").to_owned(),
                 Kind::Ledger(python) => {
                     launcher.extend(python.launcher());
-                    python.script()
+                    crate::ledger::file("ledger.py")
                 }
             };
             (

@@ -6,7 +6,6 @@ use processes::cluster::{Cluster, Options, kill_together};
 use processes::ledger::{self, ACCOUNTS, Entry, OPENED, Python, Transfers};
 use processes::load::{Load, Outcomes};
 use processes::machines::{Kind, Machines};
-use processes::process;
 use processes::seed;
 use processes::wait::eventually;
 use raftlog_client::{Client, Options as ClientOptions, WaitFor};
@@ -14,7 +13,6 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::time::{Duration, Instant};
 use test_support::variables;
 use tokio::time::sleep;
@@ -269,15 +267,7 @@ async fn each_transfer_is_applied_once_while_processes_are_killed() {
 #[test_support::test]
 async fn the_python_tests_of_the_ledger_pass() {
     let python = Python::find();
-    let mut arguments = python.launcher();
-    arguments.push(python.tests().display().to_string());
-    let finished = process::run(Path::new("/usr/bin/env"), &arguments[1..], b"").await;
-    assert_eq!(finished.code, 0, "{:#?}", finished.stderr);
-    let ran = finished
-        .stderr
-        .iter()
-        .any(|line| line.starts_with("Ran ") && !line.starts_with("Ran 0 "));
-    assert!(ran, "{:#?}", finished.stderr);
+    processes::python::expect_tests_to_pass(&python.command("sdk/examples/ledger/test_ledger.py")).await;
 }
 
 #[test_support::test]
