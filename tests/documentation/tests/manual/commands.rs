@@ -50,7 +50,7 @@ fn commands_of_the_event_store_guide_pass() {
 }
 
 /// A network for this thread and its child processes, so that the default ports are free.
-fn network() -> Namespace {
+pub(crate) fn network() -> Namespace {
     requirements::root("create a network namespace");
     let network = Namespace::network_and_mounts().unwrap_or_else(|why| panic!("{why}"));
     network.enter_network().unwrap_or_else(|why| panic!("{why}"));
@@ -60,7 +60,7 @@ fn network() -> Namespace {
 }
 
 /// The blocks of a page that are marked as `sh`: they can be pasted.
-fn blocks(page: &str) -> Vec<String> {
+pub(crate) fn blocks(page: &str) -> Vec<String> {
     let text = fs::read_to_string(root().join(page)).unwrap();
     let blocks = text.split("```sh\n").skip(1);
     blocks
@@ -78,7 +78,7 @@ fn shell(script: &str) -> Command {
     command
 }
 
-fn run(page: &str, script: &str) {
+pub(crate) fn run(page: &str, script: &str) {
     let output = tempfile::NamedTempFile::new().unwrap();
     let file = |output: &tempfile::NamedTempFile| File::options().append(true).open(output.path()).unwrap();
     let mut child = shell(&format!("set -x\n{script}"))

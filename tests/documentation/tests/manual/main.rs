@@ -4,6 +4,7 @@
 
 mod commands;
 mod monitoring;
+mod python_guide;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -91,11 +91,11 @@ async fn submit(at: Address, client: &Client, token: &str) -> Result<u64, Status
     Ok(answer.into_inner().index)
 }
 
-#[test_support::test]
-async fn only_valid_tokens_show_an_identity() {
+/// Three nodes that accept the tokens of an issuer.
+async fn start(rules: &str) -> (Cluster, Certificates, Issuer, tempfile::TempDir) {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let certificates = Certificates::create(&directory.path().join("certificates"));
-    certificates.write("access.yaml", RULES);
+    certificates.write("access.yaml", rules);
     let mut options = Options::quick().of(3);
     options.node_flags.extend(certificates.flags());
     let access = certificates.path("access.yaml").display().to_string();
@@ -109,7 +109,43 @@ async fn only_valid_tokens_show_an_identity() {
     }
     cluster.start_all();
     cluster.wait_until_ready().await;
+    (cluster, certificates, issuer, directory)
+}
 
+#[test_support::test]
+async fn the_python_sdk_follows_its_certificate_and_token_files() {
+    let python = processes::python::Python::find();
+    let who = [
+        "serviceAccount: shop/checkout",
+        "serviceAccount: shop/billing",
+        "commonName: shop",
+        "commonName: ops",
+    ];
+    let rules = who.map(|who| format!("{{who: {{{who}}}, may: [submit, read]}}"));
+    let (head, _) = RULES.split_once("rules:").expect("the rules come last");
+    let (cluster, certificates, issuer, _directory) =
+        start(&format!("{head}rules: [{}]", rules.join(","))).await;
+    for name in ["shop", "ops"] {
+        let _ = certificates.client(name, SystemTime::now());
+    }
+    for (name, change) in [
+        ("checkout", json!({})),
+        ("billing", json!({"sub": "system:serviceaccount:shop:billing"})),
+        ("expired", json!({"exp": 1_000_000})),
+    ] {
+        certificates.write(name, &issuer.token(&change));
+    }
+    let mut command = python.command("sdk/python/tests/with_tls.py");
+    command.extend([
+        cluster.address(1).to_string(),
+        certificates.path("").display().to_string(),
+    ]);
+    processes::python::expect_tests_to_pass(&command).await;
+}
+
+#[test_support::test]
+async fn only_valid_tokens_show_an_identity() {
+    let (cluster, certificates, issuer, _directory) = start(RULES).await;
     let client = certificates.anonymous();
     let leader = cluster.leader().await;
     let follower = cluster.others(&[leader])[0];
