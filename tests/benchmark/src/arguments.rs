@@ -53,6 +53,11 @@ pub(crate) enum Trial {
     Memory(MemoryArgs),
     /// Measure how reads by subject, memory and restarts depend on the length of a log with --retain-all
     History(HistoryArgs),
+    /// Measure the executors http and exec with --parallel, --batch and parking, also against a JetStream pull consumer
+    Delivery(DeliveryArgs),
+    /// Answer each line with success, as a process of the executor exec
+    #[command(hide = true)]
+    AnswerLines,
     /// Count the instructions of nodes and replicators per operation with valgrind, and compare them with another build
     Instructions(InstructionsArgs),
     /// Measure the latency of each stage of a single operation
@@ -144,6 +149,31 @@ pub(crate) struct HistoryArgs {
     pub(crate) directories: Directories,
     #[command(flatten)]
     pub(crate) own: OwnPrograms,
+}
+
+/// Flags of `delivery`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct DeliveryArgs {
+    /// Comparisons to make [default: all]
+    #[arg(long, value_name = "CASE,...", value_delimiter = ',', value_enum)]
+    pub(crate) cases: Vec<crate::trial::delivery::Case>,
+    /// Number of operations whose delivery is timed
+    #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = clap::value_parser!(u64).range(1_000..=LOG_LENGTH_MAX))]
+    pub(crate) operations: u64,
+    /// Number of operations in the long backlog
+    #[arg(long, value_name = "N", default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1..=LOG_LENGTH_MAX))]
+    pub(crate) backlog: u64,
+    /// Number of operations in the short backlog
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u64).range(1..=LOG_LENGTH_MAX))]
+    pub(crate) backlog_base: u64,
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub(crate) rounds: u16,
+    /// The NATS binary
+    #[arg(long, value_name = "BINARY", default_value = "nats-server")]
+    pub(crate) nats_server: PathBuf,
+    #[command(flatten)]
+    pub(crate) load: FullLoad,
 }
 
 /// Flags of `instructions`.

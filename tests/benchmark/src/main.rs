@@ -69,6 +69,10 @@ fn main() -> ExitCode {
             Some(Trial::History(arguments)) => {
                 until_interrupted(Box::pin(trial::history::run(arguments))).await
             }
+            Some(Trial::Delivery(arguments)) => {
+                until_interrupted(Box::pin(trial::delivery::run(arguments))).await
+            }
+            Some(Trial::AnswerLines) => trial::delivery::endpoint::answer_lines().map_err(Failure::new),
             Some(Trial::Instructions(arguments)) => {
                 until_interrupted(Box::pin(trial::instructions::run(arguments))).await
             }

@@ -3,7 +3,7 @@
 mod conditional;
 pub(crate) mod echo;
 mod etcd;
-mod nats;
+pub(crate) mod nats;
 pub(crate) mod raftlog;
 mod zookeeper;
 

@@ -138,6 +138,17 @@ impl System for Nats {
     }
 }
 
+/// Starts a cluster with the default interval of fsyncs, and returns it with a client.
+pub(crate) async fn with_client(
+    program: &Path,
+    place: ClusterSetup<'_>,
+) -> Result<(Box<dyn Cluster>, Context), Failure> {
+    let nats = Nats::find(Kind::NatsDefaultSync, program).map_err(Failure::new)?;
+    let cluster = nats.start(place).await?;
+    let client = Publishes::connect(&place.address(CLIENTS, 1)).await;
+    Ok((cluster, client.map_err(Failure::new)?.0))
+}
+
 /// Connects to a single server, and ignores others that it announces.
 async fn connect(address: &str) -> Result<Client, String> {
     let options = ConnectOptions::new().ignore_discovered_servers();

@@ -2,6 +2,7 @@
 
 pub(crate) mod budget;
 pub(crate) mod cores;
+pub(crate) mod delivery;
 pub(crate) mod failover;
 pub(crate) mod history;
 pub(crate) mod idle;
