@@ -23,6 +23,7 @@ function describe(member, committed) {
   else if (member.executed < committed) rest.push(`${number(committed - member.executed)} to execute`);
   else rest.push('none to execute');
   if (member.skipped > 0) log.push(`${number(member.skipped)} skipped`);
+  if (member.parked > 0) log.push(`${number(member.parked)} parked`);
   if (member.disk_bytes > 0) rest.push(`${bytes(member.disk_free_bytes)} of disk free`);
   // Always two lines, so that the page does not jump when the numbers change.
   return `${log.join(' · ')}\n${rest.join(' · ')}`;

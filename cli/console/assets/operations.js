@@ -71,7 +71,7 @@ function showList(operations, unreadable, ifEmpty) {
     write(index, number(operation.index));
     write(text, operation.text);
     write(state, operation.state.replace('-', ' '));
-    state.className = operation.state === 'skipped' ? 'bad' : 'quiet';
+    state.className = ['skipped', 'parked', 'dropped'].includes(operation.state) ? 'bad' : 'quiet';
     write(size, bytes(operation.bytes));
     write(subject, operation.subject);
     write(time, operation.time === null ? '' : moment(operation.time));
@@ -92,7 +92,7 @@ function show(details) {
   for (const [name, value] of Object.entries(details.headers ?? {})) facts.push(...fact(`Header ${name}`, value));
   if (details.term !== null) facts.push(...fact('Term', number(details.term)), ...fact('Size', bytes(details.bytes)));
   facts.push(...fact('On the disks of', nodes(details.persisted_on)));
-  for (const [name, numbers] of [['Executed by', details.executed_on], ['Skipped by', details.skipped_on], ['Unknown to', details.unknown_on]]) {
+  for (const [name, numbers] of [['Executed by', details.executed_on], ['Skipped by', details.skipped_on], ['Parked by', details.parked_on], ['Unknown to', details.unknown_on]]) {
     if (numbers.length) facts.push(...fact(name, nodes(numbers)));
   }
   find('facts').replaceChildren(...facts);

@@ -62,6 +62,8 @@ pub struct Member {
     pub executes: bool,
     /// Operations that its replicator has given up since it started. `executed` passes them.
     pub skipped: u64,
+    /// Operations that its replicator holds as parked. `executed` passes them.
+    pub parked: u64,
     /// The batches of operations that its process has committed as leader.
     pub committed_batches: u64,
     /// The sum of their times from append to commit.
@@ -108,6 +110,8 @@ pub struct Details {
     pub executed_on: Vec<u32>,
     /// Numbers of the nodes whose replicators have given it up.
     pub skipped_on: Vec<u32>,
+    /// Numbers of the nodes whose replicators hold it as parked.
+    pub parked_on: Vec<u32>,
     /// Numbers of the nodes whose replicators do not know what became of it.
     pub unknown_on: Vec<u32>,
     /// The term in which it was appended; `None` if no replicator has the operation, as for all later fields.

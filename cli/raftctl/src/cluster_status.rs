@@ -202,12 +202,12 @@ impl View {
         })
     }
 
-    /// Whether its replicator may have skipped operations. Old versions do not tell, but only two executors can.
+    /// Whether its replicator may have skipped or parked operations. Old versions do not tell, but only two executors can.
     pub(crate) fn may_skip(&self) -> bool {
         self.executor
             .as_ref()
             .is_some_and(|executor| match &executor.outcomes {
-                Some(outcomes) => outcomes.may_skip,
+                Some(outcomes) => outcomes.may_skip || outcomes.may_park,
                 None => ["http", "exec"].contains(&executor.kind.as_str()),
             })
     }

@@ -1,7 +1,7 @@
 //! The status of the executor of a node.
 
 use raftlog_proto::v1::{
-    ExecutionOutcomes, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, RestoreProgress,
+    ExecutionOutcomes, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, ParkingStatus, RestoreProgress,
 };
 use serde::Serialize;
 
@@ -13,7 +13,7 @@ pub(crate) struct ExecutorView {
     /// `log`, `http`, `exec` or `state-machine`.
     pub(crate) kind: String,
     pub(crate) connected: bool,
-    /// It executes nothing until its replicator is restarted.
+    /// It executes nothing until it is resumed, or its replicator is restarted.
     pub(crate) stopped: bool,
     /// Operations that it skipped and recorded as dead letters since its replicator started.
     pub(crate) skipped_operations: u64,
@@ -24,9 +24,27 @@ pub(crate) struct ExecutorView {
     /// `Some` while it receives a snapshot.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) restore: Option<RestoreView>,
+    /// `None` if it holds no parked operations, and parks none.
+    #[serde(rename = "parking", skip_serializing_if = "Option::is_none")]
+    pub(crate) parked: Option<ParkingView>,
     /// `None` for old versions.
     #[serde(skip)]
     pub(crate) outcomes: Option<ExecutionOutcomes>,
+}
+
+/// The operations that it has parked.
+#[derive(Clone, Debug, Default, Serialize, PartialEq, Eq)]
+pub(crate) struct ParkingView {
+    pub(crate) operations: u64,
+    /// Those of them that wait for a retry or a drop.
+    pub(crate) given_up: u64,
+    pub(crate) bytes: u64,
+    /// 0 if there are none.
+    pub(crate) first_index: u64,
+    /// Execution waits for room.
+    pub(crate) full: bool,
+    /// Why nothing can be parked; empty otherwise.
+    pub(crate) unavailable: String,
 }
 
 /// The failure that keeps it from executing.
@@ -60,7 +78,16 @@ impl From<ExecutorStatus> for ExecutorView {
             received_bytes: restore.received_bytes,
             total_bytes: restore.total_bytes,
         };
+        let parking = |parking: ParkingStatus| ParkingView {
+            operations: parking.operations,
+            given_up: parking.given_up,
+            bytes: parking.bytes,
+            first_index: parking.first_index,
+            full: parking.full,
+            unavailable: parking.unavailable,
+        };
         Self {
+            parked: status.parking.map(parking),
             kind: status.kind,
             connected: status.connected,
             stopped: status.stopped,
@@ -81,7 +108,15 @@ impl ExecutorView {
         } else {
             ""
         };
-        format!("{place}{}", self.problem())
+        format!("{place}{}{}", self.parked_remark(), self.problem())
+    }
+
+    fn parked_remark(&self) -> String {
+        let Some(parked) = self.parked.as_ref().filter(|parked| parked.operations > 0) else {
+            return String::new();
+        };
+        let full = if parked.full { ", and no room for more" } else { "" };
+        format!("; {} parked{full}", text::count(parked.operations, "operation"))
     }
 
     fn problem(&self) -> String {

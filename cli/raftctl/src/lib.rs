@@ -21,6 +21,7 @@ mod kubectl;
 mod listening;
 mod logged_operation;
 mod output;
+mod parking;
 mod released;
 mod replicators;
 mod run;

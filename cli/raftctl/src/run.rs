@@ -8,10 +8,10 @@ use raftlog_client::Options;
 use crate::{
     binary,
     commands::{
-        Arguments, Command, archive, bench, cert, client, completions, context, demo, explain, feature_level,
-        get, health,
+        Arguments, Command, archive, bench, cert, client, completions, context, demo, executor, explain,
+        feature_level, get, health,
         leader::{self, LeaderCommand},
-        member, query,
+        member, parked, query,
         snapshot::{self, SnapshotCommand},
         state_machine, status, submit, ui, verify, version, watch,
     },
@@ -107,6 +107,8 @@ async fn run(common: &Common, command: Command) -> Result<(), Failure> {
         Command::Leader(LeaderCommand::Transfer { node, timeout }) => {
             leader::transfer(common, node, timeout).await
         }
+        Command::Parked(parked) => parked::run(common, &parked).await,
+        Command::Executor(executor) => executor::run(common, &executor).await,
         Command::Member(command) => member::run(common, command).await,
         Command::FeatureLevel(level) => feature_level::run(common, &level).await,
         Command::Snapshot(command) => snapshot::run(common, command).await,
@@ -139,6 +141,8 @@ fn wait(common: &Common, command: &Command) -> Option<Wait> {
         | Command::Explain(_)
         | Command::Ui(_)
         | Command::Verify(_)
+        | Command::Parked(_)
+        | Command::Executor(_)
         | Command::FeatureLevel(_)
         | Command::Snapshot(_)
         | Command::Archive(_)

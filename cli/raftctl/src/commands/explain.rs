@@ -16,7 +16,7 @@ use crate::{
     failure::Failure,
     flags::duration,
     output::Output,
-    replicators, text,
+    parking, replicators, text,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -61,6 +61,11 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
             };
             let mut location = locate(index, &situation, &logs, letters);
             location.attributes = attributes;
+            // Without an answer of a replicator, the user may lack the permission.
+            if !logs.is_empty() {
+                let parked = parking::find(common, &situation, index, arguments.timeout).await;
+                location.add_parked(parked, &situation);
+            }
             Some(location)
         }
     };

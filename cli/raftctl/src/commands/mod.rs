@@ -8,12 +8,14 @@ pub(crate) mod client;
 pub(crate) mod completions;
 pub(crate) mod context;
 pub(crate) mod demo;
+pub(crate) mod executor;
 pub(crate) mod explain;
 pub(crate) mod feature_level;
 pub(crate) mod get;
 pub(crate) mod health;
 pub(crate) mod leader;
 pub(crate) mod member;
+pub(crate) mod parked;
 pub(crate) mod query;
 mod restored;
 pub(crate) mod snapshot;
@@ -91,6 +93,14 @@ pub(crate) enum Command {
     /// Exits with 0 if all nodes and replicators agree. Exits with 1 if a replica differs, and prints the first operation
     /// that does, or if a replica cannot be compared. The results of state machines are compared as far as they are known.
     Verify(verify::VerifyArgs),
+    /// List, retry and drop the operations that --on-failure park has set aside
+    ///
+    /// `list` needs the permission read, and the others admin.
+    Parked(parked::ParkedArgs),
+    /// Continue an execution that has stopped at an operation
+    ///
+    /// For the executors http and exec with --on-failure stop. Needs the permission admin.
+    Executor(executor::ExecutorArgs),
     /// Manage leadership
     #[command(subcommand)]
     Leader(leader::LeaderCommand),

@@ -9,10 +9,10 @@ use super::{operations::Operations, reads::Reads};
 use crate::{
     attributes,
     cluster_status::{self, NodeView, View},
-    common::{Common, Origin},
+    common::Common,
     diagnosis::{self, Impact, Situation, State},
     failure::Failure,
-    text,
+    parking, text,
 };
 
 /// Time limit for the answer of each node and replicator. A paused node delays the page by this time.
@@ -23,8 +23,7 @@ const CONTENT_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Gatherer {
     client: Client,
-    name: Option<String>,
-    origin: Origin,
+    common: Common,
     operations: Operations,
     reads: Reads,
 }
@@ -33,15 +32,14 @@ impl Gatherer {
     pub(super) fn new(common: &Common) -> Result<Self, Failure> {
         Ok(Self {
             client: common.client(Options::default())?,
-            name: common.name.clone(),
-            origin: common.origin,
+            common: common.clone(),
             operations: Operations::new(common)?,
             reads: Reads::new(common),
         })
     }
 
     async fn nodes(&self) -> Vec<NodeView> {
-        cluster_status::fetch_distinct(&self.client, ANSWER_TIMEOUT, self.origin).await
+        cluster_status::fetch_distinct(&self.client, ANSWER_TIMEOUT, self.common.origin).await
     }
 }
 
@@ -68,7 +66,7 @@ impl Source for Gatherer {
         });
         let contacts = contacts(&situation);
         Cluster {
-            name: self.name.clone(),
+            name: self.common.name.clone(),
             id: situation.clusters.first().map(|&id| id.to_owned()),
             unavailable,
             leader: situation.leader,
@@ -86,7 +84,13 @@ impl Source for Gatherer {
         let nodes = self.nodes().await;
         let places = self.operations.places(&nodes).await.unwrap_or_default();
         let read = self.operations.content(&places, index).await;
-        let location = diagnosis::locate(index, &Situation::new(&nodes), &[], None);
+        let situation = Situation::new(&nodes);
+        let mut location = diagnosis::locate(index, &situation, &[], None);
+        // Without places, the page may not read operations.
+        if !places.is_empty() {
+            let parked = parking::find(&self.common, &situation, index, ANSWER_TIMEOUT).await;
+            location.add_parked(parked, &situation);
+        }
         Details {
             index,
             state: location.state.name().to_owned(),
@@ -94,6 +98,7 @@ impl Source for Gatherer {
             persisted_on: location.persisted_on,
             executed_on: location.executed_on,
             skipped_on: location.skipped_on,
+            parked_on: location.parked_on,
             unknown_on: location.unknown_on,
             term: read.as_ref().map(|read| read.term),
             bytes: read.as_ref().map(|read| read.data.len()),
@@ -174,6 +179,11 @@ fn answering(address: String, view: &View) -> Member {
             .executor
             .as_ref()
             .map_or(0, |executor| executor.skipped_operations),
+        parked: view
+            .executor
+            .as_ref()
+            .and_then(|executor| executor.parked.as_ref())
+            .map_or(0, |parked| parked.operations),
         committed_batches: view.committed_batches,
         commit_microseconds: view.commit_microseconds,
         disk_bytes: view.disk_bytes,

@@ -116,7 +116,8 @@ fn failure_finding(index: u64, is_stopped: bool, nodes: Vec<u32>, failure: &Fail
         consequence: format!("{consequence}; clients that wait for results keep waiting"),
         next: if is_stopped {
             format!(
-                "correct the failure{look}, and restart `raft-replicator` of {}",
+                "correct the failure{look}, and run `raftctl executor resume` or restart `raft-replicator` of {}; `raftctl executor skip {index}` \
+                 continues without the operation",
                 words::nodes(&nodes)
             )
         } else {

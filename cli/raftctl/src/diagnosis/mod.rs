@@ -10,6 +10,7 @@ mod finding;
 mod leadership;
 mod members;
 mod operation;
+mod parking;
 mod security;
 mod situation;
 mod space;
@@ -32,6 +33,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         findings.extend(members::findings(situation));
         findings.extend(space::findings(situation));
         findings.extend(execution::findings(situation));
+        findings.extend(parking::findings(situation));
         findings.extend(security::findings(situation));
         findings.extend(features::findings(situation));
     }

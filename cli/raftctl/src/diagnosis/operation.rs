@@ -1,6 +1,6 @@
 //! The place and state of an operation.
 
-use raftlog_proto::v1::{ExecutionOutcome, GetLogStatusResponse};
+use raftlog_proto::v1::{ExecutionOutcome, GetLogStatusResponse, ParkedState};
 use serde::Serialize;
 
 use crate::{
@@ -8,6 +8,7 @@ use crate::{
     cluster_status::View,
     diagnosis::{dead_letters::Letter, situation::Situation, words},
     executor_status::ExecutorView,
+    parking::Parked,
     text,
 };
 
@@ -28,6 +29,10 @@ pub(crate) enum State {
     Executed,
     /// Given up by a replicator.
     Skipped,
+    /// Set aside by a replicator, which may still execute it.
+    Parked,
+    /// Parked, and then removed by an administrator.
+    Dropped,
     /// Executed or skipped, and no replicator that answers knows which.
     #[serde(rename = "unknown")]
     OutcomeUnknown,
@@ -44,12 +49,17 @@ impl State {
             Self::PartlyExecuted => "partly-executed",
             Self::Executed => "executed",
             Self::Skipped => "skipped",
+            Self::Parked => "parked",
+            Self::Dropped => "dropped",
         }
     }
 
     /// Whether the operation is not on its way.
     pub(crate) fn is_wrong(self) -> bool {
-        matches!(self, Self::Unknown | Self::NotAppended | Self::Skipped)
+        matches!(
+            self,
+            Self::Unknown | Self::NotAppended | Self::Skipped | Self::Parked | Self::Dropped
+        )
     }
 }
 
@@ -64,6 +74,13 @@ pub(crate) struct Location {
     pub(crate) executed_on: Vec<u32>,
     /// Nodes whose replicators have given it up.
     pub(crate) skipped_on: Vec<u32>,
+    /// Nodes whose replicators hold it as parked.
+    pub(crate) parked_on: Vec<u32>,
+    /// Nodes whose replicators know that it was dropped.
+    pub(crate) dropped_on: Vec<u32>,
+    /// Why it is parked, as far as replicators have told.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) parked: Vec<Parked>,
     /// Nodes whose replicators are past it, and do not know what became of it.
     pub(crate) unknown_on: Vec<u32>,
     /// Whether any replicator has given it up; `None` if that is unknown, or not decided yet.
@@ -78,6 +95,31 @@ pub(crate) struct Location {
     pub(crate) attributes: Option<Attributes>,
     /// All of this in a few sentences.
     pub(crate) text: String,
+}
+
+impl Location {
+    /// Adds the word of the replicators that have parked it. The status shows only the latest outcomes, and none above the executed index.
+    pub(crate) fn add_parked(&mut self, parked: Vec<Parked>, situation: &Situation<'_>) {
+        if parked.is_empty() {
+            return;
+        }
+        self.parked_on.extend(parked.iter().map(|parked| parked.node));
+        self.parked_on.sort_unstable();
+        self.parked_on.dedup();
+        // The others leave it to the leader.
+        let leaves = |node: u32| {
+            situation
+                .members
+                .iter()
+                .any(|view| view.node == node && view.leaves_execution())
+        };
+        let is_open = |node: &u32| !self.parked_on.contains(node) && !leaves(*node);
+        self.executed_on.retain(is_open);
+        self.unknown_on.retain(is_open);
+        self.not_executed.retain(|waiting| is_open(&waiting.node));
+        (self.state, self.skipped, self.parked) = (State::Parked, None, parked);
+        self.text = describe(self, situation, self.index);
+    }
 }
 
 /// A node whose replicator has not executed the operation.
@@ -105,12 +147,15 @@ pub(crate) fn locate(
     };
     let with = |outcome| numbers(&|view| view.outcome(index) == Some(outcome));
     let (executed_on, skipped_on) = (with(ExecutionOutcome::Executed), with(ExecutionOutcome::Skipped));
+    let (parked_on, dropped_on) = (with(ExecutionOutcome::Parked), with(ExecutionOutcome::Dropped));
     let is_passed = members.iter().any(|view| view.outcome(index).is_some());
     let is_uncertain = executed_on.is_empty() && members.iter().any(|view| view.may_skip());
     // Where only the leader's replicator executes, the word of one replicator settles it.
     let is_settled = |view: &View| {
         view.executor.as_ref().is_some_and(|executor| executor.on_leader)
-            && !(executed_on.is_empty() && skipped_on.is_empty())
+            && [&executed_on, &skipped_on, &parked_on, &dropped_on]
+                .iter()
+                .any(|nodes| !nodes.is_empty())
     };
     let unknown_on =
         numbers(&|view| view.outcome(index) == Some(ExecutionOutcome::Unspecified) && !is_settled(view));
@@ -121,6 +166,8 @@ pub(crate) fn locate(
     let last = members.iter().map(|view| view.last_index).max().max(commit);
     let state = match (commit, last) {
         _ if dead_letter.is_some() || !skipped_on.is_empty() => State::Skipped,
+        _ if !parked_on.is_empty() => State::Parked,
+        _ if !dropped_on.is_empty() => State::Dropped,
         (Some(commit), _) if commit >= index && !is_passed => State::Committed,
         (Some(commit), _) if commit >= index && is_uncertain => State::OutcomeUnknown,
         (Some(commit), _) if commit >= index && not_executed.is_empty() => State::Executed,
@@ -136,6 +183,9 @@ pub(crate) fn locate(
         persisted_on: numbers(&|view| view.persisted_index >= index),
         executed_on,
         skipped_on,
+        parked_on,
+        dropped_on,
+        parked: Vec::new(),
         skipped: match state {
             State::Skipped => Some(true),
             State::Executed
@@ -213,13 +263,20 @@ fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String
             "Operation {index} is committed, and it is unknown whether it was executed or skipped: replicators remember that only for a \
              while, and not after a restart. --dead-letters DIRECTORY looks for it among the dead letters of a replicator."
         )),
+        State::Parked => sentences.extend(describe_parked(location)),
+        State::Dropped => sentences.push(format!(
+            "Operation {index} is committed, but was parked and then dropped on {}. To execute it after all, submit it again.",
+            words::nodes(&location.dropped_on)
+        )),
         State::Skipped if location.skipped_on.is_empty() => {}
         State::Skipped => sentences.push(format!(
             "Operation {index} is committed, but was skipped on {}, where the dead letters have the error.",
             words::nodes(&location.skipped_on)
         )),
     }
-    if location.state == State::Skipped && !location.executed_on.is_empty() {
+    if matches!(location.state, State::Skipped | State::Parked | State::Dropped)
+        && !location.executed_on.is_empty()
+    {
         sentences.push(format!(
             "It was executed only on {}.",
             words::nodes(&location.executed_on)
@@ -245,10 +302,37 @@ fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String
         let waiting = location.not_executed.iter();
         sentences.extend(waiting.map(|waiting| format!("Node {} waits: {}.", waiting.node, waiting.reason)));
     }
-    if location.kept == Some(false) {
+    if location.kept == Some(false) && location.state != State::Parked {
         sentences.push(
             "No replicator that answers still keeps its content, as their --retain flags limit what they keep.".to_owned(),
         );
     }
     sentences.join(" ")
+}
+
+fn describe_parked(location: &Location) -> Vec<String> {
+    let index = location.index;
+    let first = format!(
+        "Operation {index} is committed, and parked on {}.",
+        words::nodes(&location.parked_on)
+    );
+    let Some(parked) = location.parked.first() else {
+        return vec![first, format!("`raftctl parked list {index}` shows why.")];
+    };
+    // A later leader does not know the attempts of an earlier one.
+    let failure = match text::printable(parked.error.trim_end_matches('.').as_bytes()) {
+        error if error.is_empty() => error,
+        error => format!(" after {}: {error}", text::count(parked.attempts, "attempt")),
+    };
+    let why = match parked.kind {
+        ParkedState::Retrying => format!("It is tried again with backoff{failure}."),
+        ParkedState::GivenUp => format!(
+            "It was given up{failure}. Correct that and run `raftctl parked retry {index}`, or run `raftctl parked drop {index}`."
+        ),
+        ParkedState::Waiting | ParkedState::Unspecified => {
+            "It waits for the earlier operations of its subject, which `raftctl parked list` shows."
+                .to_owned()
+        }
+    };
+    vec![first, why]
 }

@@ -76,6 +76,7 @@ pub(crate) fn executor(node: u32, change: impl FnOnce(&mut ExecutorView)) -> Nod
         on_leader: false,
         failure: None,
         restore: None,
+        parked: None,
         outcomes: Some(ExecutionOutcomes::default()),
     };
     change(&mut executor);

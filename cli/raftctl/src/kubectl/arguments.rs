@@ -22,11 +22,13 @@ Commands, with the arguments of raftctl:
   member   List and change the members, as in `member NAME list`
   leader   Transfer the leadership
   snapshot Save a backup, as in `snapshot NAME save - > FILE`
+  parked   List, retry and drop parked operations, as in `parked NAME list`
+  executor Continue an execution that has stopped, as in `executor NAME resume`
   feature-level  Show the feature level, or raise it as in `feature-level NAME raise`
 With the arguments of kubectl logs:
   logs     Print the log lines of all pods";
 
-const COMMANDS: [&str; 14] = [
+const COMMANDS: [&str; 16] = [
     "status",
     "explain",
     "health",
@@ -39,15 +41,25 @@ const COMMANDS: [&str; 14] = [
     "member",
     "leader",
     "snapshot",
+    "parked",
+    "executor",
     "feature-level",
     "logs",
 ];
 /// Commands that need the port of nodes for each other, which only pods reach by the addresses that nodes report.
-const IN_A_POD: [&str; 4] = ["member", "leader", "snapshot", "feature-level"];
+const IN_A_POD: [&str; 6] = [
+    "member",
+    "leader",
+    "snapshot",
+    "parked",
+    "executor",
+    "feature-level",
+];
 
 /// Their subcommands, which may come before or after the name.
-const SUBCOMMANDS: [&str; 8] = [
-    "raise", "list", "add", "promote", "remove", "replace", "transfer", "save",
+const SUBCOMMANDS: [&str; 12] = [
+    "raise", "list", "add", "promote", "remove", "replace", "transfer", "save", "retry", "drop", "resume",
+    "skip",
 ];
 
 /// Flags of kubectl, which have a value.
@@ -297,6 +309,8 @@ mod tests {
     #[test]
     fn a_subcommand_may_precede_the_name() {
         assert_eq!(parse("member remove demo 3"), parse("member demo remove 3"));
+        assert_eq!(parse("parked retry demo --all"), parse("parked demo retry --all"));
+        assert!(parse("executor skip demo 7").unwrap().unwrap().runs_in_a_pod());
         assert_eq!(parse("member add list").unwrap().unwrap().cluster, "add");
     }
 

@@ -555,7 +555,7 @@ impl Client {
     }
 
     /// Calls the gRPC service `Cluster` at the endpoint, or at its peer address if the endpoint does not serve it.
-    async fn call_cluster<M, T, F>(
+    pub(crate) async fn call_cluster<M, T, F>(
         &self,
         call: Call,
         message: M,
@@ -637,7 +637,12 @@ impl Client {
                 telling = Some((target.clone(), failed.clone()));
             }
             let remaining = deadline.saturating_duration_since(Instant::now());
-            match attempts.failed(failed.failure, remaining, rand::random()) {
+            let failure = match (call.writes, failed.reason.as_str()) {
+                (Writes::Execution, reason::NO_REPLICATOR) => Failure::Answered(Class::Retry),
+                (Writes::Execution, reason::INVALID_REQUEST) => Failure::Answered(Class::Invalid),
+                _ => failed.failure,
+            };
+            match attempts.failed(failure, remaining, rand::random()) {
                 Step::Retry(delay) => tokio::time::sleep(delay).await,
                 Step::Stop(verdict) => {
                     let telling = telling.filter(|_| call.writes == Writes::Log || failed.reason.is_empty());
@@ -830,6 +835,7 @@ pub(crate) enum Writes {
     Nothing,
     Log,
     Membership,
+    Execution,
 }
 
 impl Writes {
@@ -838,7 +844,7 @@ impl Writes {
         match self {
             Self::Nothing => "",
             Self::Log => "; nothing was appended",
-            Self::Membership => "; nothing was changed",
+            Self::Membership | Self::Execution => "; nothing was changed",
         }
     }
 }
@@ -858,7 +864,10 @@ impl Call {
         match verdict {
             Verdict::Invalid => Error::Invalid(format!("cannot {action}: {target}: {message}{unchanged}")),
             // The server's message says what is missing.
-            Verdict::Refused if [reason::UNAUTHENTICATED, reason::FORBIDDEN].contains(&reason.as_str()) => {
+            Verdict::Refused
+                if [reason::UNAUTHENTICATED, reason::FORBIDDEN, reason::NOT_APPLICABLE]
+                    .contains(&reason.as_str()) =>
+            {
                 Error::Refused {
                     message: format!("cannot {action}: {target}: {message}{unchanged}"),
                     reason,
@@ -921,6 +930,7 @@ impl Call {
             }
             Writes::Log => "it may have been appended, check the log before you submit it again",
             Writes::Membership => "it may have been changed, see `raftctl member list`",
+            Writes::Execution => "it may have taken effect, see `raftctl parked list` and `raftctl status`",
         };
         Error::Unknown {
             message: format!("cannot {action}: outcome unknown; last {target}: {message}; {advice}"),

@@ -95,6 +95,7 @@ pub fn classify(code: Code, reason: &str) -> Class {
         | reason::FORBIDDEN
         | reason::CONFIGURATION_CHANGED
         | reason::NOT_CAUGHT_UP
+        | reason::NOT_APPLICABLE
         | reason::WOULD_LOSE_QUORUM => Class::Refused,
         reason::INVALID_OPERATION | reason::INVALID_CHANGE | reason::INVALID_QUERY => Class::Invalid,
         reason::SEQUENCE_FORGOTTEN => Class::Unknown { repeat: false },
@@ -136,6 +137,8 @@ pub(crate) fn classify_status(status: &Status) -> Class {
     let cause = status.source().map(root_cause).unwrap_or_default();
     if is_no_node(status.code(), &reason, &cause) {
         Class::NotANode
+    } else if raftlog_proto::error::cause_of(status).is_some() {
+        Class::Unknown { repeat: false }
     } else {
         classify(status.code(), &reason)
     }

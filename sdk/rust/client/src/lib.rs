@@ -83,6 +83,7 @@ mod connection;
 mod credentials;
 mod endpoint;
 mod error;
+mod execution;
 mod operation_log;
 mod options;
 #[doc(hidden)]

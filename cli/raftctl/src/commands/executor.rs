@@ -1,0 +1,41 @@
+//! `executor`: continues an execution that has stopped.
+
+use clap::{Args, Subcommand};
+use raftlog_proto::v1::control_execution_request::Command;
+
+use crate::{
+    common::Common,
+    failure::Failure,
+    parking::{TargetArgs, Targets},
+};
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ExecutorArgs {
+    #[command(subcommand)]
+    command: ExecutorCommand,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Clone, Copy, Debug, Subcommand)]
+enum ExecutorCommand {
+    /// Try the operation again at which execution has stopped, and continue
+    Resume,
+    /// Continue without the operation that fails
+    ///
+    /// It is recorded as a dead letter, and never executed.
+    Skip {
+        /// Index of that operation, as `raftctl status` shows it
+        #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+        index: u64,
+    },
+}
+
+pub(crate) async fn run(common: &Common, arguments: &ExecutorArgs) -> Result<(), Failure> {
+    let targets = Targets::find(common, &arguments.target).await?;
+    let (command, sentence) = match arguments.command {
+        ExecutorCommand::Resume => (Command::Resume(true), "Resumed execution".to_owned()),
+        ExecutorCommand::Skip { index } => (Command::Skip(index), format!("Skipped operation {index}")),
+    };
+    targets.control(common, command, |_| sentence.clone()).await
+}

@@ -1,0 +1,139 @@
+//! `parked`: lists, retries and drops parked operations.
+
+use std::io::Write as _;
+
+use clap::{ArgGroup, Args, Subcommand};
+use raftlog_proto::v1::{ParkedSelection, control_execution_request::Command};
+
+use crate::{
+    common::Common,
+    failure::Failure,
+    output::{Format, Output, Records},
+    parking::{Parked, TargetArgs, Targets},
+    text::{count, printable},
+};
+
+/// Longer subjects do not widen their column.
+const SUBJECT_WIDTH_MAX: usize = 40;
+
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ParkedArgs {
+    #[command(subcommand)]
+    command: ParkedCommand,
+    #[command(flatten)]
+    target: TargetArgs,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum ParkedCommand {
+    /// List parked operations, by default all
+    ///
+    /// An operation is `retrying` with backoff, `given-up` until you retry or drop it, or `waiting` for an earlier one of its subject.
+    List(Selection),
+    /// Try parked operations again now, in order within each subject
+    ///
+    /// Returns when the request is durable, and does not wait for the attempts. They have the original idempotency keys.
+    #[command(mut_group("selection", |group| group.required(true)))]
+    Retry(Selection),
+    /// Remove parked operations without executing them
+    ///
+    /// Later operations of their subjects then continue. This cannot be undone.
+    #[command(mut_group("selection", |group| group.required(true)))]
+    Drop(Selection),
+}
+
+#[derive(Clone, Debug, Args)]
+#[group(skip)]
+#[command(group = ArgGroup::new("selection").args(["indexes", "subject", "all"]))]
+struct Selection {
+    /// Indexes of parked operations
+    #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]
+    indexes: Vec<u64>,
+    /// The parked operations with this subject; '' for those without one
+    #[arg(long, value_name = "SUBJECT")]
+    subject: Option<String>,
+    /// All parked operations
+    #[arg(long)]
+    all: bool,
+}
+
+impl Selection {
+    fn message(&self) -> ParkedSelection {
+        let mut indexes = self.indexes.clone();
+        indexes.sort_unstable();
+        indexes.dedup();
+        ParkedSelection {
+            all: indexes.is_empty() && self.subject.is_none(),
+            indexes,
+            subject: self.subject.clone(),
+        }
+    }
+}
+
+pub(crate) async fn run(common: &Common, arguments: &ParkedArgs) -> Result<(), Failure> {
+    let targets = Targets::find(common, &arguments.target).await?;
+    let (verb, command) = match &arguments.command {
+        ParkedCommand::List(selection) => {
+            let (parked, verdict) = targets.list(Some(selection.message())).await;
+            if parked.is_empty() && verdict.is_ok() && common.output == Format::Table {
+                let which = if selection.message().all { "" } else { " such" };
+                // A closed stderr does not matter.
+                let _ = writeln!(std::io::stderr(), "No{which} operation is parked");
+            }
+            return print(common.output, &parked).and(verdict);
+        }
+        ParkedCommand::Retry(selection) => ("Retrying", Command::Retry(selection.message())),
+        ParkedCommand::Drop(selection) => ("Dropped", Command::Drop(selection.message())),
+    };
+    let describe = |operations| format!("{verb} {}", count(operations, "parked operation"));
+    targets.control(common, command, describe).await
+}
+
+fn print(format: Format, all: &[Parked]) -> Result<(), Failure> {
+    let subject = |parked: &Parked| match parked.subject.as_str() {
+        "" => "-".to_owned(),
+        subject => printable(subject.as_bytes()),
+    };
+    let widths = all.iter().map(|parked| subject(parked).chars().count());
+    let width = widths.fold("SUBJECT".len(), usize::max).min(SUBJECT_WIDTH_MAX);
+    let (mut output, mut records) = (Output::stdout(), Records::new(format));
+    for parked in all {
+        let index = parked.index.to_string();
+        let cells = [
+            ("INDEX", 8, index.clone()),
+            ("NODE", 4, parked.node.to_string()),
+            ("SUBJECT", width, subject(parked)),
+            ("STATE", 8, parked.state.to_owned()),
+            ("ATTEMPTS", 8, parked.attempts.to_string()),
+            ("ERROR", 0, printable(parked.error.as_bytes())),
+        ];
+        records.record(&mut output, parked, &cells, index.as_bytes())?;
+    }
+    output.flush()
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser as _;
+
+    use crate::commands::Arguments;
+
+    #[test]
+    fn retry_and_drop_need_exactly_one_selection() {
+        for (line, is_valid) in [
+            ("list", true),
+            ("list 1 2 --node 3", true),
+            ("list --subject a --all", false),
+            ("retry --all", true),
+            ("retry", false),
+            ("drop --subject=", true),
+            ("drop", false),
+            ("drop 0", false),
+            ("drop 1 --all", false),
+            ("drop 1 --subject a", false),
+        ] {
+            let parsed = Arguments::try_parse_from(["raftctl", "parked"].into_iter().chain(line.split(' ')));
+            assert_eq!(parsed.is_ok(), is_valid, "{line}");
+        }
+    }
+}

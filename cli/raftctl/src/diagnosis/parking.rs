@@ -1,0 +1,143 @@
+//! Operations that are parked, and what keeps others from being parked.
+
+use crate::{
+    cluster_status::View,
+    diagnosis::{
+        finding::{Finding, Impact},
+        situation::Situation,
+        words,
+    },
+    executor_status::ParkingView,
+    text,
+};
+
+pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
+    // Followers hold copies of what the leader has parked.
+    let has_leaders_word = situation
+        .leading()
+        .is_some_and(|leader| parking(leader).is_some());
+    let members = situation.members.iter().copied();
+    let members = members.filter(|view| !(has_leaders_word && view.leaves_execution()));
+    let all: Vec<(u32, &ParkingView)> = members
+        .filter_map(|view| Some((view.node, parking(view)?)))
+        .collect();
+    let with = |holds: fn(&ParkingView) -> bool| {
+        let found = || all.iter().filter(|(_, parking)| holds(parking));
+        let (_, most) = found().max_by_key(|(_, parking)| parking.operations)?;
+        Some((found().map(|(node, _)| *node).collect::<Vec<_>>(), *most))
+    };
+    let full = with(|parking| parking.full).map(|(nodes, most)| Finding {
+        problem: "parking-full",
+        impact: Impact::Execution,
+        cause: format!(
+            "There is no room to park another operation on {}, next to {} with {} bytes",
+            words::nodes(&nodes),
+            text::count(most.operations, "operation"),
+            most.bytes
+        ),
+        nodes,
+        consequence: "Execution waits for all subjects, and the log grows until it is full".to_owned(),
+        next: "correct the failure and run `raftctl parked retry --all`, drop operations with `raftctl parked drop`, or raise --parked-max"
+            .to_owned(),
+    });
+    let unavailable = with(|parking| !parking.unavailable.is_empty()).map(|(nodes, most)| Finding {
+        problem: "parking-unavailable",
+        impact: Impact::Notice,
+        cause: format!(
+            "Nothing can be parked on {}: {}",
+            words::nodes(&nodes),
+            most.unavailable
+        ),
+        nodes,
+        consequence: "A subject that fails holds up the others".to_owned(),
+        next: "remove that cause; `raftctl feature-level` and `raftctl status` show the level and the disks"
+            .to_owned(),
+    });
+    let parked = with(|parking| parking.operations > 0).map(|(nodes, most)| {
+        let differ = all
+            .iter()
+            .any(|(_, other)| ![0, most.operations].contains(&other.operations));
+        parked(nodes, most, differ)
+    });
+    [full, unavailable, parked].into_iter().flatten().collect()
+}
+
+fn parking(view: &View) -> Option<&ParkingView> {
+    view.executor.as_ref()?.parked.as_ref()
+}
+
+fn parked(nodes: Vec<u32>, most: &ParkingView, differ: bool) -> Finding {
+    let (given_up, next) = match most.given_up {
+        0 => (
+            String::new(),
+            "`raftctl parked list` shows why; correct the failure, and the executor tries again by itself",
+        ),
+        count => (
+            format!(", with {count} given up"),
+            "`raftctl parked list` shows why; correct the failure and run `raftctl parked retry --all`, or run `raftctl parked drop INDEX`",
+        ),
+    };
+    Finding {
+        problem: "parked",
+        // Parking is there to keep the cluster healthy while a subject fails.
+        impact: Impact::Notice,
+        cause: format!(
+            "{}{} {} parked on {}, from operation {} on{given_up}",
+            if differ { "Up to " } else { "" },
+            text::count(most.operations, "operation"),
+            if most.operations == 1 { "is" } else { "are" },
+            words::nodes(&nodes),
+            most.first_index,
+        ),
+        nodes,
+        consequence: "Parked operations are kept, and later operations of their subjects are parked behind them; other subjects continue"
+            .to_owned(),
+        next: next.to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::diagnosis::tests::{executor, with};
+
+    fn found(on_leader: bool, parking: impl Fn(u32) -> ParkingView) -> Vec<(&'static str, Impact, String)> {
+        let nodes = with((1..=5).map(|node| {
+            executor(node, |view| {
+                (view.on_leader, view.parked) = (on_leader, Some(parking(node)));
+            })
+        }));
+        let findings = findings(&Situation::new(&nodes)).into_iter();
+        findings.map(|it| (it.problem, it.impact, it.cause)).collect()
+    }
+
+    fn holding(operations: u64) -> ParkingView {
+        ParkingView {
+            operations,
+            first_index: 7,
+            ..ParkingView::default()
+        }
+    }
+
+    #[test]
+    fn copies_of_followers_are_not_counted_and_only_a_full_set_is_unhealthy() {
+        assert_eq!(found(true, |_| holding(0)), []);
+        let [(problem, impact, cause)] = found(true, |_| holding(2)).try_into().unwrap();
+        assert_eq!((problem, impact), ("parked", Impact::Notice));
+        assert!(cause.starts_with("2 operations are parked on node "), "{cause}");
+        let [(_, _, cause)] = found(false, |node| holding(u64::from(node) / 2))
+            .try_into()
+            .unwrap();
+        assert_eq!(
+            cause,
+            "Up to 2 operations are parked on nodes 2, 3, 4 and 5, from operation 7 on"
+        );
+        let full = |node| ParkingView {
+            full: node == 3,
+            ..holding(1)
+        };
+        let [(problem, impact, cause), _] = found(false, full).try_into().unwrap();
+        assert_eq!((problem, impact), ("parking-full", Impact::Execution));
+        assert!(cause.contains("on node 3,"), "{cause}");
+    }
+}
