@@ -25,6 +25,7 @@ step_tools() {
   go_binary grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4
   go_binary versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0
   azurite_blob
+  webhook_libraries
   prometheus_tools
   base_image
 }
@@ -62,6 +63,15 @@ azurite_blob() {
   command -v npm >/dev/null || fail "tests need Azurite, and there is no npm to install it: install Node.js"
   npm install --silent --no-audit --no-fund --ignore-scripts --prefix target/ci/npm azurite@3.37.0
   ln -sf "$PWD/target/ci/npm/node_modules/.bin/azurite-blob" target/ci/tools/bin
+}
+
+# The official libraries of CloudEvents and Standard Webhooks, for Python and JavaScript.
+webhook_libraries() {
+  local directory=target/ci/webhooks
+  if [ -d $directory/node_modules/cloudevents ]; then return; fi
+  command -v npm >/dev/null || fail "tests need JavaScript libraries, and there is no npm to install them: install Node.js"
+  target/ci/python/bin/pip install --quiet --upgrade --target $directory/python cloudevents==2.2.0 standardwebhooks==1.4.2
+  npm install --silent --no-audit --no-fund --ignore-scripts --prefix $directory cloudevents@10.0.0 standardwebhooks@1.4.2
 }
 
 # prometheus and promtool, extracted from the distribution's package: its installation would start a service.

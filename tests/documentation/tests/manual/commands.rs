@@ -49,6 +49,28 @@ fn commands_of_the_event_store_guide_pass() {
     demo.stop();
 }
 
+/// Each balance that a comment announces is checked.
+#[test_support::test]
+fn commands_of_the_delivery_guide_pass() {
+    let _network = network();
+    requirements::binary("python3");
+    requirements::binary("curl");
+    let page = "docs/guides/delivery.md";
+    let script = blocks(page).concat();
+    let lines = script.lines().map(|line| match line.split_once("    # ") {
+        Some((command, output)) => format!("test \"$({command})\" = '{output}'\n"),
+        None => format!("{line}\n"),
+    });
+    run(page, &lines.collect::<String>());
+    let read = |path| fs::read_to_string(root().join(path)).unwrap();
+    let text = read(page);
+    let excerpt = text
+        .split("```python\n")
+        .nth(1)
+        .and_then(|rest| rest.split("```").next());
+    assert!(read("sdk/examples/receiver/receiver.py").contains(excerpt.unwrap()));
+}
+
 /// A network for this thread and its child processes, so that the default ports are free.
 pub(crate) fn network() -> Namespace {
     requirements::root("create a network namespace");

@@ -17,6 +17,7 @@ mod compose;
 mod concurrent_submissions;
 mod console;
 mod deleted_data;
+mod delivery;
 mod demo;
 mod directories;
 mod disk_full;
