@@ -42,7 +42,7 @@ pub struct Executor {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LogExecutor {}
 
-/// Sends operations to an endpoint in order, each by a POST request of its own: the body is the operation, and the header
+/// Sends operations to an endpoint, by default in order and each by a POST request of its own: the body is the operation, and the header
 /// Idempotency-Key consists of cluster ID and index. A 2xx response completes the operation.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
@@ -81,6 +81,19 @@ pub struct HttpExecutor {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String", length(min = 1, max = 253))]
     pub ca_config_map_name: Option<String>,
+    /// A Secret in the RaftCluster's namespace with a line `whsec_...` for each signing secret, in its key `secret`. Requests are then
+    /// signed as Standard Webhooks specifies. Changes take effect without a restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(min = 1, max = 253))]
+    pub signing_secret_name: Option<String>,
+    /// The number of attempts at a time; 1 by default. The operations of a subject are still delivered in order, one attempt after another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i32", range(min = 1, max = 1_024))]
+    pub parallel: Option<i32>,
+    /// The most operations in a request, which is then a batch of `CloudEvents` in JSON. Nothing waits for a batch to fill.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i32", range(min = 1, max = 10_000))]
+    pub batch: Option<i32>,
     /// How long one attempt may take; 30s by default.
     #[serde(default = "attempt_timeout")]
     #[x_kube(validation = Rule::new(ATTEMPT_TIMEOUT).message(
@@ -104,6 +117,9 @@ pub enum KeyFormat {
 /// Runs a command for each operation, or one command for all. The replicator's image has to contain it: set image.replicator to an
 /// image of your own with raft-replicator and the command.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new("!has(self.batch) || (has(self.mode) && self.mode == 'Lines')").message(
+    "replicator.executor.exec.batch needs mode Lines, as the command otherwise gets one operation: set mode, or remove batch"
+))]
 #[serde(rename_all = "camelCase")]
 pub struct ExecExecutor {
     /// The executable and its arguments. No shell interprets them.
@@ -122,6 +138,14 @@ pub struct ExecExecutor {
     /// its stdin for each operation.
     #[serde(default)]
     pub mode: ExecMode,
+    /// The number of attempts at a time; 1 by default. The operations of a subject are still delivered in order, one attempt after another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i32", range(min = 1, max = 1_024))]
+    pub parallel: Option<i32>,
+    /// With mode Lines: the most lines that the command has not answered yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i32", range(min = 1, max = 10_000))]
+    pub batch: Option<i32>,
     /// How long one attempt may take; 30s by default.
     #[serde(default = "attempt_timeout")]
     #[x_kube(validation = Rule::new(ATTEMPT_TIMEOUT).message(
@@ -162,8 +186,13 @@ impl ExecMode {
     }
 }
 
-/// How failed attempts are retried. Later operations wait meanwhile.
+/// How failed attempts are retried. Later operations of the same subject wait meanwhile.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
+#[x_kube(validation = Rule::new(
+    "!(has(self.parkAfter) || has(self.parkedMax)) || (has(self.onFailure) && self.onFailure == 'Park')"
+).message(
+    "retry.parkAfter and retry.parkedMax need retry.onFailure Park: set that, or remove them"
+))]
 #[serde(rename_all = "camelCase")]
 pub struct RetrySpec {
     /// The maximum number of attempts; then onFailure applies. Without it, attempts are unlimited.
@@ -174,10 +203,22 @@ pub struct RetrySpec {
     #[serde(default)]
     pub backoff: BackoffSpec,
     /// The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-    /// 404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until the replicator restarts. Skip
-    /// records the operation next to the replicator's data and continues with the next operation.
+    /// 404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until `raftctl executor resume`
+    /// or a restart of the replicator. Skip records the operation next to the replicator's data and continues with the next operation. Park
+    /// keeps it, with the later operations of its subject, for `raftctl parked retry`, and continues with other subjects.
     #[serde(default)]
     pub on_failure: OnFailure,
+    /// With Park: the number of failed attempts after which an operation is parked if another subject succeeds; 5 by default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "i32", range(min = 1, max = 1_000_000))]
+    pub park_after: Option<i32>,
+    /// With Park: the size of all parked operations at which execution waits; 256Mi by default. Each pod's volume needs room for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String", length(max = 8))]
+    #[x_kube(validation = Rule::new("self.matches('^[1-9][0-9]{0,5}(Mi|Gi)$') && self != '1Mi'").message(
+        "retry.parkedMax must be a whole number of Mi or Gi, and at least 2Mi: write 1536Mi instead of 1.5Gi"
+    ))]
+    pub parked_max: Option<String>,
 }
 
 /// The pause between two attempts. It starts at min, and doubles with each failure up to max.
@@ -225,6 +266,7 @@ pub enum OnFailure {
     #[default]
     Stop,
     Skip,
+    Park,
 }
 
 impl OnFailure {
@@ -233,6 +275,7 @@ impl OnFailure {
         match self {
             Self::Stop => "stop",
             Self::Skip => "skip",
+            Self::Park => "park",
         }
     }
 }

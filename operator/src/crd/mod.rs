@@ -9,6 +9,8 @@ pub mod duration;
 pub mod executor;
 #[allow(unreachable_pub)]
 pub mod extras;
+#[allow(unreachable_pub)]
+pub mod http_api;
 pub mod manifest;
 #[allow(unreachable_pub)]
 pub mod replicator;

@@ -76,6 +76,9 @@ fn valid_specs_are_accepted() {
         "runAsUser: 1000680000\nenv: [{name: HTTPS_PROXY, value: 'http://proxy:3128'}, {name: REPLICATOR_DEAD_LETTERS_MAX, value: '5'}]",
         "volumes: [{name: ca, mountPath: /etc/ca, configMap: {name: ca}}, {name: scratch, mountPath: /var/scratch, emptyDir: {}}]",
         "tls: {}\naccess: {}",
+        "httpApi: {enabled: true, hosts: [a.example], corsOrigins: ['https://a.example', 'http://localhost:3000', 'http://[::1]:81']}",
+        "replicator: {executor: {http: {url: 'http://a', parallel: 64, batch: 100, retry: {onFailure: Park, parkAfter: 2, parkedMax: 2Mi}}}}",
+        "replicator: {executor: {exec: {command: [/a], mode: Lines, parallel: 2, batch: 100}}}",
         "console: {enabled: true, hosts: [raft.example.org, localhost]}",
         "archive: {url: 's3://backups/raft/', endpoint: '', secretName: key, flushInterval: 60s, snapshotEvery: 24h, keep: 30d}",
         "bootstrap: {archive: {url: '', endpoint: '', secretName: '', clusterId: '', targetIndex: 0, targetTime: ''}}",
@@ -105,6 +108,30 @@ fn invalid_specs_are_refused_with_advice() {
             "shorten it or raise the minimum",
         ),
         ("raft: {heartbeatInterval: 5ms}", "at least 10ms"),
+        (
+            "httpApi: {hosts: ['*.example']}",
+            "without scheme, port and wildcard",
+        ),
+        (
+            "httpApi: {corsOrigins: ['https://a.example/']}",
+            "as browsers send them",
+        ),
+        (
+            "httpApi: {corsOrigins: ['https://a.example:443']}",
+            "as browsers send them",
+        ),
+        (
+            "replicator: {executor: {exec: {command: [/a], batch: 2}}}",
+            "needs mode Lines",
+        ),
+        (
+            "replicator: {executor: {http: {url: 'http://a', retry: {parkAfter: 2}}}}",
+            "need retry.onFailure Park",
+        ),
+        (
+            "replicator: {executor: {http: {url: 'http://a', retry: {onFailure: Park, parkedMax: 1Mi}}}}",
+            "at least 2Mi",
+        ),
         (
             "raft: {electionTimeout: {min: 3s, max: 3s}}",
             "lower min or raise max",

@@ -4,7 +4,7 @@ use k8s_openapi::api::core::v1::TopologySpreadConstraint;
 
 use super::RaftCluster;
 
-const SAMPLES: [(&str, &str); 8] = [
+const SAMPLES: [(&str, &str); 10] = [
     ("minimal", include_str!("../../../deploy/samples/minimal.yaml")),
     ("demo", include_str!("../../../deploy/samples/demo.yaml")),
     (
@@ -21,6 +21,8 @@ const SAMPLES: [(&str, &str); 8] = [
         "event-store",
         include_str!("../../../deploy/samples/event-store.yaml"),
     ),
+    ("ingress", include_str!("../../../deploy/samples/ingress.yaml")),
+    ("delivery", include_str!("../../../deploy/samples/delivery.yaml")),
     ("ledger", include_str!("../../../deploy/samples/ledger.yaml")),
 ];
 

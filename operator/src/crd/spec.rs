@@ -15,6 +15,7 @@ use super::bounds;
 use super::clients::{ArchiveSpec, BootstrapSpec, ConsoleSpec};
 use super::duration::DurationText;
 use super::extras::{self, ExtraVolume};
+use super::http_api::HttpApiSpec;
 use super::replicator::ReplicatorSpec;
 use super::resources::ResourcesSpec;
 use super::status::RaftClusterStatus;
@@ -92,6 +93,11 @@ pub struct RaftClusterSpec {
     /// How committed operations are executed.
     #[serde(default)]
     pub replicator: ReplicatorSpec,
+
+    /// The HTTP API, which nodes serve next to gRPC on port 5001.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "HttpApiSpec")]
+    pub http_api: Option<HttpApiSpec>,
 
     /// A client that submits operation-1, operation-2, ... to all nodes in turn.
     #[serde(default)]

@@ -7,17 +7,18 @@ use serde_json::{Value, json};
 use super::container::{flag_bytes, variable};
 use super::state_machine;
 use crate::crd::duration::DurationText;
-use crate::crd::executor::{Executor, KeyFormat, RetrySpec};
+use crate::crd::executor::{Executor, HttpExecutor, KeyFormat, RetrySpec};
 use crate::crd::replicator::{ExecuteOn, HistorySpec, ReplicatorSpec};
 
 /// The volume with the files of the executor http, and its mount path.
 const HTTP_VOLUME: &str = "http-executor";
 const HTTP_DIRECTORY: &str = "/etc/raftlog/http-executor";
-/// Keys of Secrets and ConfigMaps, and names of their files.
 /// The longest outage of an archive without missing operations.
 const DAY: Duration = Duration::from_hours(24);
+/// Keys of Secrets and ConfigMaps, and names of their files.
 const HEADERS: &str = "headers";
 const TOKEN: &str = "token";
+const SIGNING_SECRET: &str = "secret";
 const CA: &str = "ca.crt";
 
 /// Settings with default values are omitted, except those of the executor. Pods without such settings then do not change with a new
@@ -72,12 +73,37 @@ fn executor_variables(executor: &Executor) -> Vec<Value> {
     vec![kind("log")]
 }
 
-/// Settings of requests, as flags: a replicator that is too old for them refuses to start, and the rollout stops. It would ignore
-/// variables, and send requests without credentials.
+/// Settings that released replicators may not know, as flags: such a replicator refuses to start, and the rollout stops. It would ignore
+/// variables, and for example send requests without credentials.
 pub(super) fn arguments(spec: &ReplicatorSpec) -> Vec<String> {
-    let Some(http) = spec.executor().http else {
-        return Vec::new();
-    };
+    let executor = spec.executor();
+    let mut flags = Vec::new();
+    if let Some(exec) = &executor.exec {
+        flags.extend(delivery_flags(exec.parallel, exec.batch, &exec.retry));
+    } else if let Some(http) = &executor.http {
+        flags.extend(request_flags(http));
+        flags.extend(delivery_flags(http.parallel, http.batch, &http.retry));
+    }
+    flags
+        .into_iter()
+        .filter_map(|(flag, value)| Some(format!("--{flag}={}", value?)))
+        .collect()
+}
+
+/// The name of a flag, and its value if the spec has one.
+type Flag = (&'static str, Option<String>);
+
+fn delivery_flags(parallel: Option<i32>, batch: Option<i32>, retry: &RetrySpec) -> [Flag; 4] {
+    let number = |number: Option<i32>| number.map(|number| number.to_string());
+    [
+        ("parallel", number(parallel)),
+        ("batch", number(batch)),
+        ("park-after", number(retry.park_after)),
+        ("parked-max", retry.parked_max.as_deref().map(flag_bytes)),
+    ]
+}
+
+fn request_flags(http: &HttpExecutor) -> [Flag; 6] {
     let file = |name: &Option<String>, file: &str| name.as_ref().map(|_| format!("{HTTP_DIRECTORY}/{file}"));
     [
         (
@@ -88,10 +114,11 @@ pub(super) fn arguments(spec: &ReplicatorSpec) -> Vec<String> {
         ("http-headers", file(&http.headers_secret_name, HEADERS)),
         ("http-token-file", file(&http.token_secret_name, TOKEN)),
         ("http-ca", file(&http.ca_config_map_name, CA)),
+        (
+            "http-signing-secret-file",
+            file(&http.signing_secret_name, SIGNING_SECRET),
+        ),
     ]
-    .into_iter()
-    .filter_map(|(flag, value)| Some(format!("--{flag}={}", value?)))
-    .collect()
 }
 
 /// The volume with the files of the executor http, and its mount in the replicator's container, if the spec has any. The pod starts
@@ -105,6 +132,7 @@ pub(super) fn files(spec: &ReplicatorSpec) -> Option<(Value, Value)> {
     let sources: Vec<Value> = [
         source("secret", &http.headers_secret_name, HEADERS),
         source("secret", &http.token_secret_name, TOKEN),
+        source("secret", &http.signing_secret_name, SIGNING_SECRET),
         source("configMap", &http.ca_config_map_name, CA),
     ]
     .into_iter()
@@ -260,6 +288,20 @@ mod tests {
                     "--http-idempotency-key=quoted",
                     "--http-content-type=a/b; c=$$(D)",
                 ],
+                json!(null),
+            ),
+            (
+                "replicator: {executor: {http: {url: 'http://a', signingSecretName: s, parallel: 8, batch: 9}}}",
+                &[
+                    "--http-signing-secret-file=/etc/raftlog/http-executor/secret",
+                    "--parallel=8",
+                    "--batch=9",
+                ],
+                json!([{"secret": {"name": "s", "optional": true, "items": [{"key": "secret", "path": "secret"}]}}]),
+            ),
+            (
+                "replicator: {executor: {exec: {command: [/a], parallel: 2, retry: {onFailure: Park, parkAfter: 3, parkedMax: 1Gi}}}}",
+                &["--parallel=2", "--park-after=3", "--parked-max=1GiB"],
                 json!(null),
             ),
             (

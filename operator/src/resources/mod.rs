@@ -10,6 +10,7 @@ pub mod disruption_budget;
 mod executor;
 mod extras;
 pub mod feature_levels;
+mod http_api;
 pub mod kind;
 pub mod meta;
 pub mod names;

@@ -12,7 +12,7 @@ use super::placement::placement;
 use super::pod_defaults::PodDefaults;
 use super::requests::{self, Requests};
 use super::stopping::{grace_seconds, machine_grace_seconds, replicator_lingers_seconds};
-use super::{bootstrap, executor, extras, state_machine, tls};
+use super::{bootstrap, executor, extras, http_api, state_machine, tls};
 use crate::crd::RaftCluster;
 use crate::crd::spec::RaftSpec;
 use crate::crd::status::Images;
@@ -33,6 +33,8 @@ pub struct PinnedSettings {
     pub certificates: bool,
     /// Their part in a restore.
     pub restore: bootstrap::Stage,
+    /// Whether its nodes get the settings of the HTTP API even without `spec.httpApi`.
+    pub http_api: bool,
 }
 
 impl PinnedSettings {
@@ -60,6 +62,7 @@ fn default_template(cluster: &RaftCluster, images: &Images, defaults: PodDefault
         defaults,
         certificates: tls::is_wanted(cluster),
         restore: bootstrap::Stage::Due,
+        http_api: defaults != PodDefaults::FIRST,
     };
     template_with(cluster, images, kept)
 }
@@ -203,6 +206,9 @@ fn spread(cluster: &RaftCluster) -> Value {
 fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: PinnedSettings) -> Value {
     let spec = &cluster.spec;
     let mut environment = node_environment(cluster, kept.listen());
+    if kept.http_api || spec.http_api.is_some() {
+        environment.extend(http_api::variables(cluster));
+    }
     let mut volume_mounts = mounts(cluster, "node");
     if kept.certificates {
         environment.extend(tls::node_variables(cluster));

@@ -291,6 +291,7 @@ mod tests {
             restore: super::super::bootstrap::Stage::Over,
             defaults: PodDefaults::LATEST,
             certificates: true,
+            http_api: true,
         };
         pod::template_with(&cluster(spec), &images(), kept)
     }

@@ -306,6 +306,18 @@ tests:
         exp_samples: [{labels: '{alertname="RaftOperationsSkipped", pod="demo-0"}', value: 1}]
       - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m, exp_samples: []}
 
+  - name: operations stay parked
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_replicator_parked_operations{raftcluster="a", pod="a-0"}', values: '0 4x20'}
+      - {series: 'raftlog_replicator_parked_operations{raftcluster="a", pod="a-1"}', values: '0 4x20'}
+      - {series: 'raftlog_replicator_parked_operations{raftcluster="b", pod="b-0"}', values: '9x10 0x10'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 15m, exp_samples: []}
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 17m
+        exp_samples: [{labels: '{alertname="RaftOperationsParked", raftcluster="a"}', value: 1}]
+
   # The clock of node 2 is corrected after three minutes.
   - name: a clock is behind
     interval: 1m

@@ -1,4 +1,4 @@
-//! An HTTP endpoint for operations in a pod, which either accepts operations or hangs.
+//! An HTTP endpoint for operations in a pod, which accepts operations, rejects one, or hangs.
 
 use std::collections::BTreeMap;
 
@@ -20,8 +20,11 @@ class Receiver(BaseHTTPRequestHandler):
 
     def do_POST(self):
         operation = self.rfile.read(int(self.headers["Content-Length"] or 0)).decode()
-        if os.environ["HANGS"] == "yes":
+        if os.environ["FAULT"] == "hang":
             time.sleep(3600)
+        if os.environ["FAULT"] == f"reject {operation}":
+            self.send_error(400)
+            return
         with kept:
             print(self.client_address[0], self.headers["Idempotency-Key"], operation, file=taken, flush=True)
         self.send_response(204)
@@ -50,6 +53,18 @@ impl<'a> Receiver<'a> {
     /// # Panics
     /// When it is rejected.
     pub fn hanging(installed: &'a Installation, image: &str) -> Self {
+        Self::with_fault(installed, image, "hang")
+    }
+
+    /// Starts an endpoint that rejects the operations with these data for good.
+    ///
+    /// # Panics
+    /// When it is rejected.
+    pub fn rejecting(installed: &'a Installation, image: &str, data: &str) -> Self {
+        Self::with_fault(installed, image, &format!("reject {data}"))
+    }
+
+    fn with_fault(installed: &'a Installation, image: &str, fault: &str) -> Self {
         let service = json!({
             "apiVersion": "v1", "kind": "Service", "metadata": {"name": NAME},
             "spec": {"selector": {"app": NAME}, "ports": [{"port": 8080}]},
@@ -59,7 +74,7 @@ impl<'a> Receiver<'a> {
             installed,
             image: image.to_owned(),
         };
-        receiver.start(true);
+        receiver.start(fault);
         receiver
     }
 
@@ -75,7 +90,7 @@ impl<'a> Receiver<'a> {
     pub fn repair(&self) {
         self.installed
             .kubectl(&["delete", "pod", NAME, "--wait", "--timeout", "1m"]);
-        self.start(false);
+        self.start("none");
     }
 
     /// Returns the accepted operations of each client in order, as pairs of key and operation.
@@ -93,7 +108,7 @@ impl<'a> Receiver<'a> {
         Ok(taken)
     }
 
-    fn start(&self, hangs: bool) {
+    fn start(&self, fault: &str) {
         let pod = json!({
             "apiVersion": "v1", "kind": "Pod",
             "metadata": {"name": NAME, "labels": {"app": NAME}},
@@ -108,7 +123,7 @@ impl<'a> Receiver<'a> {
                     "image": self.image,
                     "imagePullPolicy": "IfNotPresent",
                     "command": ["python3", "-u", "-c", PROGRAM],
-                    "env": [{"name": "HANGS", "value": if hangs { "yes" } else { "no" }}],
+                    "env": [{"name": "FAULT", "value": fault}],
                     "volumeMounts": [{"name": "taken", "mountPath": "/taken"}],
                     "readinessProbe": {"tcpSocket": {"port": 8080}, "periodSeconds": 1},
                     "securityContext": {

@@ -253,6 +253,19 @@ groups:
             minutes, and does not try them again. Its dead letters have the operations and the errors.
           runbook_url: docs/runbooks.md#raftoperationsskipped
 
+      # With --execute-on leader, all replicators hold the same operations. A subject that recovers by itself soon needs nobody.
+      - alert: RaftOperationsParked
+        expr: max by (namespace, raftcluster) (raftlog_replicator_parked_operations) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Cluster {{ $labels.raftcluster }} has parked operations
+          description: >-
+            Cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} has had parked operations for 15
+            minutes, now {{ $value }}. Their subjects are not delivered. Run raftctl parked list, which shows the errors.
+          runbook_url: docs/runbooks.md#raftoperationsparked
+
       # Only the leader has a series for each other member.
       - alert: RaftClocksDiffer
         expr: max by (namespace, raftcluster, node) (abs(raftlog_node_clock_offset_seconds)) > 1

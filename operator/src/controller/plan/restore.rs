@@ -1,10 +1,10 @@
 //! Finds out what became of `spec.bootstrap`, and which part pods still have in it.
 
-use super::Desired;
+use super::{Desired, template};
 use crate::controller::view::Observed;
 use crate::controller::view::restore::RestoreEnd;
 use crate::resources::bootstrap::{self, Stage};
-use crate::resources::pod::{self, PinnedSettings, revision};
+use crate::resources::pod::PinnedSettings;
 use crate::resources::record::{Record, Restore};
 
 /// The state to record; none without an archive, or if the cluster was formed without such a record.
@@ -36,17 +36,11 @@ fn of_first_pod(observed: &Observed) -> Restore {
 
 /// The stage for a template that is otherwise like `kept`. The container of a released operator stays until pods restart anyway.
 pub(super) fn stage(desired: &Desired<'_>, observed: &Observed, kept: PinnedSettings) -> Stage {
-    let is_in_use = || {
-        let restore = Stage::Leftover;
-        let images = desired.images(observed);
-        let template = pod::template_with(desired.cluster, &images, PinnedSettings { restore, ..kept });
-        let set = observed
-            .stateful_set
-            .as_ref()
-            .and_then(|set| set.revision.as_deref());
-        let good = observed.record.good_template.as_ref().and_then(revision);
-        [set, good].contains(&revision(&template))
+    let leftover = PinnedSettings {
+        restore: Stage::Leftover,
+        ..kept
     };
+    let is_in_use = || template::is_in_use(desired, observed, leftover);
     match state(desired, observed) {
         Some(Restore::Due) => Stage::Due,
         None if bootstrap::origin(desired.cluster).is_some() && is_in_use() => Stage::Leftover,

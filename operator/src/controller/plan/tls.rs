@@ -2,7 +2,7 @@
 
 use raftlog_tls::Mode;
 
-use super::{Desired, restore};
+use super::{Desired, restore, template};
 use crate::authority::mode;
 use crate::controller::view::Observed;
 use crate::controller::view::raft::Raft;
@@ -27,15 +27,25 @@ pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings
 fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
     let in_use = observed.stateful_set.as_ref().map(|set| set.has_certificates);
     let recorded = || observed.record.good_template.as_ref().map(has_certificates);
-    let mut kept = PinnedSettings {
-        defaults: observed.pod_defaults(),
-        certificates: in_use
-            .or_else(recorded)
-            .unwrap_or(desired.certificates_by_default),
-        restore: Stage::Over,
+    let with = |http_api| {
+        let mut kept = PinnedSettings {
+            defaults: observed.pod_defaults(),
+            certificates: in_use
+                .or_else(recorded)
+                .unwrap_or(desired.certificates_by_default),
+            restore: Stage::Over,
+            http_api,
+        };
+        kept.restore = restore::stage(desired, observed, kept);
+        kept
     };
-    kept.restore = restore::stage(desired, observed, kept);
-    kept
+    // The pods of a released operator get the settings of the HTTP API when they restart anyway.
+    let released = with(false);
+    if template::is_in_use(desired, observed, released) {
+        released
+    } else {
+        with(true)
+    }
 }
 
 fn is_ready(desired: &Desired<'_>, observed: &Observed) -> bool {

@@ -9,6 +9,9 @@ pub use crate::crd::status::STATE_DIVERGED;
 /// Type of the condition that an executor fails. Such a failure makes neither its pod unready nor the cluster unavailable.
 pub const EXECUTOR_FAILING: &str = "ExecutorFailing";
 
+/// Type of the condition that operations are parked. Other subjects are still delivered.
+pub const OPERATIONS_PARKED: &str = "OperationsParked";
+
 /// Type of the condition that a certificate expires soon.
 pub const CERTIFICATE_EXPIRING: &str = "CertificateExpiring";
 
@@ -31,7 +34,7 @@ pub const FEATURE_LEVEL_PENDING: &str = "FeatureLevelPending";
 pub const HISTORY_INCOMPLETE: &str = "HistoryIncomplete";
 
 /// All types, in the order of the status.
-const TYPES: [&str; 17] = [
+const TYPES: [&str; 18] = [
     "Ready",
     "Available",
     "Progressing",
@@ -39,6 +42,7 @@ const TYPES: [&str; 17] = [
     "QuorumAtRisk",
     "ExecutionLagging",
     EXECUTOR_FAILING,
+    OPERATIONS_PARKED,
     STATE_DIVERGED,
     "StorageResizeUnsupported",
     CERTIFICATE_EXPIRING,

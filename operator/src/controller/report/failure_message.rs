@@ -60,8 +60,8 @@ fn advice(failing: &FailingExecutor) -> String {
     let pod = &failing.pod;
     match (&failing.failure.state, failing.failure.kind.as_str()) {
         (FailureState::Stopped, _) => format!(
-            "it executes nothing more until its replicator restarts: correct the cause, then run kubectl delete pod {pod}; with \
-             retry.onFailure: Skip such operations are recorded and skipped"
+            "it executes nothing more: correct the cause, then run kubectl exec {pod} --container node -- /raftctl executor resume, or \
+             kubectl delete pod {pod}; with retry.onFailure: Park or Skip, other operations would continue"
         ),
         (FailureState::ContainerDown(reason), _) if reason == "CrashLoopBackOff" => format!(
             "run kubectl logs {pod} --container state-machine --previous for details, and correct \

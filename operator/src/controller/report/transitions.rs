@@ -4,9 +4,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::runtime::events::EventType;
 
 use super::condition::{
-    ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, HISTORY_INCOMPLETE, RESTORED, STATE_DIVERGED,
+    ARCHIVE_BEHIND, CERTIFICATE_EXPIRING, EXECUTOR_FAILING, HISTORY_INCOMPLETE, OPERATIONS_PARKED, RESTORED,
+    STATE_DIVERGED,
 };
 use super::conditions::degraded::NODE_MISSING;
+use super::conditions::parked::PARKING_FULL;
 use super::conditions::quorum::MAJORITY_ON_ONE_MACHINE;
 use super::conditions::restore::{RESTORE_FAILED, RESTORE_SKIPPED};
 use super::conditions::space::{DISK_FULL, LOG_FULL, SNAPSHOTS_FAIL};
@@ -17,11 +19,12 @@ use crate::controller::plan::images::IMAGE_TOO_OLD;
 use crate::crd::status::RaftClusterStatus;
 
 /// Conditions that are a problem while they are true.
-const PROBLEMS: [&str; 9] = [
+const PROBLEMS: [&str; 10] = [
     "Degraded",
     "QuorumAtRisk",
     "ExecutionLagging",
     EXECUTOR_FAILING,
+    OPERATIONS_PARKED,
     STATE_DIVERGED,
     "StorageResizeUnsupported",
     CERTIFICATE_EXPIRING,
@@ -31,7 +34,8 @@ const PROBLEMS: [&str; 9] = [
 /// Conditions that are a problem while they are false.
 const GOALS: [&str; 2] = ["Ready", "Available"];
 /// Reasons that are reported even if their condition was true before for another reason.
-const ALWAYS_REPORTED: [&str; 6] = [
+const ALWAYS_REPORTED: [&str; 7] = [
+    PARKING_FULL,
     "RolloutStopped",
     IMAGE_TOO_OLD,
     CANNOT_WATCH,

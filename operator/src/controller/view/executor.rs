@@ -87,7 +87,8 @@ pub fn can_execute(pod: &PodView) -> bool {
     connected && !pod.deleting && pod.state_machine.as_ref().is_none_or(|machine| machine.ready)
 }
 
-fn reported_executor(status: &NodeStatus) -> Option<&ExecutorStatus> {
+/// The executor of a node's replicator, while that is connected.
+pub fn reported_executor(status: &NodeStatus) -> Option<&ExecutorStatus> {
     let replicator = status.replicator.as_ref()?;
     replicator
         .connected

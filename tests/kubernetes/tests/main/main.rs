@@ -11,6 +11,7 @@ use kubernetes_tests::requirements::{self, Images};
 use libtest_mimic::Trial;
 use test_support::harness;
 
+mod applications;
 mod archives;
 mod backups;
 mod deletion;
@@ -73,6 +74,7 @@ const TESTS: &[Test] = &[
     test!(monitoring::pod_monitors_find_all_programs_and_the_operators_alerts_fire),
     test!(executors::a_key_value_store_survives_restarts_of_containers_and_pods),
     test!(plugin::kubectl_raft_needs_only_the_name_of_a_cluster),
+    test!(applications::curl_submits_and_a_failing_subject_is_parked_and_retried),
     test!(executors::a_hanging_endpoint_keeps_pods_in_their_service),
     test!(storage::a_cluster_with_full_disks_is_not_available),
     test!(storage::a_retained_history_survives_the_replacement_of_every_member),

@@ -60,6 +60,7 @@ fn pods_that_a_released_operator_restored_do_not_restart() {
         defaults: PodDefaults::LATEST,
         certificates: false,
         restore: Stage::Leftover,
+        http_api: false,
     };
     let released = pod::template_with(&world.cluster, &world.images, kept);
     let revision = pod::revision(&released).map(str::to_owned);

@@ -219,3 +219,30 @@ fn a_template_that_is_too_large_is_not_recorded() {
     let plan = world.plan();
     assert_eq!((plan.step, plan.waits, plan.wants_rollout), (None, None, false));
 }
+
+#[test]
+fn pods_of_a_released_operator_get_the_http_api_when_they_restart_anyway() {
+    let mut world = World::formed(3);
+    let released = pod::PinnedSettings {
+        defaults: PodDefaults::SECOND,
+        certificates: false,
+        restore: resources::bootstrap::Stage::Over,
+        http_api: false,
+    };
+    let before = pod::template_with(&world.cluster, &world.images, released);
+    let revision = pod::revision(&before).map(str::to_owned);
+    world.observed.record.good_template = Some(before);
+    world
+        .observed
+        .stateful_set
+        .as_mut()
+        .unwrap()
+        .revision
+        .clone_from(&revision);
+    assert_eq!(world.plan().revision, revision);
+    for spec in ["replicas: 3\nlog: {level: debug}", "replicas: 3\nhttpApi: {}"] {
+        world.set_spec(spec);
+        let set = World::stateful_set_of(&world.plan()).to_string();
+        assert!(set.contains("RAFT_HTTP_API_HOSTS"), "{spec}");
+    }
+}

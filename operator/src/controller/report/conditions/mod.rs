@@ -8,6 +8,7 @@ mod diverged;
 mod feature_level;
 mod history;
 mod lost;
+pub mod parked;
 pub mod quorum;
 mod resize;
 pub mod restore;
@@ -71,6 +72,7 @@ pub fn conditions(context: &Context<'_>) -> Vec<ConditionState> {
         context.quorum_at_risk(),
         context.execution_lagging(),
         context.executor_failing(),
+        context.operations_parked(),
         context.state_diverged(),
         context.resize_unsupported(),
         context.certificate_expiring(),

@@ -888,3 +888,36 @@ fn members_that_lack_history_or_drop_it_are_reported() {
         );
     }
 }
+
+#[test]
+fn parked_operations_are_reported_with_the_worst_state() {
+    use raftlog_proto::v1::{ExecutorStatus, ParkingStatus};
+    for (parked, is, reason) in [
+        (None, None, "NotReported"),
+        (Some((0, 0, false)), Some(false), "NoneParked"),
+        (Some((3, 0, false)), Some(true), "Retrying"),
+        (Some((3, 1, false)), Some(true), "GivenUp"),
+        (Some((3, 1, true)), Some(true), "ParkingFull"),
+    ] {
+        let mut world = ready_world(3);
+        let executor = parked.map(|(operations, given_up, full)| ExecutorStatus {
+            parking: Some(ParkingStatus {
+                operations,
+                given_up,
+                full,
+                ..Default::default()
+            }),
+            ..Default::default()
+        });
+        world.status(2, |status| {
+            status.replicator.as_mut().unwrap().executor.clone_from(&executor);
+        });
+        let state = find(&world, &Failures::default(), "OperationsParked");
+        assert_eq!((state.is, state.reason.as_str()), (is, reason));
+        assert_eq!(
+            state.message.contains("parked in demo-1;"),
+            is == Some(true),
+            "{state:?}"
+        );
+    }
+}

@@ -1,0 +1,20 @@
+# Signed requests to an endpoint of yours, many subjects at a time. A subject that fails is parked, and stops no other.
+#   kubectl create secret generic webhook --from-literal=secret="whsec_$(openssl rand -base64 32)"
+#   kubectl apply -f deploy/samples/delivery.yaml
+#   kubectl raft delivery parked list
+apiVersion: raftlog.io/v1alpha1
+kind: RaftCluster
+metadata:
+  name: delivery
+spec:
+  replicas: 3
+  replicator:
+    # One replicator sends each operation. The parked operations survive failovers.
+    executeOn: leader
+    executor:
+      http:
+        url: http://receiver:8080/events
+        parallel: 64
+        signingSecretName: webhook
+        timeout: 10s
+        retry: {onFailure: Park}

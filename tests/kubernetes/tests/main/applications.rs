@@ -1,0 +1,121 @@
+//! What an application on a `RaftCluster` uses: the HTTP API, and delivery that parks a failing subject.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+
+use kubernetes_tests::command::try_run;
+use kubernetes_tests::installation::Installation;
+use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::receiver::Receiver;
+use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::wait::eventually;
+use serde_json::json;
+
+pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &Images) {
+    let python = requirements::image("ledger", images.ledger.as_deref());
+    let installed = Installation::new("applications", images);
+    let receiver = Receiver::rejecting(&installed, python, "bad");
+    let secret = "--from-literal=secret=whsec_MDEyMzQ1Njc4OWFiY2RlZjAxMjM0NTY3ODlhYmNkZWY=";
+    installed.kubectl(&["create", "secret", "generic", "webhook", secret]);
+    let mut spec = small(3);
+    spec["httpApi"] = json!({"hosts": ["events.example.org"], "corsOrigins": ["https://shop.example.org"]});
+    let http = json!({
+        "url": Receiver::url(), "parallel": 4, "signingSecretName": "webhook",
+        "retry": {"onFailure": "Park", "parkedMax": "2Mi", "backoff": {"max": "1s"}},
+    });
+    spec["replicator"] = json!({"executeOn": "leader", "executor": {"http": http}});
+    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    cluster.until_ready(3);
+
+    let forward = PortForward::open(&installed);
+    let service = format!("Host: demo.{}", installed.namespace());
+    for (subject, header) in [
+        ("bad", service.as_str()),
+        ("bad", "Host: events.example.org"),
+        ("good", "Origin: https://shop.example.org"),
+    ] {
+        let answer = forward.curl(
+            &format!("?subject={subject}"),
+            &["--header", header, "--data", subject],
+        );
+        assert!(answer.contains("\"index\""), "{header}: {answer}");
+    }
+    for header in ["Host: other.example.org", "Origin: https://other.example.org"] {
+        let answer = forward.curl("", &["--header", header, "--data", "refused"]);
+        assert!(answer.contains("\"reason\""), "{header}: {answer}");
+    }
+    assert_eq!(forward.curl("", &[]).lines().count(), 3);
+
+    let until_taken = |expected: &[&str]| {
+        eventually(&format!("{expected:?} at the endpoint"), || {
+            let taken = receiver.taken()?;
+            let operations = taken.values().flatten().map(|(_, operation)| operation);
+            operations
+                .eq(expected)
+                .then_some(())
+                .ok_or_else(|| format!("{taken:?}"))
+        });
+    };
+    until_taken(&["good"]);
+    assert_eq!(cluster.until("OperationsParked", true).reason, "GivenUp");
+    assert!(cluster.condition("Ready").unwrap().is);
+    receiver.repair();
+    installed.kubectl(&[
+        "exec",
+        "demo-0",
+        "--container=node",
+        "--",
+        "/raftctl",
+        "parked",
+        "retry",
+        "--all",
+    ]);
+    until_taken(&["bad", "bad"]);
+    cluster.until("OperationsParked", false);
+}
+
+/// A port-forward to the Service of the cluster, which ends when this is dropped.
+struct PortForward {
+    process: Child,
+    address: String,
+}
+
+impl PortForward {
+    fn open(installed: &Installation) -> Self {
+        let mut process = Command::new("kubectl")
+            .args(["--namespace", installed.namespace()])
+            .args(["port-forward", "--address=127.0.0.1", "service/demo", ":5001"])
+            .stdout(Stdio::piped())
+            .spawn()
+            .unwrap();
+        let mut first = String::new();
+        BufReader::new(process.stdout.as_mut().unwrap())
+            .read_line(&mut first)
+            .unwrap();
+        let address = first.split(' ').find(|word| word.starts_with("127.0.0.1:"));
+        let address = address.unwrap_or_default().to_owned();
+        Self { process, address }
+    }
+
+    fn curl(&self, query: &str, arguments: &[&str]) -> String {
+        let url = format!("{}/v1/operations{query}", self.address);
+        let flags = [
+            "--silent",
+            "--show-error",
+            "--noproxy",
+            "*",
+            "--max-time",
+            "60",
+            &url,
+        ];
+        try_run("curl", &[&flags, arguments].concat()).unwrap()
+    }
+}
+
+impl Drop for PortForward {
+    fn drop(&mut self) {
+        // It may have ended by itself.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
