@@ -50,6 +50,7 @@ impl Node {
             attributes_hash: 0,
             keys: KeyUse::default(),
             conditions: ConditionUse::default(),
+            ticks: 0,
             configuration: Arc::default(),
             parent: None,
             bootstrap: None,

@@ -86,4 +86,4 @@ pub mod fold {
 
 pub use config::Config;
 pub use effect::Effect;
-pub use raft::{Installed, Progress, Raft, ReadCounts, RoleName};
+pub use raft::{Installed, Progress, Raft, ReadCounts, RoleName, TICK_SUBJECT, Wake};

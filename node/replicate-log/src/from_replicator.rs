@@ -6,6 +6,7 @@ use raftlog_proto::v1::replicate_log_response::Message;
 use raftlog_proto::v1::{self, ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
+use raftlog_time::UnixMicros;
 
 use crate::{Malformed, OperationPosition, StateSnapshot};
 
@@ -103,6 +104,8 @@ pub struct Progress {
     pub first_index: OperationIndex,
     /// The disk is full. Replicators of earlier versions never report this.
     pub disk_full: bool,
+    /// The earliest deadline of the state machine after `executed_index`, if it has one and that is known.
+    pub wake_at: Option<UnixMicros>,
 }
 
 /// A chunk of an executor's state. Chunks arrive in order and without gaps.
@@ -165,7 +168,7 @@ impl FromReplicator {
                 first_index: progress.first_index.0,
                 disk_full: progress.disk_full,
                 parking_version: 0,
-                wake_at_micros: 0,
+                wake_at_micros: progress.wake_at.unwrap_or_default().0,
             }),
             Self::Executor(status) => Message::Executor(status),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
@@ -218,6 +221,7 @@ impl FromReplicator {
                     durable_executed_index: OperationIndex(progress.durable_executed_index),
                     first_index: OperationIndex(progress.first_index),
                     disk_full: progress.disk_full,
+                    wake_at: Some(UnixMicros(progress.wake_at_micros)).filter(|at| at.0 > 0),
                     leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
                 Message::Executor(status) => Self::Executor(with_short_texts(status)),
@@ -418,6 +422,7 @@ mod tests {
             leading_term: None,
             first_index: OperationIndex(0),
             disk_full: true,
+            wake_at: Some(UnixMicros(9)),
         };
         let mut messages = vec![
             FromReplicator::Position(Position::default()),

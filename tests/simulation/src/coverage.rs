@@ -180,6 +180,7 @@ events! {
     Copied "state machine: state copied for a snapshot",
     MachineRestored "state machine: state restored",
     MachineRestoreAborted "state machine: restore broken off",
+    Tick "state machine: a tick is appended for its deadline",
     MachineQueried "state machine: register read",
     ReplicatorStarted "replicator: started",
     ReplicatorStopped "replicator: stopped itself after a disk error",

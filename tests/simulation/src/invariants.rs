@@ -18,7 +18,7 @@ use raftlog_time::UnixMicros;
 
 use crate::for_all::ForAll;
 use crate::machine::{State, register_of};
-use crate::submissions::Submissions;
+use crate::submissions::{Submissions, is_tick};
 
 /// A violation of an invariant.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -674,6 +674,9 @@ impl Invariants {
         self.operations.extend_from_slice(&entry.operations);
         if let Some(submission) = &entry.submission {
             self.submissions.commit(first, submission)?;
+            if is_tick(submission) {
+                return self.tick_is_needed(first);
+            }
             // It may be appended again once its key is forgotten.
             if submission.key.is_some() {
                 return Ok(());
@@ -683,6 +686,23 @@ impl Invariants {
             .operations
             .first()
             .map_or(Ok(()), |operation| self.exactly_once(operation, first))
+    }
+
+    /// A tick reaches a deadline that no earlier operation has reached, or one that remains after all of them.
+    fn tick_is_needed(&self, index: OperationIndex) -> Verdict {
+        let (before, time) = (
+            self.submissions.time_of(index - 1),
+            self.submissions.time_of(index),
+        );
+        let needs_it = |state: &State| {
+            let is_due = |at| at <= time && (before < at || state.applied + 1 == index);
+            state.applied < index && state.wake_at().is_some_and(is_due)
+        };
+        demand(self.states.iter().rev().any(needs_it), "ticks are needed", || {
+            format!(
+                "operation {index} is a tick of {time:?} after {before:?}, and no state has a deadline for it"
+            )
+        })
     }
 
     /// Exactly once: an operation is appended once in its session, however often it is submitted.
@@ -772,7 +792,8 @@ impl Invariants {
                 .then(|| self.operation(next.applied + 1))
                 .flatten()
             {
-                next.apply(next.applied + 1, &operation.data);
+                let index = next.applied + 1;
+                next.apply(index, &operation.data, self.submissions.time_of(index));
             }
             self.states.push(next);
         }

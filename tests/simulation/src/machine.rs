@@ -1,15 +1,27 @@
 //! A simulated state machine, as a user would run as the sidecar of a replicator. Operations write to registers, which it stores together
-//! with the index of the last operation.
+//! with the index of the last operation. Some operations set an alarm.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_time::Time;
+use raftlog_time::{Time, UnixMicros};
 
 /// Number of registers.
 pub(crate) const REGISTERS: u8 = 4;
+
+/// The data of a tick. No client sends them.
+pub(crate) const TICK: &[u8] = b"tick";
+/// Delays of alarms in microseconds. Without a delay, the operation that sets an alarm has reached it already.
+const DELAYS: [u64; 4] = [0, 5_000, 500_000, 5_000_000];
+
+/// Timers with the same deadline. An operation fires only one of them, as in a state machine that limits its work for each operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+struct Alarm {
+    at: UnixMicros,
+    timers: u64,
+}
 
 /// The stored state, which is updated atomically with each operation.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -20,15 +32,29 @@ pub(crate) struct State {
     registers: BTreeMap<u8, OperationIndex>,
     /// Hash of all operations in order.
     hash: u64,
+    alarm: Alarm,
 }
 
 impl State {
-    pub(crate) fn apply(&mut self, index: OperationIndex, data: &[u8]) {
+    pub(crate) fn apply(&mut self, index: OperationIndex, data: &[u8], time: UnixMicros) {
+        let fires = self.wake_at().is_some_and(|at| at <= time);
+        self.alarm.timers -= u64::from(fires);
         let mut hasher = DefaultHasher::new();
-        (self.hash, index, data).hash(&mut hasher);
+        (self.hash, index, data, fires).hash(&mut hasher);
         self.hash = hasher.finish();
         self.registers.insert(register_of(data), index);
         self.applied = index;
+        if self.alarm.timers == 0 && register_of(data) == 0 && data != TICK && time.0 > 0 {
+            self.alarm = Alarm {
+                at: UnixMicros(time.0 + DELAYS[usize::from(self.hash.to_le_bytes()[0]) % DELAYS.len()]),
+                timers: 1 + index.0 % 3,
+            };
+        }
+    }
+
+    /// The earliest deadline.
+    pub(crate) fn wake_at(&self) -> Option<UnixMicros> {
+        (self.alarm.timers > 0).then_some(self.alarm.at)
     }
 
     /// Index of the last operation that wrote to a register; 0 if there is none.
@@ -45,7 +71,7 @@ impl State {
             .registers
             .iter()
             .flat_map(|(&register, &index)| [u64::from(register), index.0]);
-        [self.applied.0, self.hash]
+        [self.applied.0, self.hash, self.alarm.at.0, self.alarm.timers]
             .into_iter()
             .chain(registers)
             .flat_map(u64::to_le_bytes)
@@ -60,6 +86,10 @@ impl State {
         let mut state = Self {
             applied: OperationIndex(numbers.next()??),
             hash: numbers.next()??,
+            alarm: Alarm {
+                at: UnixMicros(numbers.next()??),
+                timers: numbers.next()??,
+            },
             registers: BTreeMap::new(),
         };
         while let Some(register) = numbers.next() {
@@ -133,8 +163,8 @@ mod tests {
     fn decoding_reverses_encoding() {
         let mut state = State::default();
         assert_eq!(State::decode(&state.encode()).as_ref(), Some(&state));
-        for (index, data) in [(1, "a"), (2, "b"), (3, "a")] {
-            state.apply(OperationIndex(index), data.as_bytes());
+        for (index, data) in [(1, "a"), (2, "b"), (3, "a"), (4, "d")] {
+            state.apply(OperationIndex(index), data.as_bytes(), UnixMicros(index));
             assert_eq!(State::decode(&state.encode()).as_ref(), Some(&state));
         }
         assert_eq!(
@@ -144,6 +174,7 @@ mod tests {
             ),
             (OperationIndex(3), OperationIndex(2))
         );
+        assert!(state.wake_at().is_some());
         let bytes = state.encode();
         assert_eq!(State::decode(&bytes[..bytes.len() - 1]), None);
         assert_eq!(State::decode(&bytes[..8]), None);
@@ -154,7 +185,7 @@ mod tests {
         let after = |operations: &[&str]| {
             let mut state = State::default();
             for (index, data) in (1..).zip(operations) {
-                state.apply(OperationIndex(index), data.as_bytes());
+                state.apply(OperationIndex(index), data.as_bytes(), UnixMicros(index));
             }
             state
         };

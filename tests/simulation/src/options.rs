@@ -106,6 +106,8 @@ pub struct Options {
     pub replicator_bytes_max: usize,
     /// Whether state machines execute the operations.
     pub state_machine: bool,
+    /// Whether they report their deadlines.
+    pub timers: bool,
     /// Whether only the leader's replicator executes operations.
     pub execute_on_leader: bool,
     /// The mean time between occurrences of each fault.
@@ -199,6 +201,7 @@ impl Options {
             },
             replicator_bytes_max: bytes(one_of(&[16 << 20, 16 << 20, 2_000])),
             state_machine: false,
+            timers: false,
             // A separate generator, so that the other options of a seed do not change.
             execute_on_leader: ChaCha8Rng::seed_from_u64(seed ^ 0x006c_6561_6465_7200).random_bool(0.3),
             faults: BTreeMap::new(),
@@ -251,6 +254,7 @@ impl Options {
             for &fault in Fault::ALL.iter().filter(|fault| of_machines(fault)) {
                 options.faults.extend(draw(fault, &mut random));
             }
+            options.timers = random.random_bool(0.6);
         }
         options
     }
@@ -409,13 +413,14 @@ impl fmt::Display for Options {
             replicator_bytes_max,
             executing_max,
             state_machine,
+            timers,
             execute_on_leader,
             faults,
             ..
         } = self;
         write!(
             f,
-            "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} state-machine={state_machine} \
+            "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} state-machine={state_machine} timers={timers} \
              execute-on-leader={execute_on_leader} faults="
         )?;
         for (at, (fault, mean)) in faults.iter().enumerate() {

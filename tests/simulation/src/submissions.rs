@@ -14,6 +14,7 @@ use raftlog_raft::keys::Digest;
 use raftlog_time::UnixMicros;
 
 use crate::invariants::{Verdict, demand};
+use crate::machine::TICK;
 
 /// A key may be forgotten at this age.
 const KEY_AGE_MAX: Duration = Duration::from_hours(24);
@@ -134,6 +135,14 @@ impl Submissions {
             .is_some_and(|attributes| attributes.continues)
     }
 
+    /// The time of a committed operation; 0 if it has none.
+    pub(crate) fn time_of(&self, index: OperationIndex) -> UnixMicros {
+        self.attributes
+            .get(&index)
+            .map(|attributes| attributes.time)
+            .unwrap_or_default()
+    }
+
     /// A leader takes the time from the wall clocks, and one wrong clock cannot push it into the future.
     pub(crate) fn appended(
         &mut self,
@@ -190,9 +199,11 @@ impl Submissions {
     fn is_as_sent(&mut self, first: OperationIndex, submission: &Submission) -> Verdict {
         let data = submission.operations.iter().next().map(|(_, data)| data);
         let Some(&number) = data.and_then(|data| self.by_data.get(&data)) else {
-            return demand(submission.operations.is_plain(), "submissions are whole", || {
-                format!("no writer has sent the submission at index {first}")
-            });
+            return demand(
+                submission.operations.is_plain() || is_tick(submission),
+                "submissions are whole",
+                || format!("no writer has sent the submission at index {first}"),
+            );
         };
         self.sent[number].committed = Some(first);
         let Sent {
@@ -367,6 +378,13 @@ impl Submissions {
             format!("a snapshot at index {index} has the attributes hash {hash:x} instead of {expected:x}")
         })
     }
+}
+
+/// Whether the submission is a tick.
+pub(crate) fn is_tick(submission: &Submission) -> bool {
+    let mut operations = submission.operations.iter();
+    submission.operations.count() == 1
+        && operations.any(|(envelope, data)| envelope.subject() == "$tick" && data == TICK)
 }
 
 fn is_copy(submission: &Submission, append: &Append) -> bool {

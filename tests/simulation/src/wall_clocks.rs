@@ -56,6 +56,11 @@ impl WallClocks {
         date(now, self.offsets.get(&number).copied().unwrap_or(0))
     }
 
+    /// The time of the slowest clock that there has been.
+    pub(crate) fn earliest(&self, now: Time) -> UnixMicros {
+        date(now, self.lowest)
+    }
+
     /// The times that a leader may give to an operation now. One clock alone cannot take it into the future.
     pub(crate) fn plausible(&self, now: Time) -> RangeInclusive<UnixMicros> {
         let tolerance = i64::try_from(TOLERANCE.as_micros()).expect("the value fits");

@@ -46,6 +46,7 @@ fn clusters_keep_all_invariants_under_faults() {
         Seen::LookupWaits,
         Seen::KeyRepeated,
         Seen::KeyReused,
+        Seen::Tick,
     ] {
         assert!(coverage.of(seen) > 0, "never occurs: {}", seen.name());
     }

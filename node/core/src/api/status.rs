@@ -95,6 +95,8 @@ pub struct Status {
     pub keys: KeyUse,
     /// What this leader keeps to decide conditions.
     pub conditions: ConditionUse,
+    /// Ticks that this node has appended since its start.
+    pub ticks: u64,
     /// The configuration in force; empty while the node belongs to no cluster.
     pub configuration: Arc<Configuration>,
     /// The cluster that this cluster was recovered from, if any.

@@ -16,6 +16,7 @@ mod snapshot_check;
 mod snapshot_reads;
 mod snapshots;
 mod status;
+mod ticks;
 mod transfer;
 
 use raftlog_raft::Raft;
@@ -278,6 +279,7 @@ impl ClusterMember {
         has_more |= self.poll_transfers(now, store, outputs)?;
         has_more |= self.poll_feed(now, store, outputs);
         has_more |= self.replicator.poll_mark(now, &mut self.raft);
+        has_more |= self.replicator.poll_tick(now, &mut self.raft);
         self.queries.poll(self.replicator.feed.executed_by_now(), outputs);
         has_more |= self.poll_builder(now, store, outputs);
         Ok(has_more)

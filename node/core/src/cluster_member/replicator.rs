@@ -33,6 +33,8 @@ pub(super) struct ReplicatorLink {
     pub(super) health: ExecutionHealth,
     /// When the next execution mark may be appended.
     pub(super) next_mark: Time,
+    /// When a tick may be due.
+    pub(super) next_tick: Time,
 }
 
 impl ReplicatorLink {
@@ -43,11 +45,14 @@ impl ReplicatorLink {
             reads: ReplicatorReads::default(),
             health: ExecutionHealth::default(),
             next_mark: Time::default(),
+            next_tick: Time::NEVER,
         }
     }
 
     pub(super) fn deadline(&self, raft: &Raft) -> Time {
-        self.mark_deadline(raft).min(self.pace.deadline())
+        self.mark_deadline(raft)
+            .min(self.pace.deadline())
+            .min(self.next_tick)
     }
 
     /// Takes the core's answer to a read; the message to the replicator, if the replicator requested the

@@ -39,6 +39,7 @@ impl ClusterMember {
             subjects: subjects as u64,
             lookups: lookups as u64,
         };
+        status.ticks = raft.ticks_appended();
         status.leader = self.leader();
         status.leader_is_live = raft.has_live_leader(now);
         status.commit_index = log.operation_index_at(raft.commit());

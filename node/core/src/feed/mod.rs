@@ -159,6 +159,7 @@ impl Feed {
                 leading_term: None,
                 first_index: position.log_begins_after().saturating_add(1),
                 disk_full: false,
+                wake_at: None,
             };
             self.client_port = position.client_port;
             (self.level, self.retain_all) = (Some(position.feature_level), position.retain_all);

@@ -19,4 +19,5 @@ mod restore;
 mod saved_snapshot;
 mod sessions;
 mod snapshots;
+mod ticks;
 mod transfer;

@@ -245,6 +245,7 @@ pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Progres
         leading_term: leading_term.map(Term),
         first_index: OperationIndex(0),
         disk_full: false,
+        wake_at: None,
     }
 }
 

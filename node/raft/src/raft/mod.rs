@@ -21,6 +21,7 @@ mod replication;
 mod snapshot;
 #[cfg(test)]
 mod tests;
+mod ticks;
 mod transfer;
 mod watchdog;
 
@@ -54,6 +55,8 @@ pub use progress::Progress;
 pub use reads::ReadCounts;
 use repeats::Repeats;
 pub use snapshot::Installed;
+use ticks::Ticks;
+pub use ticks::{TICK_SUBJECT, Wake};
 use transfer::Transfer;
 
 /// Limit on terms in messages. Elections never reach it; a message with a higher term is invalid, and accepting it
@@ -111,6 +114,7 @@ pub struct Raft {
     /// Set while this member belongs to a new cluster whose feature level needs no delay.
     founding: Option<Founding>,
     clocks: Clocks,
+    ticks: Ticks,
     /// The last lookup of subjects, in any term.
     last_lookup: LookupId,
     /// Streams of proposals: the term in which each began, or `None` once one of its proposals was rejected.
@@ -205,6 +209,7 @@ impl Raft {
             replicator_level: None,
             founding: Founding::of(&config, &log, now),
             clocks: Clocks::default(),
+            ticks: Ticks::default(),
             last_lookup: 0,
             streams: BTreeMap::new(),
             repeats: Repeats::default(),

@@ -2,6 +2,7 @@
 
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_storage::{DiskError, OpId, Outcome};
+use raftlog_time::UnixMicros;
 use replicate_log::{Hello, ToReplicator};
 
 /// Identifies a `ReplicateLog` stream from a node. Never reused.
@@ -54,6 +55,13 @@ pub enum Event {
         applied: OperationIndex,
         /// The cluster that its state belongs to; absent if the state is empty.
         cluster: Option<ClusterId>,
+    },
+    /// A state machine reports its earliest deadline. It counts while that operation is the last executed operation.
+    Deadline {
+        /// The last operation in its state.
+        after: OperationIndex,
+        /// Absent if it has no deadline.
+        wake_at: Option<UnixMicros>,
     },
     /// The executor has disconnected. The operations that it was given and has not reported as executed count
     /// as not executed.

@@ -111,6 +111,7 @@ impl Replicator {
                 self.execution.attached(applied, cluster);
                 self.check_executor_state();
             }
+            Event::Deadline { after, wake_at } => self.execution.deadline_reported(after, wake_at),
             Event::ExecutorDetached => self.executor_detached(),
             Event::CopyBegun => self.execution.copy_begun(),
             Event::Copied { bytes } => self.execution.copied(bytes),
@@ -209,6 +210,7 @@ impl Replicator {
             leading_term: self.execution.leader_term(),
             first_index: self.log.first_index(),
             disk_full: self.log.writing().is_disk_full(),
+            wake_at: self.execution.wake_at(),
         }
     }
 

@@ -158,6 +158,8 @@ raftlog_metrics::declare! {
         idempotency_key_oldest_age_seconds: Seconds = "raftlog_node_idempotency_key_oldest_age_seconds",
         /// Subjects whose last operation this leader has in memory to check conditions, approximately
         condition_subjects: Level = "raftlog_node_condition_subjects",
+        /// Ticks that this node has appended as the leader, for deadlines of its state machine
+        ticks: Counter = "raftlog_node_ticks",
         /// Requests whose conditions wait for the index of this leader's replicator
         subject_lookups_waiting: Level = "raftlog_node_subject_lookups_waiting",
         /// Times that this leader has asked its replicator for the subjects of a request
@@ -308,6 +310,7 @@ impl Metrics {
             counter.inc_by(count.saturating_sub(counter.get()));
         }
         for (counter, count) in [
+            (&self.ticks, now.ticks),
             (&self.sessions_evicted, now.sessions.evicted),
             (&self.session_answers_forgotten, now.sessions.answers_forgotten),
         ] {

@@ -245,6 +245,7 @@ pub(crate) mod tests {
             attributes_hash: 0,
             keys: raftlog_core::KeyUse::default(),
             conditions: raftlog_core::ConditionUse::default(),
+            ticks: 0,
             elected_by: None,
             disks: raftlog_core::Disks::default(),
             kept: raftlog_core::RetainedLog::default(),

@@ -58,6 +58,7 @@ impl Cluster {
         let applied = pod.machine.state.applied;
         let cluster = pod.machine.cluster;
         replicator.handle(Event::ExecutorAttached { applied, cluster });
+        self.report_deadline(number);
         self.count(Seen::MachineAttached);
         self.tell(|| format!("state machine {number} attaches at index {applied}"));
         self.say_executor_status(number);
@@ -147,6 +148,7 @@ impl Cluster {
         self.apply_operations(number, done);
         if let (1.., Some(replicator)) = (done, &mut self.pod(number).replicator) {
             replicator.handle(Event::Executed { through });
+            self.report_deadline(number);
         }
     }
 
@@ -159,7 +161,10 @@ impl Cluster {
             let machine = &mut self.pod(number).machine;
             let before = machine.state.applied;
             machine.cluster = machine.cluster.or(cluster);
-            machine.state.apply(operation.index, &operation.data);
+            let time = operation.attributes.as_ref().map(|attributes| attributes.time);
+            machine
+                .state
+                .apply(operation.index, &operation.data, time.unwrap_or_default());
             let state = machine.state.clone();
             let verdict = self
                 .invariants

@@ -14,6 +14,7 @@ mod observe;
 mod processes;
 mod replicator;
 mod rot;
+mod ticks;
 mod versions;
 mod writers;
 
@@ -25,7 +26,7 @@ use std::time::Duration;
 use raftlog_core::{Refusal, RequestId};
 use raftlog_raft::RoleName;
 use raftlog_raft::feature::{FeatureLevel, Supports};
-use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex};
+use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::keys::KEYS_PER_SESSION;
 use raftlog_raft::membership::Member;
 use raftlog_raft::planted::Bug;
@@ -94,6 +95,8 @@ pub struct Cluster {
     measured: Vec<Result<Duration, Refusal>>,
     /// The highest index that any client knows to be committed.
     known: OperationIndex,
+    /// The last tick of each pod: its term, and the clock time of the pod.
+    last_ticks: BTreeMap<NodeNumber, (Term, Time)>,
     invariants: Invariants,
     coverage: Coverage,
     violation: Option<Violation>,
@@ -154,6 +157,7 @@ impl Cluster {
             last_stream: 0,
             measured: Vec::new(),
             known: OperationIndex(0),
+            last_ticks: BTreeMap::new(),
             invariants: Invariants::new(options.bounds.sessions_max * KEYS_PER_SESSION),
             coverage: Coverage::default(),
             violation: None,
@@ -318,6 +322,7 @@ impl Cluster {
             && self.core.iter().all(|&number| self.has_caught_up(number))
             && self.running_with_forged_log().is_none()
             && !self.awaits_level()
+            && self.awaited_deadline().is_none()
     }
 
     fn has_caught_up(&self, number: NodeNumber) -> bool {
@@ -365,12 +370,14 @@ impl Cluster {
         let writers: Vec<usize> = self.pending_of_writers().collect();
         format!(
             "{:?} after the last fault: {} operations are committed; pods that are behind: {}; pending operations of clients: \
-             {clients:?}, of writers: {writers:?}; running with a forged log: {:?}; the level is still to be raised: {}",
+             {clients:?}, of writers: {writers:?}; running with a forged log: {:?}; the level is still to be raised: {}; \
+             a deadline without a tick: {:?}",
             self.liveness_limit(),
             self.invariants.operations(),
             behind.join(", "),
             self.running_with_forged_log(),
-            self.awaits_level()
+            self.awaits_level(),
+            self.awaited_deadline()
         )
     }
 

@@ -68,6 +68,9 @@ impl Cluster {
             Ok(kept) => *kept < before,
             Err(_) => false,
         };
+        if let Ok(kept) = verdict {
+            self.observe_ticks(number, kept);
+        }
         self.judge(verdict.map(|_| ()));
         self.pod(number).has_formed = true;
         if joined && !was_joint {

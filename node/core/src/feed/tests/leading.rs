@@ -25,6 +25,7 @@ fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Progr
         leading_term,
         first_index: OperationIndex(0),
         disk_full: false,
+        wake_at: None,
     }
 }
 

@@ -11,6 +11,7 @@ mod window;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
 use raftlog_raft::planted::Bug;
 use raftlog_raft::replicated_state::Parent;
+use raftlog_time::UnixMicros;
 use replicate_log::{Leading, Operation, OperationPosition};
 
 use super::config::Config;
@@ -43,6 +44,8 @@ pub(super) struct Execution {
     leadership: Leadership,
     copying: Copying,
     submission_end: SubmissionEnd,
+    /// The last operation in the state of a state machine, and its earliest deadline then.
+    deadline: Option<(OperationIndex, UnixMicros)>,
     /// If every replicator executes: the last operation that was executed before the cluster was restored. It is
     /// above the commit index until the node has sent those operations.
     executed_by_parent: OperationIndex,
@@ -57,6 +60,7 @@ impl Execution {
             leadership: Leadership::new(mark.unwrap_or(executed)),
             copying: Copying::default(),
             submission_end: SubmissionEnd::default(),
+            deadline: None,
             executed_by_parent: OperationIndex(0),
             config,
         }
@@ -219,6 +223,16 @@ impl Execution {
     pub(super) fn attached(&mut self, applied: OperationIndex, cluster: Option<ClusterId>) {
         self.window.revoke();
         self.attachment.attached(applied, cluster);
+    }
+
+    pub(super) fn deadline_reported(&mut self, after: OperationIndex, wake_at: Option<UnixMicros>) {
+        self.deadline = wake_at.map(|wake_at| (after, wake_at));
+    }
+
+    /// The earliest deadline after the executed index. That of a state which execution does not continue from is left out.
+    pub(super) fn wake_at(&self) -> Option<UnixMicros> {
+        let (after, wake_at) = self.deadline?;
+        (after == self.executed().index).then_some(wake_at)
     }
 
     /// The executor gets nothing more until it connects again.

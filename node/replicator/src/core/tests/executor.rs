@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, OperationIndex, Term};
+use raftlog_time::UnixMicros;
 
 use super::rig::{NODE, Rig, cluster, fatal, follows, log, member};
 use crate::core::{
@@ -648,4 +649,24 @@ fn order_without_new_operations_is_answered() {
         _ => None,
     });
     assert_eq!(given, Some(OperationIndex(5)));
+}
+
+#[test]
+fn deadline_is_reported_while_its_operation_is_the_last_executed() {
+    let (mut rig, _) = fed(state_machine(), &log(&[1, 1, 1]), Some(0));
+    let wake_at = Some(UnixMicros(7));
+    let report = |rig: &mut Rig, after| {
+        let after = OperationIndex(after);
+        rig.handle(Event::Deadline { after, wake_at });
+        rig.progress.wake_at
+    };
+    assert_eq!(report(&mut rig, 3), wake_at);
+    detach(&mut rig);
+    assert_eq!(rig.progress.wake_at, wake_at, "it is still true");
+    assert_eq!(report(&mut rig, 2), None, "the state has gone back");
+    attach(&mut rig, 2, None);
+    assert_eq!(
+        (rig.progress.executed_index.0, rig.progress.wake_at),
+        (2, wake_at)
+    );
 }

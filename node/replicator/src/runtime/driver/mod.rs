@@ -223,15 +223,26 @@ impl Driver {
 
     fn take_from_machine(&mut self, message: FromMachine) {
         let event = match message {
-            FromMachine::Executed(through) => return self.advance_executed(through),
+            FromMachine::Executed { through, wake_at } => {
+                self.core.handle(Event::Deadline {
+                    after: through,
+                    wake_at,
+                });
+                return self.advance_executed(through);
+            }
             // The state machine is about to reconnect, and counts as disconnected until then.
             FromMachine::Attached { serves, .. } if self.core.cluster() != Some(serves) => return,
             FromMachine::Attached {
                 applied,
                 cluster,
+                wake_at,
                 work,
                 ..
             } => {
+                self.core.handle(Event::Deadline {
+                    after: applied,
+                    wake_at,
+                });
                 if let Some(machine) = &mut self.executor.machine {
                     machine.work = Some(work);
                 }

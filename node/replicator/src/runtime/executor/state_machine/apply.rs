@@ -12,6 +12,7 @@ use raftlog_proto::v1::{
     apply_response,
 };
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
+use raftlog_time::UnixMicros;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -26,8 +27,10 @@ use crate::runtime::executor::Run;
 use crate::runtime::query::{Answer, Query, Refused};
 use crate::runtime::result_hashes::Attached;
 
-/// Version of the service `StateMachine`.
-const PROTOCOL_VERSION: u32 = 1;
+/// The highest version of the service `StateMachine`.
+const PROTOCOL_VERSION: u32 = 2;
+/// The first version with timers.
+const TIMERS_VERSION: u32 = 2;
 /// Weight of the operations in one message, which exceeds the size of their encoding; a longer operation is sent alone.
 const MESSAGE_BYTES: usize = 1 << 20;
 /// Messages that wait for flow control.
@@ -40,6 +43,8 @@ struct ApplyStream {
     requests: mpsc::Sender<ApplyRequest>,
     responses: Streaming<ApplyResponse>,
     work: mpsc::Receiver<Work>,
+    /// The version that the state machine has chosen.
+    version: u32,
     /// Messages to be sent.
     queue: VecDeque<ApplyRequest>,
     /// The last operation that was sent or is in `queue`.
@@ -89,6 +94,7 @@ impl StateMachine {
             serves: cluster,
             applied: OperationIndex(position.applied_index),
             cluster: ClusterId::new(position.cluster_id),
+            wake_at: deadline(position.protocol_version, position.wake_at_micros),
             work,
         };
         if let Err(stop) = self.report(attached).await {
@@ -103,6 +109,7 @@ impl StateMachine {
             requests,
             responses,
             work: queue,
+            version: position.protocol_version,
             queue: VecDeque::new(),
             queued: OperationIndex(position.applied_index),
             applied: OperationIndex(position.applied_index),
@@ -189,6 +196,7 @@ impl StateMachine {
         match response.message {
             Some(apply_response::Message::Results(results)) => {
                 let applied = OperationIndex(results.applied_index);
+                let wake_at = deadline(stream.version, results.wake_at_micros);
                 let results = stream
                     .results(results)
                     .map_err(|error| Next::Wait(Failure::new(error)))?;
@@ -196,7 +204,11 @@ impl StateMachine {
                     self.warn_of_change(stream, index);
                 }
                 self.results.put(results);
-                self.report(FromMachine::Executed(applied)).await?;
+                self.report(FromMachine::Executed {
+                    through: applied,
+                    wake_at,
+                })
+                .await?;
                 self.clear_failure();
                 Ok(())
             }
@@ -297,6 +309,11 @@ impl ApplyStream {
     }
 }
 
+/// A deadline as a state machine of that version reports it.
+fn deadline(version: u32, wake_at_micros: u64) -> Option<UnixMicros> {
+    (version >= TIMERS_VERSION && wake_at_micros > 0).then_some(UnixMicros(wake_at_micros))
+}
+
 fn operations(operations: Vec<AppliedOperation>) -> ApplyRequest {
     let message = apply_request::Message::Operations(ApplyOperations { operations });
     ApplyRequest {
@@ -373,9 +390,9 @@ async fn open(url: &str, node: NodeNumber, cluster: ClusterId) -> Result<Opened,
 
 fn check(position: &ApplyPosition) -> Result<(), Failure> {
     let version = position.protocol_version;
-    if version != PROTOCOL_VERSION {
+    if !(1..=PROTOCOL_VERSION).contains(&version) {
         return Err(Failure::new(format!(
-            "it speaks version {version} of the service StateMachine, and this replicator {PROTOCOL_VERSION}"
+            "it speaks version {version} of the service StateMachine, and this replicator versions 1 to {PROTOCOL_VERSION}"
         )));
     }
     if position.applied_index > 0 && position.cluster_id == 0 {

@@ -18,6 +18,7 @@ use raftlog_proto::v1::{ExecutorFailure, ExecutorFailureKind, ExecutorStatus, Re
 use raftlog_raft::ids::{ClusterId, NodeNumber, OperationIndex};
 use raftlog_text::root_cause;
 use raftlog_time::Backoff;
+use raftlog_time::UnixMicros;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::transport::{Channel, Endpoint};
@@ -69,11 +70,17 @@ pub(in crate::runtime) enum FromMachine {
         applied: OperationIndex,
         /// The cluster that the state belongs to.
         cluster: Option<ClusterId>,
+        /// The earliest deadline of the state.
+        wake_at: Option<UnixMicros>,
         /// Takes work until the state machine is detached.
         work: mpsc::Sender<Work>,
     },
     Detached,
-    Executed(OperationIndex),
+    Executed {
+        through: OperationIndex,
+        /// The earliest deadline of the state after that operation.
+        wake_at: Option<UnixMicros>,
+    },
     CopyBegun,
     Copied(Option<Spool>),
     RestoreTaken {

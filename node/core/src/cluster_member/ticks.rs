@@ -1,0 +1,27 @@
+//! Passes the deadline of the own state machine to the consensus core, which appends a tick when it is due.
+
+use raftlog_raft::{Raft, Wake};
+use raftlog_time::Time;
+
+use super::replicator::ReplicatorLink;
+
+impl ReplicatorLink {
+    /// Appends a tick if one is due; whether it did.
+    ///
+    /// The last report counts even while the replicator is away: it is a fact about the state after its executed index, and the state
+    /// machines of the other members wait for the tick too.
+    pub(super) fn poll_tick(&mut self, now: Time, raft: &mut Raft) -> bool {
+        self.next_tick = Time::NEVER;
+        let progress = self.feed.reported_progress();
+        let Some(wake_at) = progress.wake_at else {
+            return false;
+        };
+        match raft.wake_state_machine(now, wake_at, progress.executed_index) {
+            Wake::Appended => true,
+            Wake::Later(time) => {
+                self.next_tick = time;
+                false
+            }
+        }
+    }
+}
