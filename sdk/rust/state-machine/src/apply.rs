@@ -10,10 +10,12 @@ use tonic::{Status, Streaming};
 
 use crate::failure::{invalid, stopping};
 use crate::worker::{Applied, Begun, Call, Worker};
-use crate::{Batch, Operation, Position};
+use crate::{AppliedOperation, Batch, Position};
 
-/// Version of the service `StateMachine`.
-const PROTOCOL_VERSION: u32 = 1;
+/// The lowest version of the service `StateMachine`.
+const FIRST_VERSION: u32 = 1;
+/// The highest version, which has timers.
+const TIMERS_VERSION: u32 = 2;
 /// Messages that are received while a batch is applied.
 const RECEIVED_MAX: usize = 4;
 /// Approximate size of the results in one message.
@@ -29,7 +31,8 @@ pub(crate) async fn run(worker: Worker, mut requests: Streaming<ApplyRequest>, r
         let hello = hello(&mut requests).await?;
         let begun = worker.call(Call::Begin).await.map_err(|_| stopping())?;
         let begun = begun.map_err(|failed| failed.status())?;
-        send(&responses, position_message(&begun)).await?;
+        let version = hello.protocol_version.min(TIMERS_VERSION);
+        send(&responses, position_message(version, &begun)).await?;
         let Begun { stream, position, .. } = begun;
         let position = Position {
             cluster_id: hello.cluster_id,
@@ -38,6 +41,7 @@ pub(crate) async fn run(worker: Worker, mut requests: Streaming<ApplyRequest>, r
         let session = Session {
             worker,
             stream,
+            version,
             position,
             responses: responses.clone(),
         };
@@ -51,27 +55,34 @@ pub(crate) async fn run(worker: Worker, mut requests: Streaming<ApplyRequest>, r
 
 async fn hello(requests: &mut Streaming<ApplyRequest>) -> Result<ApplyHello, Status> {
     match requests.message().await?.and_then(|request| request.message) {
-        Some(apply_request::Message::Hello(hello)) if hello.protocol_version >= PROTOCOL_VERSION => {
+        Some(apply_request::Message::Hello(hello)) if hello.protocol_version >= FIRST_VERSION => {
             if hello.cluster_id == 0 {
                 return Err(invalid("the hello has no cluster_id"));
             }
             Ok(hello)
         }
         Some(apply_request::Message::Hello(hello)) => Err(invalid(format!(
-            "the replicator supports version {} of the service StateMachine, but this application needs {PROTOCOL_VERSION}",
+            "the replicator supports version {} of the service StateMachine, but this application needs {FIRST_VERSION}",
             hello.protocol_version
         ))),
         _ => Err(invalid("the first message of Apply must be a hello")),
     }
 }
 
-fn position_message(begun: &Begun) -> apply_response::Message {
+/// A deadline on a stream of that version, where 0 means none.
+fn deadline(version: u32, wake_at_micros: Option<u64>) -> u64 {
+    wake_at_micros
+        .filter(|_| version >= TIMERS_VERSION)
+        .map_or(0, |at| at.max(1))
+}
+
+fn position_message(version: u32, begun: &Begun) -> apply_response::Message {
     apply_response::Message::Position(ApplyPosition {
-        protocol_version: PROTOCOL_VERSION,
+        protocol_version: version,
         applied_index: begun.position.applied_index,
         cluster_id: begun.position.cluster_id,
         results_may_differ: begun.results_may_differ,
-        wake_at_micros: 0,
+        wake_at_micros: deadline(version, begun.wake_at_micros),
     })
 }
 
@@ -108,6 +119,7 @@ async fn send(responses: &Responses, message: apply_response::Message) -> Result
 struct Session {
     worker: Worker,
     stream: u64,
+    version: u32,
     /// The position of the state, in the cluster that the hello named.
     position: Position,
     responses: Responses,
@@ -143,11 +155,13 @@ impl Session {
         let Applied {
             last,
             results,
+            wake_at_micros,
             failed,
         } = applied;
         let before = self.position.applied_index;
         let last = last.unwrap_or(before);
-        for message in messages(before, last, results) {
+        for mut message in messages(before, last, results) {
+            message.wake_at_micros = deadline(self.version, wake_at_micros);
             send(&self.responses, apply_response::Message::Results(message)).await?;
         }
         self.position.applied_index = last;
@@ -171,11 +185,7 @@ fn push_all(batch: &mut Batch, operations: ApplyOperations) -> Result<(), Status
                 operation.index
             )));
         }
-        batch.push(Operation {
-            index: operation.index,
-            term: operation.term,
-            data: operation.data,
-        });
+        batch.push(AppliedOperation::received(operation));
     }
     Ok(())
 }
@@ -186,11 +196,9 @@ fn messages(before: u64, applied_index: u64, results: Vec<Vec<u8>>) -> Vec<Apply
         return Vec::new();
     }
     if results.is_empty() {
-        let results = Vec::new();
         return vec![ApplyResults {
             applied_index,
-            results,
-            wake_at_micros: 0,
+            ..ApplyResults::default()
         }];
     }
     let (mut messages, mut message, mut bytes) = (Vec::new(), ApplyResults::default(), 0);

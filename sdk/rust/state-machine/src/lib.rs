@@ -2,11 +2,49 @@
 //!
 //! Clients submit operations, and the cluster commits them in one order. Next to each node, a `raft-replicator`
 //! sends all committed operations to your application, in that order, and returns its results to the clients.
-//! Your application implements [`StateMachine`] and calls [`serve`]; this crate does the rest.
 //!
-//! # Example
+//! For a state in memory, implement [`State`]. For a state on disk, implement [`StateMachine`].
 //!
-//! This application adds up the numbers that clients submit:
+//! # A state in memory
+//!
+//! [`InMemory`] keeps the position, the [`Timers`] and the snapshots. This application counts the operations of each
+//! subject, and forgets a subject after a minute without any:
+//!
+//! ```no_run
+//! use std::{collections::BTreeMap, process::ExitCode, time::Duration};
+//!
+//! use state_machine::{AppliedOperation, InMemory, QueryError, State, Timers};
+//!
+//! #[derive(Default, serde::Serialize, serde::Deserialize)]
+//! struct Counts(BTreeMap<String, u64>);
+//!
+//! impl State for Counts {
+//!     fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8> {
+//!         timers.set(&operation.subject, Duration::from_secs(60));
+//!         let count = self.0.entry(operation.subject.clone()).or_default();
+//!         *count += 1;
+//!         count.to_string().into()
+//!     }
+//!
+//!     fn fire(&mut self, subject: &str, _: &mut Timers) {
+//!         self.0.remove(subject);
+//!     }
+//!
+//!     fn query(&self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
+//!         Ok(self.0.len().to_string().into())
+//!     }
+//! }
+//!
+//! fn main() -> ExitCode {
+//!     state_machine::run(InMemory::<Counts>::default())
+//! }
+//! ```
+//!
+//! `raftctl demo --state-machine -- COMMAND` runs it in a cluster.
+//!
+//! # The whole interface
+//!
+//! With [`StateMachine`], your application keeps position and snapshots itself. This one adds up the numbers that clients submit:
 //!
 //! ```no_run
 //! use std::io::{Read, Write as _};
@@ -76,7 +114,7 @@
 //!
 //! # State in memory and on disk
 //!
-//! The example keeps its state in memory. After a restart its position is 0, and the replicator rebuilds the
+//! Both examples keep their state in memory. After a restart the position is 0, and the replicator rebuilds the
 //! state from its log or from a snapshot.
 //!
 //! To keep the state on disk, store [`Batch::position`] in the same transaction as the effects of the batch, and
@@ -92,12 +130,14 @@
 //!
 //! # Tests
 //!
-//! [`Batch::following`] makes batches, so a state machine can be tested without a replicator.
+//! [`Batch::following`] and [`Batch::of`] make batches, so a state machine can be tested without a replicator.
 //!
 //! For other languages, see `docs/reference/state-machines.md` in the repository, which describes the protocol.
 
+mod applied;
 mod apply;
 mod failure;
+mod in_memory;
 mod listen;
 mod machine;
 mod operation;
@@ -105,11 +145,15 @@ mod restore;
 mod serve;
 mod service;
 mod snapshot;
+mod timers;
 mod worker;
 
+pub use applied::AppliedOperation;
 pub use bytes::Bytes;
 pub use failure::{Failed, QueryError};
+pub use in_memory::{InMemory, State};
 pub use listen::Listen;
 pub use machine::{Snapshot, StateMachine};
 pub use operation::{Batch, Operation, Position};
-pub use serve::{ServeError, serve, serve_until};
+pub use serve::{ServeError, run, serve, serve_until};
+pub use timers::Timers;

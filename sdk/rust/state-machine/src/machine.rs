@@ -28,8 +28,8 @@ pub trait StateMachine: Send + 'static {
     /// [`StateMachine::results_may_differ`].
     ///
     /// The effects must depend on the state and the operations alone: not on clocks, random numbers, the order
-    /// of a hash map or anything outside the application. If an operation needs the time, the client has to put it
-    /// into the operation.
+    /// of a hash map or anything outside the application. [`Batch::applied_operations`] has a time that is the same
+    /// on every member.
     ///
     /// # Errors
     /// Return an error only if this replica cannot apply the batch, for example because its disk is full, and
@@ -61,5 +61,15 @@ pub trait StateMachine: Send + 'static {
     /// diverged. Called whenever a replicator connects.
     fn results_may_differ(&self) -> bool {
         false
+    }
+
+    /// The earliest deadline of the state, as Unix time in microseconds. Called whenever a replicator connects, and
+    /// after every batch.
+    ///
+    /// If no operation has come by then, the leader appends a [tick](crate::AppliedOperation::is_tick). Keep the
+    /// deadlines in the state, snapshots included. Before [`StateMachine::apply`] applies an operation, it has to
+    /// fire the deadlines that are at or before the operation's time. Nothing else may fire them.
+    fn wake_at_micros(&self) -> Option<u64> {
+        None
     }
 }

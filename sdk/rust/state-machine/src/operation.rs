@@ -2,6 +2,8 @@
 
 use bytes::Bytes;
 
+use crate::AppliedOperation;
+
 /// The position of a state: its cluster, and the last operation that it has applied. Store it with the state,
 /// in the same transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -12,7 +14,7 @@ pub struct Position {
     pub cluster_id: u64,
 }
 
-/// A committed operation.
+/// A committed operation. [`AppliedOperation`] also has its subject, headers, time and submitter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
     /// The operation index: 1, 2, 3, ... without gaps.
@@ -28,6 +30,8 @@ pub struct Operation {
 pub struct Batch {
     position: Position,
     operations: Vec<Operation>,
+    /// The same operations.
+    applied_operations: Vec<AppliedOperation>,
 }
 
 impl Batch {
@@ -48,13 +52,32 @@ impl Batch {
         term: u64,
         data: impl IntoIterator<Item = D>,
     ) -> Self {
+        let operation = |data| AppliedOperation {
+            term,
+            ..AppliedOperation::new(data, 0)
+        };
+        Self::of(position, data.into_iter().map(operation))
+    }
+
+    /// Like [`Batch::following`], for operations with a time or a subject. It sets their indexes.
+    ///
+    /// ```
+    /// use state_machine::{AppliedOperation, Batch, Position};
+    ///
+    /// let operations = [AppliedOperation::new("hold A1", 5), AppliedOperation::tick(9)];
+    /// let batch = Batch::of(Position::default(), operations);
+    /// assert_eq!(batch.applied_operations()[1].index, 2);
+    /// ```
+    ///
+    /// # Panics
+    /// If the operation indexes overflow.
+    pub fn of(position: Position, operations: impl IntoIterator<Item = AppliedOperation>) -> Self {
         let mut batch = Self::empty(position);
-        for data in data {
+        for operation in operations {
             let index = batch.position.applied_index.checked_add(1);
-            batch.push(Operation {
+            batch.push(AppliedOperation {
                 index: index.expect("no cluster has so many operations"),
-                term,
-                data: data.into(),
+                ..operation
             });
         }
         batch
@@ -65,18 +88,25 @@ impl Batch {
         Self {
             position,
             operations: vec![],
+            applied_operations: vec![],
         }
     }
 
     /// Adds the operation that follows the last.
-    pub(crate) fn push(&mut self, operation: Operation) {
+    pub(crate) fn push(&mut self, operation: AppliedOperation) {
         self.position.applied_index = operation.index;
-        self.operations.push(operation);
+        self.operations.push(Operation {
+            index: operation.index,
+            term: operation.term,
+            data: operation.data.clone(),
+        });
+        self.applied_operations.push(operation);
     }
 
     /// Drops all operations from an index on.
     pub(crate) fn truncate_from(&mut self, index: u64) {
         self.operations.retain(|operation| operation.index < index);
+        self.applied_operations.truncate(self.operations.len());
         self.position.applied_index = index.saturating_sub(1);
     }
 
@@ -89,6 +119,11 @@ impl Batch {
     /// The operations, in order.
     pub fn operations(&self) -> &[Operation] {
         &self.operations
+    }
+
+    /// The operations with their subjects, headers, times and submitters, in order.
+    pub fn applied_operations(&self) -> &[AppliedOperation] {
+        &self.applied_operations
     }
 
     /// Iterates over the operations, in order.

@@ -2,6 +2,7 @@
 
 use std::future::Future;
 use std::io;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use raftlog_proto::only_grpc::OnlyGrpcLayer;
@@ -9,15 +10,18 @@ use raftlog_proto::v1::state_machine_server::{SERVICE_NAME, StateMachineServer};
 use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX};
 use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio_stream::wrappers::{TcpListenerStream, UnixListenerStream};
+use tokio_stream::wrappers::UnixListenerStream;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::transport::Server;
+use tonic::transport::server::TcpIncoming;
 
 use crate::listen::{Listen, Listener};
 use crate::service::Service;
 use crate::worker::Worker;
 use crate::{Failed, StateMachine};
 
+const LISTEN_VARIABLE: &str = "STATE_MACHINE_LISTEN";
+const DEFAULT_LISTEN: &str = "127.0.0.1:7001";
 /// How long open calls may take to end after a signal.
 const END_MAX: Duration = Duration::from_secs(2);
 
@@ -41,6 +45,26 @@ pub enum ServeError {
     /// The gRPC server failed.
     #[error("cannot serve: {0}")]
     Server(#[from] tonic::transport::Error),
+}
+
+/// The whole `main` of a state machine: serves it at `STATE_MACHINE_LISTEN` until SIGTERM or SIGINT, and prints an
+/// error if that fails. `raftctl` and the operator set that variable; without it, the address is `127.0.0.1:7001`.
+pub fn run(machine: impl StateMachine) -> ExitCode {
+    let address = std::env::var_os(LISTEN_VARIABLE).filter(|address| !address.is_empty());
+    let address = address
+        .as_ref()
+        .map_or(DEFAULT_LISTEN.into(), |address| address.to_string_lossy());
+    let served = match address.parse() {
+        Ok(listen) => serve(&listen, machine).map_err(|error| error.to_string()),
+        Err(why) => Err(format!("{LISTEN_VARIABLE}: {why}")),
+    };
+    match served {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(why) => {
+            eprintln!("state machine: {why}");
+            ExitCode::FAILURE
+        }
+    }
 }
 
 /// Serves a state machine until SIGTERM or SIGINT. Call it from `main`, without an async runtime.
@@ -97,7 +121,11 @@ pub async fn serve_until(
     // A graceful shutdown would wait for ever, as the replicator keeps its Apply stream open.
     let serving = async {
         match listener {
-            Listener::Tcp(listener) => server.serve_with_incoming(TcpListenerStream::new(listener)).await,
+            Listener::Tcp(listener) => {
+                // Otherwise a result may wait for the acknowledgement of the previous message.
+                let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+                server.serve_with_incoming(incoming).await
+            }
             Listener::Unix(listener) => {
                 server
                     .serve_with_incoming(UnixListenerStream::new(listener))

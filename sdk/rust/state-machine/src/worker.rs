@@ -36,6 +36,7 @@ pub(crate) struct Begun {
     pub(crate) stream: u64,
     pub(crate) position: Position,
     pub(crate) results_may_differ: bool,
+    pub(crate) wake_at_micros: Option<u64>,
 }
 
 /// The outcome of a batch.
@@ -45,6 +46,8 @@ pub(crate) struct Applied {
     pub(crate) last: Option<u64>,
     /// A result for each applied operation, or no results.
     pub(crate) results: Vec<Vec<u8>>,
+    /// The earliest deadline after `last`.
+    pub(crate) wake_at_micros: Option<u64>,
     /// Why the rest of the batch was not applied.
     pub(crate) failed: Option<Failed>,
 }
@@ -153,6 +156,7 @@ impl<M: StateMachine> WorkerThread<M> {
             stream: self.stream,
             position: self.position,
             results_may_differ: self.machine.results_may_differ(),
+            wake_at_micros: self.machine.wake_at_micros(),
         })
     }
 
@@ -179,6 +183,7 @@ impl<M: StateMachine> WorkerThread<M> {
                 Applied {
                     last: Some(self.position.applied_index),
                     results,
+                    wake_at_micros: self.machine.wake_at_micros(),
                     failed: None,
                 }
             }

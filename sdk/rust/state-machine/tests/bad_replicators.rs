@@ -68,6 +68,11 @@ impl StateMachine for Text {
         *self.0.lock().unwrap() = (position, state);
         Ok(())
     }
+
+    /// The length of the text, so that every operation changes it.
+    fn wake_at_micros(&self) -> Option<u64> {
+        Some(self.0.lock().unwrap().1.len() as u64)
+    }
 }
 
 struct Served {
@@ -321,4 +326,23 @@ async fn a_panic_while_writing_a_snapshot_is_an_error() {
     stream.operations(3, &["c"]).await;
     stream.results().await;
     assert_eq!(served.state(), (3, "ab?c".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deadlines_are_reported_only_to_replicators_that_support_them() {
+    // A deadline of 0 would mean that there is none.
+    for (offered, version, deadlines) in [(1, 1, (0, 0)), (2, 2, (1, 3)), (9, 2, (1, 3))] {
+        let mut served = Served::start().await;
+        let mut stream = served.apply().await;
+        stream.hello(offered, 9).await;
+        stream.operations(1, &["abc"]).await;
+        let answers = (stream.next().await.unwrap(), stream.next().await.unwrap());
+        let (apply_response::Message::Position(position), apply_response::Message::Results(results)) =
+            answers
+        else {
+            panic!("{answers:?}")
+        };
+        assert_eq!(position.protocol_version, version);
+        assert_eq!((position.wake_at_micros, results.wake_at_micros), deadlines);
+    }
 }

@@ -1,0 +1,225 @@
+//! A state in memory, for which this crate keeps position, timers and snapshots.
+
+use std::io::{BufReader, Read};
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+
+use crate::timers::Saved;
+use crate::{AppliedOperation, Batch, Failed, Position, QueryError, Snapshot, StateMachine, Timers};
+
+/// A state that fits into memory. [`InMemory`] makes a [`StateMachine`] of it.
+///
+/// It begins as [`Default`], and is saved as JSON, from which it has to come back unchanged. So the keys of its maps
+/// are strings or integers. Floats have to be finite, and need the feature `float_roundtrip` of `serde_json`.
+///
+/// Effects and results must depend on the state and the operations alone: not on clocks, random numbers or the order
+/// of a hash map. A panic ends the process.
+pub trait State: Default + Serialize + DeserializeOwned + Send + 'static {
+    /// Applies an operation, and returns its result of up to 64 KiB. Reject an invalid operation by its result.
+    ///
+    /// The timers that the operation's time has reached have fired before. Ticks never come here.
+    fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8>;
+
+    /// Reads the state. The answer may have up to 64 KiB.
+    fn query(&self, query: &[u8]) -> Result<Vec<u8>, QueryError>;
+
+    /// The timer with this key has fired, and is removed.
+    fn fire(&mut self, key: &str, timers: &mut Timers) {
+        let _ = (key, timers);
+    }
+}
+
+/// The state machine for a [`State`]. After a start it is empty, and the replicator rebuilds it from its log or from
+/// a snapshot.
+#[derive(Debug, Default)]
+pub struct InMemory<S> {
+    state: S,
+    timers: Timers,
+    position: Position,
+}
+
+/// A snapshot. The SDKs for Go and Python write the same JSON.
+#[derive(Serialize, Deserialize)]
+struct Contents<S, K> {
+    state: S,
+    timers: Vec<Saved<K>>,
+}
+
+impl<S: State> InMemory<S> {
+    /// The state, for tests.
+    pub fn state(&self) -> &S {
+        &self.state
+    }
+
+    fn apply_one(&mut self, operation: &AppliedOperation) -> Vec<u8> {
+        self.timers.advance_to(operation.time_micros);
+        while let Some(key) = self.timers.take_due() {
+            self.state.fire(&key, &mut self.timers);
+        }
+        if operation.is_tick() {
+            return Vec::new();
+        }
+        self.state.apply(operation, &mut self.timers)
+    }
+}
+
+impl<S: State> StateMachine for InMemory<S> {
+    fn position(&mut self) -> Result<Position, Failed> {
+        Ok(self.position)
+    }
+
+    fn apply(&mut self, batch: &Batch) -> Result<Vec<Vec<u8>>, Failed> {
+        let operations = batch.applied_operations().iter();
+        let results = operations.map(|operation| self.apply_one(operation)).collect();
+        self.position = batch.position();
+        Ok(results)
+    }
+
+    fn query(&mut self, query: &[u8]) -> Result<Vec<u8>, QueryError> {
+        self.state.query(query)
+    }
+
+    fn snapshot(&mut self) -> Result<Snapshot, Failed> {
+        let contents = Contents {
+            state: &self.state,
+            timers: self.timers.save(),
+        };
+        let json = serde_json::to_vec(&contents)
+            .map_err(|error| Failed::new(format!("the state cannot be written as JSON: {error}")))?;
+        Ok(Box::new(move |out| Ok(out.write_all(&json)?)))
+    }
+
+    fn restore(&mut self, position: Position, snapshot: &mut dyn Read) -> Result<(), Failed> {
+        let Contents { state, timers } =
+            serde_json::from_reader(BufReader::new(snapshot)).map_err(|error| {
+                Failed::new(format!(
+                    "the snapshot cannot be read as the JSON of this state: {error}"
+                ))
+            })?;
+        *self = Self {
+            state,
+            timers: Timers::load(timers),
+            position,
+        };
+        Ok(())
+    }
+
+    fn wake_at_micros(&self) -> Option<u64> {
+        self.timers.earliest()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Records what happens. `KEY=MICROS` sets a timer, and `KEY=` cancels it.
+    #[derive(Default, Serialize, Deserialize)]
+    struct Diary(Vec<String>);
+
+    impl State for Diary {
+        fn apply(&mut self, operation: &AppliedOperation, timers: &mut Timers) -> Vec<u8> {
+            let text = str::from_utf8(&operation.data).unwrap();
+            match text.split_once('=') {
+                Some((key, "")) => timers.cancel(key),
+                Some((key, after)) => timers.set(key, Duration::from_micros(after.parse().unwrap())),
+                None => self.0.push(text.to_owned()),
+            }
+            b"ok".to_vec()
+        }
+
+        fn query(&self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
+            Ok(self.0.join(" ").into_bytes())
+        }
+
+        fn fire(&mut self, key: &str, timers: &mut Timers) {
+            self.0.push(format!("{key}@{}", timers.now_micros()));
+            match key {
+                "again" => timers.set_at(key, 0),
+                "cancels-z" => timers.cancel("z"),
+                _ => {}
+            }
+        }
+    }
+
+    fn apply(machine: &mut InMemory<Diary>, operations: &[(&'static str, u64)]) -> Vec<Vec<u8>> {
+        let operations = operations.iter().map(|&(data, time)| match data {
+            "" => AppliedOperation::tick(time),
+            data => AppliedOperation::new(data, time),
+        });
+        machine.apply(&Batch::of(machine.position, operations)).unwrap()
+    }
+
+    fn snapshot(machine: &mut InMemory<Diary>) -> String {
+        let mut json = Vec::new();
+        machine.snapshot().unwrap()(&mut json).unwrap();
+        String::from_utf8(json).unwrap()
+    }
+
+    #[test]
+    fn timers_fire_once_and_in_order_before_the_operation_that_reaches_them() {
+        type Case<'a> = (&'a [(&'static str, u64)], &'a str, Option<u64>);
+        let cases: [Case<'_>; 8] = [
+            (&[("a=5", 10), ("x", 14)], "x", Some(15)),
+            (&[("a=5", 10), ("x", 15), ("y", 16)], "a@15 x y", None),
+            (
+                &[("b=5", 10), ("a=5", 10), ("c=4", 10), ("", 20)],
+                "c@20 a@20 b@20",
+                None,
+            ),
+            (&[("a=5", 10), ("a=9", 11), ("", 19)], "", Some(20)),
+            (&[("a=5", 10), ("a=", 11), ("b=", 11), ("", 99)], "", None),
+            (
+                &[("z=5", 10), ("cancels-z=5", 10), ("", 15)],
+                "cancels-z@15",
+                None,
+            ),
+            (
+                &[("again=0", 0), ("", 7), ("", 7), ("", 8)],
+                "again@7 again@8",
+                Some(9),
+            ),
+            (&[("a=18446744073709551615", 10), ("", 99)], "", Some(u64::MAX)),
+        ];
+        for (operations, diary, wake_at) in cases {
+            let mut machine = InMemory::default();
+            apply(&mut machine, operations);
+            let found = (machine.query(b"").unwrap(), machine.wake_at_micros());
+            assert_eq!(found, (diary.into(), wake_at), "{operations:?}");
+        }
+    }
+
+    #[test]
+    fn tick_has_an_empty_result_and_moves_the_position() {
+        let mut machine = InMemory::default();
+        assert_eq!(apply(&mut machine, &[("tick", 1), ("", 2)]), [&b"ok"[..], b""]);
+        assert_eq!(machine.state().0, ["tick"]);
+        assert_eq!(machine.position().unwrap().applied_index, 2);
+    }
+
+    #[test]
+    fn snapshot_has_state_and_timers_and_an_incomplete_snapshot_changes_nothing() {
+        let (mut first, mut second) = (InMemory::default(), InMemory::default());
+        assert_eq!(snapshot(&mut first), r#"{"state":[],"timers":[]}"#);
+        apply(&mut first, &[("x", 1), ("a=7", 1), ("b=2", 1)]);
+        let json = snapshot(&mut first);
+        assert_eq!(
+            json,
+            r#"{"state":["x"],"timers":[{"key":"b","at_micros":3},{"key":"a","at_micros":8}]}"#
+        );
+        apply(&mut second, &[("old=1", 1)]);
+        let cut = &mut &json.as_bytes()[..json.len() - 1];
+        assert!(second.restore(first.position, cut).is_err());
+        assert_eq!(
+            (second.position.applied_index, second.wake_at_micros()),
+            (1, Some(2))
+        );
+        second.restore(first.position, &mut json.as_bytes()).unwrap();
+        apply(&mut second, &[("a=", 2), ("", 9)]);
+        assert_eq!(second.state().0, ["x", "b@9"]);
+        assert_eq!(second.position.applied_index, 5);
+    }
+}

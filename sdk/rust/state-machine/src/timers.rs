@@ -1,0 +1,92 @@
+//! Named deadlines, as a part of a state.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+/// The timers of a [`State`](crate::State). Each has a key and a deadline, and fires once: before the first operation
+/// whose time has reached the deadline. Timers fire in the order of their deadlines, and then of their keys.
+#[derive(Clone, Debug, Default)]
+pub struct Timers {
+    now_micros: u64,
+    /// Has the same timers as `deadlines`.
+    queue: BTreeSet<(u64, String)>,
+    deadlines: BTreeMap<String, u64>,
+}
+
+/// A timer in a snapshot.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Saved<K> {
+    key: K,
+    at_micros: u64,
+}
+
+impl Timers {
+    /// The time of the operation that is being applied, as Unix time in microseconds. Use it instead of a clock.
+    ///
+    /// While a timer fires, this is at or after its deadline.
+    pub fn now_micros(&self) -> u64 {
+        self.now_micros
+    }
+
+    /// Sets a timer that fires after this long. It replaces a timer with the same key.
+    pub fn set(&mut self, key: impl Into<String>, after: Duration) {
+        let after = u64::try_from(after.as_micros()).unwrap_or(u64::MAX);
+        self.set_at(key, self.now_micros.saturating_add(after));
+    }
+
+    /// Sets a timer that fires at this Unix time in microseconds. It replaces a timer with the same key.
+    ///
+    /// A deadline that is not in the future becomes the next microsecond, so a timer that sets itself again does not
+    /// hold up the operation.
+    pub fn set_at(&mut self, key: impl Into<String>, at_micros: u64) {
+        self.insert(key.into(), at_micros.max(self.now_micros.saturating_add(1)));
+    }
+
+    /// Removes a timer, if there is one with this key.
+    pub fn cancel(&mut self, key: &str) {
+        if let Some((key, at)) = self.deadlines.remove_entry(key) {
+            self.queue.remove(&(at, key));
+        }
+    }
+
+    fn insert(&mut self, key: String, at_micros: u64) {
+        self.cancel(&key);
+        self.deadlines.insert(key.clone(), at_micros);
+        self.queue.insert((at_micros, key));
+    }
+
+    pub(crate) fn earliest(&self) -> Option<u64> {
+        self.queue.first().map(|(at, _)| *at)
+    }
+
+    pub(crate) fn advance_to(&mut self, now_micros: u64) {
+        self.now_micros = now_micros;
+    }
+
+    /// Removes the next timer that is due, and returns its key.
+    pub(crate) fn take_due(&mut self) -> Option<String> {
+        self.earliest().filter(|&at| at <= self.now_micros)?;
+        let (_, key) = self.queue.pop_first()?;
+        self.deadlines.remove(&key);
+        Some(key)
+    }
+
+    /// All timers, in the order in which they fire.
+    pub(crate) fn save(&self) -> Vec<Saved<&str>> {
+        let saved = self.queue.iter().map(|(at, key)| Saved {
+            key: key.as_str(),
+            at_micros: *at,
+        });
+        saved.collect()
+    }
+
+    pub(crate) fn load(saved: Vec<Saved<String>>) -> Self {
+        let mut timers = Self::default();
+        for Saved { key, at_micros } in saved {
+            timers.insert(key, at_micros);
+        }
+        timers
+    }
+}
