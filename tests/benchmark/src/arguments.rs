@@ -1,6 +1,6 @@
 //! The command line.
 
-use std::{net::SocketAddr, path::PathBuf, time::Duration};
+use std::{ffi::OsString, net::SocketAddr, path::PathBuf, time::Duration};
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 
@@ -66,6 +66,13 @@ pub(crate) enum Trial {
     Cores(FullLoad),
     /// Measure the CPU time of an idle demo
     Idle(IdleArgs),
+    /// Compare the rate of callers that wait for the results of a state machine with the commit rate
+    Results(ResultsArgs),
+    /// Measure how late the timers of state machines fire in an idle cluster
+    Timers(TimersArgs),
+    /// Serve a state machine that only answers, at `STATE_MACHINE_LISTEN`
+    #[command(hide = true)]
+    ServeStateMachine,
     /// Serve the echo, which acknowledges every operation immediately
     #[command(hide = true)]
     ServeEcho {
@@ -115,6 +122,34 @@ pub(crate) struct WatchArgs {
     pub(crate) rounds: u16,
     #[command(flatten)]
     pub(crate) load: FullLoad,
+}
+
+/// Flags of `results`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ResultsArgs {
+    /// Number of measurements of both rates
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub(crate) rounds: u16,
+    #[command(flatten)]
+    pub(crate) load: FullLoad,
+    /// State machine, which has to give a result for every operation [default: a trivial one in Rust]
+    #[arg(last = true, value_name = "COMMAND")]
+    pub(crate) command: Vec<OsString>,
+}
+
+/// Flags of `timers`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct TimersArgs {
+    /// Number of timers, one after the other
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    pub(crate) timers: u16,
+    /// Number of members of the cluster
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=9))]
+    pub(crate) members: u16,
+    #[command(flatten)]
+    pub(crate) directories: Directories,
+    #[command(flatten)]
+    pub(crate) own: OwnPrograms,
 }
 
 /// Flags of `memory`.

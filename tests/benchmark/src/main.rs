@@ -26,6 +26,7 @@ mod wait;
 use std::{io::Write as _, net::SocketAddr, process::ExitCode};
 
 use clap::Parser as _;
+use processes::stateless::Stateless;
 use raftlog_load::echo;
 use raftlog_process::signals::Signals;
 use tokio::net::TcpListener;
@@ -41,6 +42,9 @@ const USAGE: u8 = 2;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
+    if let Some(Trial::ServeStateMachine) = arguments.trial {
+        return state_machine::run(Stateless::default());
+    }
     let plan = match Plan::new(&arguments.selection) {
         Ok(plan) => plan,
         Err(why) => {
@@ -76,6 +80,13 @@ fn main() -> ExitCode {
             Some(Trial::Instructions(arguments)) => {
                 until_interrupted(Box::pin(trial::instructions::run(arguments))).await
             }
+            Some(Trial::Results(arguments)) => {
+                until_interrupted(Box::pin(trial::results::run(arguments))).await
+            }
+            Some(Trial::Timers(arguments)) => {
+                until_interrupted(Box::pin(trial::timers::run(arguments))).await
+            }
+            Some(Trial::ServeStateMachine) => unreachable!("it has a runtime of its own"),
             Some(Trial::Budget(arguments)) => until_interrupted(trial::budget::run(arguments)).await,
             Some(Trial::Cores(load)) => until_interrupted(trial::cores::run(load)).await,
             Some(Trial::Idle(arguments)) => until_interrupted(trial::idle::run(arguments)).await,

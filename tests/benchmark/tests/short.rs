@@ -238,3 +238,15 @@ fn servers_of(id: u32) -> Vec<u32> {
     let children = children(id).into_iter().map(|(child, _)| child);
     children.filter(is_server).collect()
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn results_and_timers_measure_state_machines() {
+    let results = "results --rounds 1 --duration 500ms --warm-up 100ms --clients 4 --members 1";
+    let found = run_trial(&results.split(' ').collect::<Vec<_>>(), "results.json").await;
+    assert!(found["share"]["median"].as_f64().unwrap() > 0.0, "{found}");
+    let found = run_trial(&["timers", "--timers", "2", "--members", "1"], "timers.json").await;
+    assert!(
+        found["late_milliseconds"]["p50"].as_f64().unwrap() > 0.0,
+        "{found}"
+    );
+}

@@ -172,6 +172,11 @@ impl Program {
         self
     }
 
+    /// Runs the process under another command from the next start on, such as `env` with variables.
+    pub fn launch_with(&mut self, launcher: Vec<String>) {
+        self.launcher = launcher;
+    }
+
     /// Starts the process.
     pub fn start(&mut self) {
         assert!(!self.is_running(), "{} runs already", self.name);

@@ -8,7 +8,9 @@ pub(crate) mod history;
 pub(crate) mod idle;
 pub(crate) mod instructions;
 pub(crate) mod memory;
+pub(crate) mod results;
 mod sinks;
+pub(crate) mod timers;
 pub(crate) mod variants;
 pub(crate) mod watch;
 
@@ -28,6 +30,8 @@ use crate::{
 
 struct Resources {
     directory: TempDir,
+    /// For unix sockets, whose paths have to be short.
+    sockets: TempDir,
     ports: Ports,
     members: u16,
 }
@@ -36,6 +40,7 @@ impl Resources {
     fn new(directories: &Directories, members: u16) -> Result<Self, Failure> {
         Ok(Self {
             directory: run::data_directory(directories)?,
+            sockets: tempfile::tempdir().map_err(Failure::new)?,
             ports: Ports::claim(),
             members,
         })

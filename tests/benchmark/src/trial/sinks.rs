@@ -3,7 +3,7 @@
 use std::{ffi::OsString, net::Ipv4Addr, path::Path};
 
 use processes::stateless::Stateless;
-use state_machine::{Listen, serve_until};
+use state_machine::{Listen, StateMachine, serve_until};
 use tokio::{net::TcpListener, task::JoinSet};
 
 use crate::{failure::Failure, system::flag};
@@ -15,10 +15,15 @@ pub(super) struct Sinks(JoinSet<()>);
 impl Sinks {
     /// Serves a state machine at a unix socket, and returns the flags of its replicator.
     pub(super) fn state_machine(&mut self, socket: &Path) -> Vec<OsString> {
+        self.serve(socket, Stateless::default())
+    }
+
+    /// Like [`Sinks::state_machine`], for any state machine.
+    pub(super) fn serve(&mut self, socket: &Path, machine: impl StateMachine) -> Vec<OsString> {
         let listen = Listen::Unix(socket.to_owned());
         let flags = vec![flag("executor", "state-machine"), flag("state-machine", &listen)];
         self.0.spawn(async move {
-            if let Err(error) = serve_until(&listen, Stateless::default(), std::future::pending()).await {
+            if let Err(error) = serve_until(&listen, machine, std::future::pending()).await {
                 eprintln!("benchmark: {error}");
             }
         });

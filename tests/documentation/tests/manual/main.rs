@@ -5,6 +5,7 @@
 mod commands;
 mod monitoring;
 mod python_guide;
+mod rust_guide;
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -66,6 +66,7 @@ mod state_machine_test;
 mod state_machines;
 mod streams;
 mod submission_ends;
+mod timers;
 mod traces;
 mod unary_paths;
 mod upgrade_from_release;
