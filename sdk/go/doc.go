@@ -6,8 +6,8 @@
 // # Retries and deadlines
 //
 // The client repeats a call until it has an answer or the context ends, if necessary at another node. A context without a deadline gets
-// one of 15 seconds, see [WithTimeout]. Appends belong to a session, so a retry never appends an operation a second time. Nothing is
-// sent after a call has returned.
+// one of 15 seconds, see [WithTimeout]. Appends belong to a session, so a retry never appends an operation a second time. There
+// are no retries after a call has returned.
 //
 // # Errors
 //

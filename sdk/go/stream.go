@@ -60,8 +60,10 @@ func (r *reader) run(ctx context.Context) *Error {
 	if ended := c.ended(ctx); ended != nil {
 		return r.tries.error(ended)
 	}
-	for {
-		address := c.readers.current()
+	// The turn is its own, so that the failures of concurrent reads do not make it skip a member.
+	addresses := c.readers.addresses
+	for turn := slices.Index(addresses, c.readers.current()); ; turn = (turn + 1) % len(addresses) {
+		address := addresses[turn]
 		f := r.stream(ctx, address)
 		if f == nil {
 			return nil
