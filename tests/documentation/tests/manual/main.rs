@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used)] // Also in the helpers of the tests.
 
 mod commands;
+mod go_guide;
 mod monitoring;
 mod python_guide;
 mod rust_guide;
