@@ -66,6 +66,8 @@ pub(crate) enum Trial {
     Cores(FullLoad),
     /// Measure the CPU time of an idle demo
     Idle(IdleArgs),
+    /// Compare the Go SDK with the Go clients of etcd and NATS
+    Go(crate::trial::go::GoArgs),
     /// Compare the rate of callers that wait for the results of a state machine with the commit rate
     Results(ResultsArgs),
     /// Measure how late the timers of state machines fire in an idle cluster

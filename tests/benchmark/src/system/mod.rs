@@ -173,6 +173,11 @@ pub(crate) enum Clients {
 pub(crate) trait Cluster {
     fn servers(&mut self) -> &mut Servers;
 
+    /// `HOST:PORT` for a client in another process.
+    fn address(&self) -> Option<String> {
+        None
+    }
+
     /// Opens the connections for `clients` clients: at most `connections`, and at most one per client.
     fn connect(&self, connections: u16, clients: u16) -> LocalBoxFuture<'_, Result<Clients, Failure>>;
 
@@ -217,6 +222,14 @@ pub(crate) fn find(kind: Kind, arguments: &Arguments) -> Result<Box<dyn System>,
         }
         Kind::Zookeeper => Box::new(zookeeper::Zookeeper::find(programs)?),
     })
+}
+
+/// etcd and JetStream, both with an fsync before each acknowledgement.
+pub(crate) fn peers(etcd: &Path, nats_server: &Path) -> Result<[Box<dyn System>; 2], String> {
+    Ok([
+        Box::new(etcd::Etcd::find(Kind::Etcd, etcd)?),
+        Box::new(nats::Nats::find(Kind::Nats, nats_server)?),
+    ])
 }
 
 /// Finds a binary: at its path if `name` contains a directory, otherwise on PATH.

@@ -206,6 +206,10 @@ impl Cluster for Running {
         &mut self.servers
     }
 
+    fn address(&self) -> Option<String> {
+        self.targets.first().cloned()
+    }
+
     fn connect(&self, connections: u16, clients: u16) -> LocalBoxFuture<'_, Result<Clients, Failure>> {
         let count = connection_count(connections, clients);
         if self.kind == Kind::NatsConditional {

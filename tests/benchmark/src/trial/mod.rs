@@ -4,6 +4,7 @@ pub(crate) mod budget;
 pub(crate) mod cores;
 pub(crate) mod delivery;
 pub(crate) mod failover;
+pub(crate) mod go;
 pub(crate) mod history;
 pub(crate) mod idle;
 pub(crate) mod instructions;

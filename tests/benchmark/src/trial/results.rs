@@ -92,7 +92,7 @@ pub(crate) async fn run(arguments: &ResultsArgs) -> Result<(), Failure> {
 }
 
 /// Starts the cluster, with a process of the state machine for each member.
-async fn start(arguments: &ResultsArgs, resources: &Resources) -> Result<Running, Failure> {
+pub(super) async fn start(arguments: &ResultsArgs, resources: &Resources) -> Result<Running, Failure> {
     let (load, place) = (&arguments.load, resources.place());
     let command = if arguments.command.is_empty() {
         let own = std::env::current_exe().map_err(Failure::new)?;

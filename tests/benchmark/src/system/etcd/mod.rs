@@ -148,6 +148,10 @@ impl Cluster for Running {
         &mut self.servers
     }
 
+    fn address(&self) -> Option<String> {
+        Some(self.targets.first()?.trim_start_matches("http://").to_owned())
+    }
+
     fn connect(&self, connections: u16, clients: u16) -> LocalBoxFuture<'_, Result<Clients, Failure>> {
         if self.kind == Kind::EtcdConditional {
             let targets = self

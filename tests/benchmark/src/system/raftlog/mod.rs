@@ -542,6 +542,10 @@ impl Cluster for Running {
         &mut self.servers
     }
 
+    fn address(&self) -> Option<String> {
+        self.ports.first().map(|port| format!("127.0.0.1:{port}"))
+    }
+
     fn connect(&self, connections: u16, clients: u16) -> LocalBoxFuture<'_, Result<Clients, Failure>> {
         async move {
             let connections = connection_count(connections, clients);
