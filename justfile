@@ -17,9 +17,10 @@ lint:
     cargo clippy --workspace --all-targets -- -D warnings
     cargo deny check licenses bans sources
 
-# Write the generated files again; needs Helm and cargo-hakari
+# Write the generated files again; needs Helm, Go, protoc and cargo-hakari
 generate:
     RAFT_GENERATE=1 cargo test -p raftlog-proto --test generated
+    sdk/go/generate
     cargo run --bin raft-operator -- crd > target/crd.yaml && mv target/crd.yaml operator/crd.yaml
     deploy/generate
     cargo run --bin documentation

@@ -42,6 +42,7 @@ step_lint() {
   shellcheck --shell=bash .ci/*.sh
   git ls-files -z '*.py' | xargs -0 ruff check
   sdk/python/lint
+  sdk/go/lint
 }
 
 step_clippy() {

@@ -23,6 +23,7 @@ step_tools() {
   python_linters
   cargo_deny
   go_binary grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4
+  go_binary staticcheck honnef.co/go/tools/cmd/staticcheck@v0.8.2
   go_binary versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0
   azurite_blob
   webhook_libraries
