@@ -71,6 +71,7 @@ pub mod keys;
 pub mod log;
 pub mod membership;
 pub mod message;
+pub mod parked;
 pub mod planted;
 mod raft;
 pub mod replicated_state;

@@ -3,12 +3,14 @@
 //! everything up to the base.
 
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use crate::entry::{Entry, SessionStamp};
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, OperationIndex, Term};
 use crate::membership::Configuration;
 use crate::message::LogPosition;
+use crate::parked::ParkedSet;
 use crate::planted::{Bug, Planted};
 use crate::replicated_state::{Mismatch, ReplicatedState, Undo};
 use crate::session::{self, OlderAnswers, Verdict};
@@ -251,6 +253,27 @@ impl Log {
     pub fn committed_executed_through(&self) -> OperationIndex {
         let first = self.undo.front();
         first.map_or(self.replicated_state.executed_through, Undo::executed_through)
+    }
+
+    /// Whether an uncommitted entry moves the progress mark or changes the parked set.
+    pub fn has_uncommitted_mark(&self) -> bool {
+        self.replicated_state.executed_through > self.committed_executed_through()
+            || self.replicated_state.parked_revision != self.committed_parked_revision()
+    }
+
+    /// The revision of [`Log::committed_parked`].
+    pub fn committed_parked_revision(&self) -> u64 {
+        let first = self.undo.front();
+        first.map_or(self.replicated_state.parked_revision, Undo::parked_revision)
+    }
+
+    /// The committed parked set, once feature level 3 is committed. It visits all uncommitted entries.
+    pub fn committed_parked(&self) -> Arc<ParkedSet> {
+        let mut parked = Arc::clone(&self.replicated_state.parked);
+        for changes in self.undo.iter().rev().filter_map(Undo::parked) {
+            Arc::make_mut(&mut parked).apply(changes);
+        }
+        parked
     }
 
     /// Raises the feature level without an entry: a planted bug.

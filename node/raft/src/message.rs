@@ -160,6 +160,8 @@ pub struct Full {
     pub disk: bool,
     /// The log has reached its limit and cannot be compacted yet.
     pub log: bool,
+    /// The member's replicator must execute every operation, so the member is not left behind while its log is full.
+    pub executes_all: bool,
 }
 
 /// A failed consistency check, with a hint where to look for the last common entry (Raft 5.3).

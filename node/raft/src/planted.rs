@@ -141,6 +141,11 @@ bugs! {
         "with `executeOn: leader`, a new leader's replicator ignores the progress mark and continues after its own executed index",
     MarkedBeforeExecuted "marked-before-executed"
         "a leader appends a progress mark before its replicator has executed the operations",
+    ParkedNotInSnapshot "parked-not-in-snapshot" "a snapshot does not include the copies of parked operations",
+    ParkedLostInFailover "parked-lost-in-failover" "a progress mark that does not advance leaves out the changes of the parked set",
+    ParkedNotCopied "parked-not-copied" "a follower's replicator follows the progress mark without copying the parked operations",
+    ParkedNotSynced "parked-not-synced" "the durable executed index passes a parked operation before its copy is on disk",
+    ParkedReplaced "parked-replaced" "with `executeOn: every-node`, another member's snapshot replaces the parked operations",
     SubjectTwiceAtATime "subject-twice-at-a-time" "an operation is delivered while an earlier operation of its subject is being delivered",
     TooManyAttempts "too-many-attempts" "a retry does not wait for one of the `--parallel` attempts to end",
     ExecutedPassesUnfinished "executed-passes-unfinished" "the executed index passes an operation that waits for its retry",

@@ -8,7 +8,7 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, MemberId, OperationIndex, Term};
 use raftlog_time::UnixMicros;
 
-use crate::{Malformed, OperationPosition, StateSnapshot};
+use crate::{Cause, Malformed, OperationPosition, ParkingReport, StateSnapshot};
 
 /// Maximum size of a chunk of a snapshot, in bytes.
 const CHUNK_BYTES_MAX: usize = 1 << 20;
@@ -27,7 +27,9 @@ pub enum FromReplicator {
     /// The replicator's progress.
     Progress(Progress),
     /// The status of its executor.
-    Executor(ExecutorStatus),
+    Executor(Box<ExecutorStatus>),
+    /// The parked set that the leader's replicator has arrived at. Only sent after [`ToReplicator::Parking`](crate::ToReplicator::Parking).
+    Parking(ParkingReport),
     /// A client of the replicator needs a read index; answered by
     /// [`ToReplicator::ReadAnswer`](crate::ToReplicator::ReadAnswer).
     ReadIndex {
@@ -53,6 +55,7 @@ pub enum FromReplicator {
 
 /// The state of a replicator's log when a stream opens.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Position {
     /// Absent for a replicator that has never met a node.
     pub cluster_id: Option<ClusterId>,
@@ -77,6 +80,8 @@ pub struct Position {
     pub feature_level: FeatureLevel,
     /// The replicator drops no operation, and restores no snapshot that would leave a gap.
     pub retain_all: bool,
+    /// The replicator must not skip operations by restoring a snapshot, as long as its node runs.
+    pub executes_all: bool,
 }
 
 impl Position {
@@ -106,6 +111,8 @@ pub struct Progress {
     pub disk_full: bool,
     /// The earliest deadline of the state machine after `executed_index`, if it has one and that is known.
     pub wake_at: Option<UnixMicros>,
+    /// The version of the [`ParkingReport`] that belongs to the durable executed index; 0 if the replicator sends none.
+    pub parking_version: u64,
 }
 
 /// A chunk of an executor's state. Chunks arrive in order and without gaps.
@@ -130,6 +137,8 @@ pub struct OperationResult {
     pub result: Option<Bytes>,
     /// Whether the operation was given up instead of executed; absent if that is unknown.
     pub skipped: Option<bool>,
+    /// Absent if the operation was executed, and from replicators of earlier versions.
+    pub not_executed: Option<Cause>,
 }
 
 /// Why an executor has no result for a query.
@@ -167,10 +176,11 @@ impl FromReplicator {
                 leading_term: progress.leading_term.unwrap_or(Term(0)).0,
                 first_index: progress.first_index.0,
                 disk_full: progress.disk_full,
-                parking_version: 0,
                 wake_at_micros: progress.wake_at.unwrap_or_default().0,
+                parking_version: progress.parking_version,
             }),
-            Self::Executor(status) => Message::Executor(status),
+            Self::Executor(status) => Message::Executor(*status),
+            Self::Parking(report) => Message::Parking(report.encode()),
             Self::ReadIndex { id } => Message::ReadIndex(v1::ReadIndexRequest { id }),
             Self::QueryAnswer {
                 id,
@@ -212,7 +222,6 @@ impl FromReplicator {
                 .message
                 .ok_or(Malformed("the message is empty, or of a newer version"))?
             {
-                Message::Parking(_) => return Err(Malformed("the message is of a newer version")),
                 Message::Position(position) => Self::Position(Position::decode(&position)),
                 Message::Progress(progress) => Self::Progress(Progress {
                     last_index: OperationIndex(progress.last_index),
@@ -222,9 +231,11 @@ impl FromReplicator {
                     first_index: OperationIndex(progress.first_index),
                     disk_full: progress.disk_full,
                     wake_at: Some(UnixMicros(progress.wake_at_micros)).filter(|at| at.0 > 0),
+                    parking_version: progress.parking_version,
                     leading_term: Some(Term(progress.leading_term)).filter(|term| *term > Term(0)),
                 }),
-                Message::Executor(status) => Self::Executor(with_short_texts(status)),
+                Message::Executor(status) => Self::Executor(Box::new(with_short_texts(status))),
+                Message::Parking(report) => Self::Parking(ParkingReport::decode(report)?),
                 Message::ReadIndex(request) => Self::ReadIndex { id: request.id },
                 Message::Query(answer) if answer.result.len() > RESULT_BYTES_MAX => {
                     return Err(Malformed("the result of a query is too long"));
@@ -272,7 +283,7 @@ impl Position {
             client_port: self.client_port.into(),
             feature_level_max: self.feature_level.get().into(),
             retain_all: self.retain_all,
-            executes_all: false,
+            executes_all: self.executes_all,
         }
     }
 
@@ -290,6 +301,7 @@ impl Position {
             feature_level: FeatureLevel::new(position.feature_level_max.try_into().unwrap_or(u8::MAX))
                 .unwrap_or_default(),
             retain_all: position.retain_all,
+            executes_all: position.executes_all,
         }
     }
 }
@@ -301,7 +313,7 @@ impl OperationResult {
             available: self.result.is_some(),
             result: self.result.unwrap_or_default(),
             skipped: self.skipped,
-            not_executed: None,
+            not_executed: self.not_executed.map(Cause::encode),
         }
     }
 
@@ -312,6 +324,7 @@ impl OperationResult {
             index: OperationIndex(result.index),
             result: is_available.then_some(result.result),
             skipped: result.skipped,
+            not_executed: result.not_executed.map(Cause::decode),
         }
     }
 }
@@ -356,6 +369,9 @@ fn with_short_texts(mut status: ExecutorStatus) -> ExecutorStatus {
         .flatten()
     {
         shorten(&mut failure.message, MESSAGE_BYTES_MAX);
+    }
+    if let Some(parking) = &mut status.parking {
+        shorten(&mut parking.unavailable, MESSAGE_BYTES_MAX);
     }
     if let Some(outcomes) = &mut status.outcomes {
         let surplus = outcomes
@@ -405,6 +421,7 @@ mod tests {
             index,
             result,
             skipped: Some(false),
+            not_executed: Some(Cause::Parked),
         };
         FromReplicator::Results(vec![
             result(OperationIndex(1), None),
@@ -423,6 +440,7 @@ mod tests {
             first_index: OperationIndex(0),
             disk_full: true,
             wake_at: Some(UnixMicros(9)),
+            parking_version: 3,
         };
         let mut messages = vec![
             FromReplicator::Position(Position::default()),
@@ -436,6 +454,7 @@ mod tests {
                 needs_state: true,
                 on_leader: true,
                 client_port: 6001,
+                executes_all: true,
                 feature_level: FeatureLevel::LATEST,
                 retain_all: false,
             }),
@@ -444,11 +463,11 @@ mod tests {
                 leading_term: Some(Term(3)),
                 ..progress
             }),
-            FromReplicator::Executor(ExecutorStatus {
+            FromReplicator::Executor(Box::new(ExecutorStatus {
                 kind: "http".into(),
                 connected: true,
                 ..ExecutorStatus::default()
-            }),
+            })),
             FromReplicator::ReadIndex { id: 2 },
             answer(Ok("x".into())),
             results(RESULT_BYTES_MAX),
@@ -502,6 +521,7 @@ mod tests {
             index,
             result: None,
             skipped: Some(false),
+            not_executed: Some(Cause::Parked),
         };
         assert_eq!(
             decoded,
@@ -524,7 +544,7 @@ mod tests {
             snapshot_failure: Some(failure),
             ..ExecutorStatus::default()
         };
-        let decoded = FromReplicator::decode(FromReplicator::Executor(status).encode());
+        let decoded = FromReplicator::decode(FromReplicator::Executor(status.into()).encode());
         let Ok(FromReplicator::Executor(status)) = decoded else {
             panic!("{decoded:?}")
         };

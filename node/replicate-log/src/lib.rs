@@ -9,6 +9,7 @@
 mod from_replicator;
 mod hello;
 mod operation;
+mod parking;
 pub mod relayed;
 mod to_replicator;
 
@@ -17,6 +18,7 @@ pub use from_replicator::{
 };
 pub use hello::{Hello, PROTOCOL_VERSION};
 pub use operation::{Operation, OperationPosition, StateSnapshot};
+pub use parking::{Cause, CommittedParking, ParkingReport};
 pub use to_replicator::{Leading, StartAction, ToReplicator};
 
 use thiserror::Error;

@@ -6,7 +6,7 @@ use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::{self, ReplicateLogRequest, start};
 use raftlog_raft::ids::{OperationIndex, Term};
 
-use crate::{Malformed, Operation, StateSnapshot};
+use crate::{CommittedParking, Malformed, Operation, StateSnapshot};
 
 /// A message from a node to its replicator.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,6 +29,8 @@ pub enum ToReplicator {
     },
     /// Whether the node leads. Only sent to a replicator that executes only while its node leads.
     Leading(Leading),
+    /// The parked set for the next [`ToReplicator::Leading`]. Only sent to a replicator that supports feature level 3.
+    Parking(CommittedParking),
     /// The answer to [`FromReplicator::ReadIndex`](crate::FromReplicator::ReadIndex).
     ReadAnswer {
         /// The replicator's number for the request.
@@ -119,6 +121,7 @@ impl ToReplicator {
                 term: leads.unwrap_or(Term(0)).0,
                 execute_after: execute_after.0,
             }),
+            Self::Parking(parking) => Message::Parking(parking.encode()),
             Self::ReadAnswer { id, index } => Message::ReadIndex(v1::ReadIndexAnswer {
                 id,
                 index: index.unwrap_or(OperationIndex(0)).0,
@@ -148,7 +151,6 @@ impl ToReplicator {
             .message
             .ok_or(Malformed("an empty message, or a message of a newer version"))?;
         Ok(match message {
-            Message::Parking(_) => return Err(Malformed("the message is of a newer version")),
             Message::Hello(_) => return Err(Malformed("hello is the first message of ReplicateLog only")),
             Message::Start(start) => Self::Start {
                 action: StartAction::decode(start.action)?,
@@ -163,6 +165,7 @@ impl ToReplicator {
                 leads: leading.leads.then_some(Term(leading.term)),
                 execute_after: OperationIndex(leading.execute_after),
             }),
+            Message::Parking(parking) => Self::Parking(CommittedParking::decode(parking)?),
             Message::ReadIndex(answer) => Self::ReadAnswer {
                 id: answer.id,
                 index: (!answer.refused).then_some(OperationIndex(answer.index)),

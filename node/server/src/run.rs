@@ -278,7 +278,7 @@ fn start(
     let results = Results::new(shared.metrics.results_waiting.clone());
     let services = services(
         &shared,
-        executed_watch,
+        (executed_watch, connected.subscribe()),
         results.clone(),
         health.clone(),
         listeners.connections.max(),
@@ -382,7 +382,7 @@ fn start_engine(
 
 fn services(
     shared: &Shared,
-    executed: watch::Receiver<OperationIndex>,
+    (executed, replicator): (watch::Receiver<OperationIndex>, watch::Receiver<Connected>),
     results: Results,
     health: Health,
     connections_max: usize,
@@ -426,6 +426,7 @@ fn services(
         lifecycle: lifecycle.clone(),
         metrics: metrics.clone(),
         downloads: Arc::new(Semaphore::new(DOWNLOADS_MAX)),
+        replicator,
         forwarder,
         guard: guard.clone(),
     };

@@ -6,6 +6,7 @@ use raftlog_raft::{
     feature::FeatureLevel,
     ids::{OperationIndex, Term},
     message::LogPosition,
+    parked::ParkedSet,
     replicated_state::ReplicatedState,
     restored,
 };
@@ -45,10 +46,20 @@ impl Entries {
         self.stamp = Some(restored::stamp(OperationIndex(last)));
     }
 
-    /// Adds the progress mark after these operations.
+    /// Adds the progress mark after these operations. The archive does not tell which of them were parked, dropped or skipped.
     pub(super) fn end_executed(&mut self) -> Result<(), Error> {
         let executed_through = self.state.operation_index;
-        self.push(self.last.term, Payload::ExecutionProgress { executed_through })
+        let mut unknown = ParkedSet::default();
+        unknown.forget_through(executed_through);
+        let changes = self.state.parked.changes_to(&unknown);
+        let payload = match changes.filter(|_| self.state.has_attributes()) {
+            Some(changes) => Payload::Parking {
+                executed_through,
+                changes: changes.into(),
+            },
+            None => Payload::ExecutionProgress { executed_through },
+        };
+        self.push(self.last.term, payload)
     }
 
     /// Raises the feature level to that of attributes, unless the log has it.

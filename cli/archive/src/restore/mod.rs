@@ -27,6 +27,7 @@ use raftlog_raft::{
     ids::{ClusterId, MemberId},
     membership::{Configuration, Member},
     message::LogPosition,
+    parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED},
     replicated_state::{Decoder, ReplicatedState},
 };
 use raftlog_storage::{Disk, snapshots::Manifest as NodeManifest};
@@ -339,7 +340,8 @@ impl<'a> Restore<'a> {
             replicated_state.attributes_from = OperationIndex(self.attributes_from.unwrap_or(1));
             replicated_state.time = time.unwrap_or_default();
         }
-        // These executors have the same short state after all operations: it consists of their kind.
+        // These executors have the same short state after all operations: it consists of their kind, and of parked operations,
+        // which are left out.
         let state_bytes = self.nearest.metadata.state_bytes;
         let place = (self.cluster, self.nearest.name);
         let part = snapshot::read_part(self.store, place, &self.nearest.manifest, 0)
@@ -348,7 +350,11 @@ impl<'a> Restore<'a> {
         let state = usize::try_from(state_bytes)
             .ok()
             .and_then(|length| part.get(..length));
-        let mut data = state.unwrap_or_default().to_vec();
+        let mut data = match *part {
+            [STATE_WITH_PARKED, kind, ..] => vec![STATE_WITHOUT_PARKED, kind],
+            _ => state.unwrap_or_default().to_vec(),
+        };
+        let state_bytes = data.len() as u64;
         replicated_state.encode(&mut data);
         let metadata = Metadata {
             place: at,

@@ -23,8 +23,8 @@ pub(super) struct ExecutionHealth {
     /// The executor has worked since the node started.
     has_worked: bool,
     fails_since: Option<Time>,
-    /// The last executed operation while others wait, and since when.
-    standstill: Option<(OperationIndex, Time)>,
+    /// The last executed operation and the number of completed operations while others wait, and since when.
+    standstill: Option<((OperationIndex, u64), Time)>,
     /// If only the leader's replicator executes: the execution mark at which this replicator failed as it last executed for all. Next to a
     /// follower it executes nothing that could show whether it works again. So it counts as failing until any leader's replicator gets
     /// further. Otherwise leadership would go round in circles when all replicators fail at the same operation.
@@ -84,8 +84,15 @@ impl ExecutionHealth {
     fn stands_still(&mut self, now: Time, reports: Reports<'_>) -> bool {
         let executed = reports.progress.executed_index;
         let waits = reports.connected && executed < reports.progress.commit_index;
-        let before = self.standstill.filter(|(last, _)| *last == executed);
-        self.standstill = waits.then(|| before.unwrap_or((executed, now)));
+        // Other subjects may go on while one holds the executed index back.
+        let reached = (
+            executed,
+            reports
+                .executor
+                .map_or(0, |executor| executor.completed_operations),
+        );
+        let before = self.standstill.filter(|(last, _)| *last == reached);
+        self.standstill = waits.then(|| before.unwrap_or((reached, now)));
         self.standstill
             .is_some_and(|(_, since)| now >= since + STANDSTILL_MAX)
     }

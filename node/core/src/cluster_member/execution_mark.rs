@@ -1,5 +1,5 @@
 //! The execution mark: where only the leader's replicator executes, the leader records in the log how far it has executed, so that the
-//! next leader's replicator continues after it.
+//! next leader's replicator continues after it. The same entry records the changes of the parked set.
 
 use std::time::Duration;
 
@@ -15,14 +15,14 @@ use super::replicator::{ReplicatorLink, view};
 const MARK_INTERVAL: Duration = Duration::from_millis(100);
 
 impl ReplicatorLink {
-    /// The last operation that this leader's replicator has executed, if the log does not record it yet.
+    /// The last operation that this leader's replicator has executed, if the log does not record it or the parked set yet.
     fn unmarked(&self, raft: &Raft) -> Option<OperationIndex> {
         if !self.feed.is_on_leader() {
             return None;
         }
         let through = self.feed.executed_for_all(view(raft))?;
-        let is_due = through > raft.execution_mark() && !raft.is_marking_execution();
-        is_due.then_some(through)
+        let is_new = through > raft.execution_mark() || self.feed.unrecorded_parking(raft.log()).is_some();
+        (is_new && !raft.is_marking_execution()).then_some(through)
     }
 
     pub(super) fn mark_deadline(&self, raft: &Raft) -> Time {
@@ -35,9 +35,17 @@ impl ReplicatorLink {
     }
 
     fn mark_execution(&mut self, now: Time, raft: &mut Raft) -> bool {
-        let is_marked = self
-            .unmarked(raft)
-            .is_some_and(|through| raft.mark_execution(now, through));
+        let Some(through) = self.unmarked(raft) else {
+            return false;
+        };
+        let is_marked = match self.feed.unrecorded_parking(raft.log()) {
+            Some(report) if raft.mark_parking(now, through, &report.set) => {
+                self.feed.parking_recorded();
+                true
+            }
+            Some(_) => false,
+            None => raft.mark_execution(now, through),
+        };
         if is_marked {
             self.next_mark = now + MARK_INTERVAL;
         }

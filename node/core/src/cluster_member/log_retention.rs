@@ -178,12 +178,17 @@ impl ClusterMember {
 
     /// If the log is nearly full because the replicator does not execute, a snapshot of the leader replaces entries, and the replicator is
     /// restored from it later. The same helps a replicator that waits for a newer snapshot than this node has.
+    ///
+    /// A replicator that must execute every operation would skip some. Its log fills up instead, and the leader then refuses submissions.
     fn request_leaders_snapshot(&mut self, store: &Store) {
         let newest = store
             .snapshots
             .newest()
             .map_or(LogIndex(0), |newest| newest.index);
-        let is_needed = self.log_retention.is_nearly_full() || self.replicator.feed.waits_for_snapshot();
+        let executes_all = self.replicator.feed.executes_all() && !self.raft.config().retain_all;
+        self.raft.set_executes_all(executes_all);
+        let is_needed =
+            self.log_retention.is_nearly_full() && !executes_all || self.replicator.feed.waits_for_snapshot();
         self.raft.request_snapshot(is_needed.then_some(newest));
     }
 

@@ -141,7 +141,12 @@ impl ClusterMember {
         match message {
             FromReplicator::Position(position) => self.replicator.feed.position(position),
             FromReplicator::Progress(progress) => self.replicator.feed.progress(progress),
-            FromReplicator::Executor(status) => self.replicator.feed.executor(Arc::new(status)),
+            FromReplicator::Executor(status) => self.replicator.feed.executor(Arc::from(status)),
+            FromReplicator::Parking(report) => {
+                if let Err(why) = self.replicator.feed.parking_reported(report, view(&self.raft)) {
+                    self.close_stream(why, store, outputs);
+                }
+            }
             FromReplicator::ReadIndex { id } => match self.replicator.reads.begin(id) {
                 Some(read) => self.raft.read_index(now, read),
                 None => outputs.push(Output::Replicator(ToReplicator::ReadAnswer { id, index: None })),

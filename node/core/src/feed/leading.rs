@@ -2,9 +2,13 @@
 //! replicators of leaders have executed according to the log. The replicator continues after the mark. So it never receives a mark above
 //! the commit index that it knows.
 
+use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::log::Log;
 use raftlog_raft::planted::Bug;
+use replicate_log::ParkingReport;
 
+use super::parking::ParkingFeed;
 use super::{Feed, State, Step, View};
 use crate::api::{Leading, ToReplicator};
 
@@ -45,12 +49,36 @@ impl Feed {
         if leading.leads != Some(term) || self.progress.leading_term != Some(term) {
             return None;
         }
+        if !self.parking.has_version(self.progress.parking_version) {
+            return None;
+        }
         let executed = if view.planted.has(Bug::MarkedBeforeExecuted) {
             self.progress.commit_index
         } else {
             self.progress.durable_executed_index
         };
         Some(executed.min(view.committed()))
+    }
+
+    /// Takes a report of the replicator. The error is its violation of the protocol.
+    pub(crate) fn parking_reported(&mut self, report: ParkingReport, view: View<'_>) -> Result<(), String> {
+        let (last, committed) = (report.set.last(), view.committed());
+        if last > committed {
+            return Err(format!(
+                "the replicator has parked operation {last}, but the commit index is {committed}"
+            ));
+        }
+        self.parking.reported(report);
+        Ok(())
+    }
+
+    /// The replicator's report of parked operations, if the log does not record it yet.
+    pub(crate) fn unrecorded_parking(&self, log: &Log) -> Option<&ParkingReport> {
+        self.parking.unrecorded(log)
+    }
+
+    pub(crate) fn parking_recorded(&mut self) {
+        self.parking.recorded();
     }
 
     /// Tells a replicator that follows no marks which operations it must not execute again, before it learns of their commit.
@@ -76,13 +104,28 @@ impl Feed {
         };
         let Some(last) = self.leading else { return };
         let known = feeding.commit_sent();
+        let knows_parking = self.level >= Some(FeatureLevel::ATTRIBUTES);
+        // A replicator must know all marked operations before it begins to execute.
+        let leads = view.executes_in.filter(|&term| {
+            view.mark <= known && (last.leads == Some(term) || ParkingFeed::can_begin_turn(view.log, known))
+        });
+        if leads.is_some() && leads != last.leads {
+            self.parking.begin_turn();
+        } else if leads.is_some() && !view.log.has_uncommitted_mark() {
+            self.parking.confirm();
+        }
         let now = Leading {
-            // A replicator must know all marked operations before it begins to execute.
-            leads: view.executes_in.filter(|_| view.mark <= known),
+            leads,
             execute_after: view.mark.min(known),
         };
+        let has_parking = knows_parking && self.parking.has_news(view.log, known);
+        let has_news = now.execute_after > last.execute_after || has_parking;
         let has_reached_last = self.progress.executed_index >= last.execute_after;
-        if now.leads != last.leads || (now.execute_after > last.execute_after && has_reached_last) {
+        if now.leads != last.leads || (has_news && has_reached_last) {
+            if has_parking {
+                let parking = self.parking.next_message(view.log, known);
+                steps.push(Step::Send(ToReplicator::Parking(parking)));
+            }
             self.leading = Some(now);
             steps.push(Step::Send(ToReplicator::Leading(now)));
         }

@@ -8,10 +8,11 @@
 //!
 //! If node and replicator keep all operations, the replicator gets those before the base of the log from disk instead.
 //!
-//! A replicator that executes only on the leader also learns whether this node leads, and the execution mark.
+//! A replicator that executes only on the leader also learns whether this node leads, the execution mark, and the parked set.
 
 mod feeding;
 mod leading;
+mod parking;
 mod read_back;
 mod restoring;
 mod start;
@@ -31,6 +32,7 @@ use raftlog_raft::planted::Planted;
 use super::api::{Leading, Position, Progress, ReplicatorView, StreamEnd, ToReplicator};
 use super::snapshot::Contents;
 use feeding::Feeding;
+use parking::ParkingFeed;
 use read_back::ReadBack;
 use restoring::Restoring;
 
@@ -47,12 +49,15 @@ pub(super) struct Feed {
     /// The highest feature level that the replicator supported on the last stream.
     level: Option<FeatureLevel>,
     retain_all: bool,
+    /// The last replicator must not skip operations.
+    executes_all: bool,
     /// The executor needs a snapshot, which the replicator gets once its log has reached this operation.
     restores_at: Option<OperationIndex>,
     /// Why the last replicator, which keeps all operations, cannot be fed.
     gap: Option<String>,
     /// The last [`ToReplicator::Leading`] of this stream; `None` if the replicator executes whether or not its node leads.
     leading: Option<Leading>,
+    parking: ParkingFeed,
     /// The replicator on this stream knows that the parent cluster has executed the operations up to this index.
     executed_by_parent: OperationIndex,
     read_back: ReadBack,
@@ -129,9 +134,11 @@ impl Feed {
             client_port: 0,
             level: None,
             retain_all: false,
+            executes_all: false,
             restores_at: None,
             gap: None,
             leading: None,
+            parking: ParkingFeed::default(),
             executed_by_parent: OperationIndex(0),
             read_back: ReadBack::default(),
         }
@@ -160,10 +167,12 @@ impl Feed {
                 first_index: position.log_begins_after().saturating_add(1),
                 disk_full: false,
                 wake_at: None,
+                parking_version: 0,
             };
             self.client_port = position.client_port;
             (self.level, self.retain_all) = (Some(position.feature_level), position.retain_all);
             self.leading = position.on_leader.then(Leading::default);
+            (self.executes_all, self.parking) = (position.executes_all, ParkingFeed::default());
             self.state = State::Comparing {
                 position,
                 was_told_to_wait: false,
@@ -231,6 +240,11 @@ impl Feed {
     /// Whether the replicator's disk is full, and it drops nothing to make room.
     pub(super) fn has_no_room_for_history(&self) -> bool {
         self.retain_all && self.progress.disk_full && self.is_connected()
+    }
+
+    /// Whether the last replicator must not skip operations by restoring another member's snapshot.
+    pub(super) fn executes_all(&self) -> bool {
+        self.executes_all
     }
 
     /// Why the last replicator cannot be fed without a gap.

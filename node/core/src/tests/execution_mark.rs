@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::parked::{Fate, ParkedSet};
+use replicate_log::ParkingReport;
+
 use super::node::{TestNode, empty_disk, executed_through};
-use crate::{FromReplicator, ReplicatorEvent, ToReplicator};
+use crate::{FromReplicator, Progress, ReplicatorEvent, ToReplicator};
 
 /// The only voter of its cluster, with three operations. Its replicator is connected and empty.
 fn node_with_replicator(on_leader: bool) -> TestNode {
@@ -105,4 +109,45 @@ fn no_marks_where_every_replicator_executes() {
     node.run(Duration::from_secs(1));
     assert!(leading_messages(&mut node).is_empty());
     assert_eq!(mark(&node), 0);
+}
+
+/// The committed sets since the last call, each with its turn and confirmed version.
+fn parking_messages(node: &mut TestNode) -> Vec<(usize, u64, u64)> {
+    let parking = |message: ToReplicator| match message {
+        ToReplicator::Parking(it) => Some((it.set?.parked_count(), it.turn, it.confirmed)),
+        _ => None,
+    };
+    let messages = std::mem::take(&mut node.to_replicator);
+    messages.into_iter().filter_map(parking).collect()
+}
+
+#[test]
+fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
+    let mut node = node_with_replicator(true);
+    let term = node.status().term;
+    assert_eq!(parking_messages(&mut node), [(0, 1, 0)]);
+    let report = |node: &mut TestNode, (turn, version), fate| {
+        let mut set = ParkedSet::default();
+        set.set(OperationIndex(2), Some(fate));
+        let progress = Progress {
+            parking_version: version,
+            ..executed_through(3, Some(term.0))
+        };
+        let before = entries(node);
+        node.replicator_message(FromReplicator::Progress(progress));
+        node.run(Duration::from_secs(1));
+        assert_eq!(entries(node), before, "a mark waits for its set");
+        let set = set.into();
+        node.replicator_message(FromReplicator::Parking(ParkingReport { set, turn, version }));
+        node.run(Duration::from_secs(1));
+        (entries(node) - before, mark(node), parking_messages(node).pop())
+    };
+    assert_eq!(
+        report(&mut node, (0, 1), Fate::GivenUp),
+        (0, 0, None),
+        "an earlier turn"
+    );
+    assert_eq!(report(&mut node, (1, 2), Fate::GivenUp), (1, 3, Some((1, 1, 2))));
+    assert_eq!(report(&mut node, (1, 3), Fate::GivenUp), (0, 3, Some((1, 1, 3))));
+    assert_eq!(report(&mut node, (1, 4), Fate::Dropped), (1, 3, Some((0, 1, 4))));
 }

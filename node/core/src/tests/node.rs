@@ -230,6 +230,7 @@ fn empty_position(on_leader: bool) -> Position {
         needs_state: false,
         on_leader,
         client_port: 0,
+        executes_all: false,
         feature_level: FeatureLevel::LATEST,
         retain_all: false,
     }
@@ -246,6 +247,7 @@ pub(super) fn executed_through(index: u64, leading_term: Option<u64>) -> Progres
         first_index: OperationIndex(0),
         disk_full: false,
         wake_at: None,
+        parking_version: 0,
     }
 }
 

@@ -76,6 +76,7 @@ impl TestReplicator {
             needs_state: self.needs_state,
             on_leader: false,
             client_port: 0,
+            executes_all: false,
             feature_level: FeatureLevel::LATEST,
             retain_all: self.retain_all,
         }
@@ -125,6 +126,7 @@ impl TestReplicator {
             ToReplicator::ReadAnswer { .. }
             | ToReplicator::Query { .. }
             | ToReplicator::ResultsWanted { .. }
+            | ToReplicator::Parking(_)
             | ToReplicator::Leading(_) => Vec::new(),
         }
     }

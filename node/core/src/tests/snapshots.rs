@@ -116,11 +116,11 @@ fn failure_of_the_executors_copies_is_reported() {
         ..ExecutorFailure::default()
     };
     let status = |snapshot_failure| {
-        FromReplicator::Executor(ExecutorStatus {
+        FromReplicator::Executor(Box::new(ExecutorStatus {
             connected: true,
             snapshot_failure,
             ..ExecutorStatus::default()
-        })
+        }))
     };
     pod.send(status(Some(failure)));
     let reported = pod.status().snapshot_failure;

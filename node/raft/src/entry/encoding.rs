@@ -1,5 +1,6 @@
 //! The encoding of entries and of the hard state on disk, and its parts, which snapshots use as well.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
@@ -10,6 +11,7 @@ use super::{
 use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use crate::membership::{Configuration, Member, OldVoter};
+use crate::parked::Changes;
 
 const KIND_NOOP: u8 = 1;
 const KIND_OPERATION: u8 = 2;
@@ -21,6 +23,7 @@ const KIND_JOINT_CONFIGURATION: u8 = 6;
 const KIND_RECOVERED: u8 = 7;
 const KIND_FEATURE_LEVEL: u8 = 8;
 const KIND_SUBMISSION: u8 = 9;
+const KIND_PARKING: u8 = 10;
 
 impl Entry {
     /// Appends the encoding: little-endian, `log_index u64, term u64, operation_index u64, running_hash u64, kind u8`,
@@ -53,6 +56,14 @@ impl Entry {
             Payload::ExecutionProgress { executed_through } => {
                 out.put_u8(KIND_EXECUTION_PROGRESS);
                 out.put_u64_le(executed_through.0);
+            }
+            Payload::Parking {
+                executed_through,
+                changes,
+            } => {
+                out.put_u8(KIND_PARKING);
+                out.put_u64_le(executed_through.0);
+                changes.encode(out);
             }
             Payload::Recovered {
                 parent,
@@ -97,6 +108,10 @@ impl Entry {
             KIND_SESSION_OPENED => Payload::SessionOpened,
             KIND_EXECUTION_PROGRESS => Payload::ExecutionProgress {
                 executed_through: OperationIndex(get_u64(from)?),
+            },
+            KIND_PARKING => Payload::Parking {
+                executed_through: OperationIndex(get_u64(from)?),
+                changes: Arc::new(Changes::decode(from)?),
             },
             KIND_RECOVERED => Payload::Recovered {
                 parent: ClusterId::new(get_u64(from)?).ok_or(DecodeError::Field("parent"))?,

@@ -14,6 +14,7 @@ use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use crate::keys::KeyStamp;
 use crate::membership::Configuration;
+use crate::parked::Changes;
 
 pub use operations::{ContentHash, InvalidOperations, OPERATIONS_MAX, Operations};
 pub use submission::{Hashes, Submission};
@@ -56,6 +57,13 @@ pub enum Payload {
     ExecutionProgress {
         /// Operation index.
         executed_through: OperationIndex,
+    },
+    /// A progress mark together with changes of the parked set, from feature level 3 on. The mark need not advance.
+    Parking {
+        /// Operation index.
+        executed_through: OperationIndex,
+        /// They may concern operations after the mark.
+        changes: Arc<Changes>,
     },
     /// After a quorum was lost permanently, one member has started a new cluster from the entries that it held. The new
     /// cluster begins here, with this configuration and without sessions.
@@ -143,6 +151,7 @@ impl Entry {
                         + submitter
                         + further * (PER_OPERATION + submitter)
                 }
+                Payload::Parking { changes, .. } => changes.weight(),
                 Payload::Configuration(c) | Payload::Recovered { configuration: c, .. } => {
                     c.members().len() * 128
                 }

@@ -1,9 +1,13 @@
 //! Execution progress marks (`executeOn: leader`). The leader appends how far its replicator has executed, and the next
 //! leader's replicator continues after that.
 
+use std::sync::Arc;
+
 use super::Raft;
 use crate::entry::Payload;
 use crate::ids::{OperationIndex, Term};
+use crate::parked::ParkedSet;
+use crate::planted::Bug;
 use raftlog_time::Time;
 
 impl Raft {
@@ -21,7 +25,7 @@ impl Raft {
 
     /// Whether an uncommitted mark is in the log.
     pub fn is_marking_execution(&self) -> bool {
-        self.log.replicated_state().executed_through > self.execution_mark()
+        self.log.has_uncommitted_mark()
     }
 
     /// Appends a mark after the leader's replicator has executed through that committed operation. Only one mark is
@@ -36,6 +40,33 @@ impl Raft {
         self.append_payload(Payload::ExecutionProgress {
             executed_through: through,
         });
+        true
+    }
+
+    /// Like [`Raft::mark_execution`], with the set that the replicator has parked, dropped or skipped by then. If that differs from the
+    /// replicated set, a mark is appended even without progress. Returns whether the log has the set now.
+    pub fn mark_parking(&mut self, now: Time, through: OperationIndex, set: &ParkedSet) -> bool {
+        self.expire(now);
+        let (state, committed) = (
+            self.log.replicated_state(),
+            self.log.operation_index_at(self.commit),
+        );
+        let is_valid = state.has_attributes() && through.max(set.last()) <= committed;
+        if !is_valid || self.is_marking_execution() || self.executes_in().is_none() {
+            return false;
+        }
+        let executed_through = through.max(self.execution_mark());
+        let is_left_out = self.has(Bug::ParkedLostInFailover) && through <= self.execution_mark();
+        match state.parked.changes_to(set).filter(|_| !is_left_out) {
+            Some(changes) => {
+                let changes = Arc::new(changes);
+                self.append_payload(Payload::Parking {
+                    executed_through,
+                    changes,
+                });
+            }
+            None => _ = self.mark_execution(now, through),
+        }
         true
     }
 }

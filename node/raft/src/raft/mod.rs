@@ -461,6 +461,11 @@ impl Raft {
         self.hand_over_if_impaired(now);
     }
 
+    /// Reports whether the own replicator must execute every operation. While the log is full, a leader then rejects proposals.
+    pub fn set_executes_all(&mut self, executes_all: bool) {
+        self.full.executes_all = executes_all;
+    }
+
     /// Reports since when the own replicator cannot execute operations; `None` while it can. After a while, a leader hands
     /// over to a member whose replicator can. A time in the future postpones that, and counts as a failure already.
     pub fn set_execution_failure(&mut self, since: Option<Time>) {

@@ -124,12 +124,19 @@ impl Raft {
     /// Whether to send a follower no entries because its log is full and a quorum commits without it. It gets a
     /// snapshot instead, or has space again once its replicator executes. A member that responds but does not keep up,
     /// because its disk is slow or it has just restarted, does not count for that quorum. A follower that keeps its
-    /// whole log needs all entries anyway, and can use a snapshot only once it has them.
+    /// whole log needs all entries anyway, and can use a snapshot only once it has them. One that must execute everything
+    /// is not left behind as long as it responds.
     pub(super) fn is_paused_while_full(&self, now: Time, id: MemberId) -> bool {
+        let responds = || {
+            let progress = self
+                .leader_state()
+                .and_then(|leader_state| leader_state.peers.get(&id));
+            progress.is_some_and(|progress| progress.is_responsive(now, self.config.election_timeout_max))
+        };
         let is_full = self
             .leader_state()
             .and_then(|leader_state| leader_state.full_members.get(&id))
-            .is_some_and(|full| full.log);
+            .is_some_and(|full| full.log && !(full.executes_all && responds()));
         let commits = |id| self.has_space(now, id) && (id == self.config.id || self.is_caught_up(now, id));
         is_full
             && !self.retains_all(id)

@@ -1,5 +1,7 @@
 //! The encoding of the replicated state in snapshots.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes};
 
 use super::{Parent, ReplicatedState};
@@ -11,6 +13,7 @@ use crate::entry::{DecodeError, OPERATIONS_MAX};
 use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, LogIndex, OperationIndex};
 use crate::keys::Keys;
+use crate::parked::ParkedSet;
 use crate::session::Sessions;
 use raftlog_time::UnixMicros;
 
@@ -57,8 +60,8 @@ impl ReplicatedState {
     /// 0: none; else `operation_index u64, running_hash u64`), and the sessions. Each feature level has a separate
     /// encoding, which begins with the level: a level that needs more fields adds them here, and a member that does
     /// not support the level never decodes them. Level 3 adds `attributes_from u64, attributes_hash u64, time u64,
-    /// number of keys u32` after the parent, and the idempotency keys between the number of sessions and the sessions. The rehearsed
-    /// level adds `rehearsed u64` after the number of keys.
+    /// number of keys u32, parked_revision u64` and the [parked set](ParkedSet::encode) after the parent, and the idempotency keys between
+    /// the number of sessions and the sessions. The rehearsed level adds `rehearsed u64` after the parked set.
     pub fn encode(&self, out: &mut Vec<u8>) {
         self.encode_piece(&mut EncodeProgress::default(), usize::MAX, out);
     }
@@ -87,6 +90,8 @@ impl ReplicatedState {
             out.put_u64_le(self.attributes_hash);
             out.put_u64_le(self.time.0);
             out.put_u32_le(u32::try_from(self.keys.len()).expect("keys are bounded"));
+            out.put_u64_le(self.parked_revision);
+            self.parked.encode(out);
         }
         if self.feature_level >= FeatureLevel::REHEARSED {
             out.put_u64_le(self.rehearsed);
@@ -157,6 +162,11 @@ impl ReplicatedState {
         {
             return Err(DecodeError::Field("first operation with attributes"));
         }
+        let (parked_revision, parked) = if has_attributes {
+            decode_parked(from, operation_index)?
+        } else {
+            Default::default()
+        };
         let rehearsed = if feature_level >= FeatureLevel::REHEARSED {
             get_u64(from)?
         } else {
@@ -173,6 +183,8 @@ impl ReplicatedState {
             configuration,
             sessions,
             executed_through,
+            parked,
+            parked_revision,
             parent,
             feature_level,
             rehearsed,
@@ -188,6 +200,15 @@ impl ReplicatedState {
             },
         ))
     }
+}
+
+/// Decodes the parked set of a log that ends with the operation `last`, and its revision.
+fn decode_parked(from: &mut Bytes, last: OperationIndex) -> Result<(u64, Arc<ParkedSet>), DecodeError> {
+    let (revision, parked) = (get_u64(from)?, ParkedSet::decode(from)?);
+    if parked.last() > last {
+        return Err(DecodeError::Field("parked set"));
+    }
+    Ok((revision, Arc::new(parked)))
 }
 
 /// The numbers of keys and sessions that are still to be decoded.

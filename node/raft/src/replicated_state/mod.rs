@@ -1,4 +1,4 @@
-//! The replicated state: sessions, keys, configuration, feature level, time and hashes after a prefix of the log. It is a
+//! The replicated state: sessions, keys, configuration, feature level, parked set, time and hashes after a prefix of the log. It is a
 //! pure function of that prefix, except that members may forget answers of idle sessions. [`crate::log::Log`] keeps it
 //! for the end of the log and rewinds it when entries are truncated.
 
@@ -16,6 +16,7 @@ use crate::feature::FeatureLevel;
 use crate::ids::{ClusterId, LogIndex, OperationIndex, Term};
 use crate::keys::{self, KEYS_PER_SESSION, KeyUse, Keys};
 use crate::membership::Configuration;
+use crate::parked::{Changes, ParkedSet};
 use crate::session::{self, Sessions};
 pub use encoding::{Decoder, EncodeProgress};
 use raftlog_time::UnixMicros;
@@ -72,6 +73,10 @@ pub struct ReplicatedState {
     pub sessions: Sessions,
     /// The execution progress mark: operations that leaders' replicators have executed (`executeOn: leader`).
     pub executed_through: OperationIndex,
+    /// The operations that leaders' replicators have parked, dropped or skipped; empty below [`FeatureLevel::ATTRIBUTES`].
+    pub parked: Arc<ParkedSet>,
+    /// The number of entries that have changed `parked`.
+    pub parked_revision: u64,
     /// The cluster from which this cluster was recovered, if any.
     pub parent: Option<Parent>,
     /// The feature level for the entries after the prefix. Every rule that is newer than the first level checks it.
@@ -89,6 +94,8 @@ pub struct Undo {
     time: UnixMicros,
     keys: Option<Box<keys::Undo>>,
     executed_through: OperationIndex,
+    parked: Option<Box<Changes>>,
+    parked_revision: u64,
     feature_level: FeatureLevel,
     rehearsed: u64,
     configuration: Option<Configuration>,
@@ -106,6 +113,16 @@ impl Undo {
     /// The execution progress mark before the entry.
     pub fn executed_through(&self) -> OperationIndex {
         self.executed_through
+    }
+
+    /// The changes that restore the parked set, if the entry changed it.
+    pub(crate) fn parked(&self) -> Option<&Changes> {
+        self.parked.as_deref()
+    }
+
+    /// The revision of the parked set before the entry.
+    pub(crate) fn parked_revision(&self) -> u64 {
+        self.parked_revision
     }
 
     /// The feature level before the entry.
@@ -204,6 +221,9 @@ pub enum Mismatch {
         /// The value in the entry.
         to: FeatureLevel,
     },
+    /// The parked set is bounded, and has only operations before the entry.
+    #[error("entry {0} parks too many operations, or operations that the log does not have")]
+    Parking(LogIndex),
     /// Only operations before the entry can have been executed.
     #[error("entry {at} says that operations through {found} are executed, and the log has {last}")]
     ExecutionProgress {
@@ -290,9 +310,17 @@ impl ReplicatedState {
                 let from = self.feature_level;
                 Err(Mismatch::FeatureLevel { at, from, to })
             }
-            &Payload::ExecutionProgress {
+            Payload::Parking { .. } if !self.has_attributes() => Err(Mismatch::Form(at, self.feature_level)),
+            Payload::Parking { changes, .. } if !self.parked.accepts(changes, operation_index) => {
+                Err(Mismatch::Parking(at))
+            }
+            &(Payload::ExecutionProgress {
                 executed_through: found,
-            } if found > operation_index => {
+            }
+            | Payload::Parking {
+                executed_through: found,
+                ..
+            }) if found > operation_index => {
                 let last = operation_index;
                 Err(Mismatch::ExecutionProgress { at, found, last })
             }
@@ -342,6 +370,8 @@ impl ReplicatedState {
             time: self.time,
             keys: None,
             executed_through: self.executed_through,
+            parked: None,
+            parked_revision: self.parked_revision,
             feature_level: self.feature_level,
             rehearsed: self.rehearsed,
             configuration: None,
@@ -382,6 +412,14 @@ impl ReplicatedState {
             Payload::ExecutionProgress { executed_through } => {
                 self.executed_through = self.executed_through.max(*executed_through);
             }
+            Payload::Parking {
+                executed_through,
+                changes,
+            } => {
+                self.executed_through = self.executed_through.max(*executed_through);
+                self.parked_revision = self.parked_revision.wrapping_add(1);
+                undo.parked = Some(Box::new(Arc::make_mut(&mut self.parked).apply(changes)));
+            }
             Payload::Recovered {
                 parent,
                 configuration,
@@ -399,6 +437,8 @@ impl ReplicatedState {
             Payload::FeatureLevel(level) => {
                 if !self.has_attributes() && *level >= FeatureLevel::ATTRIBUTES {
                     self.attributes_from = self.operation_index + 1;
+                    // Earlier marks have passed skipped operations without a record.
+                    Arc::make_mut(&mut self.parked).forget_through(self.executed_through);
                 }
                 self.feature_level = *level;
             }
@@ -426,8 +466,13 @@ impl ReplicatedState {
         self.executed_through = undo.executed_through;
         self.feature_level = undo.feature_level;
         self.rehearsed = undo.rehearsed;
+        self.parked_revision = undo.parked_revision;
+        if let Some(changes) = undo.parked {
+            Arc::make_mut(&mut self.parked).apply(&changes);
+        }
         if !self.has_attributes() {
             self.attributes_from = OperationIndex(0);
+            Arc::make_mut(&mut self.parked).truncate(OperationIndex(0));
         }
         if let Some(keys) = undo.keys {
             self.keys.revert(&keys);

@@ -25,6 +25,8 @@ pub struct Config {
     /// Whether every replicator executes, or only the leader's. An executor with its own state always runs
     /// next to every node.
     pub execute_on: ExecuteOn,
+    /// The executor parks operations that it gives up.
+    pub parks: bool,
     /// Maximum size of persisted operations that stay in memory, in bytes. Older operations are read back
     /// from disk.
     pub cache_bytes: usize,
@@ -70,6 +72,7 @@ impl Config {
             client_port: 0,
             executor: ExecutorKind::Log,
             execute_on: ExecuteOn::EveryNode,
+            parks: false,
             cache_bytes: 8 << 20,
             unpersisted_bytes_max: 16 << 20,
             write_bytes: 1 << 20,

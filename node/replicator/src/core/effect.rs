@@ -5,13 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
-use raftlog_storage::{Op, OpId};
-use replicate_log::{Operation, OperationPosition, Position, Progress};
+use raftlog_storage::{FileName, Op, OpId};
+use replicate_log::{Operation, OperationPosition, ParkingReport, Position, Progress};
 use thiserror::Error;
 
 use super::event::{FetchId, ReadIndexId, StreamId};
 use super::execution::Run;
 use super::execution::executor_state::STATE_HEADER_BYTES;
+use super::parking::CommandError;
+use crate::scheduler::{Command, CommandId, Takeover};
 
 /// An action for the driver, which carries out effects one after the other, in order.
 #[derive(Debug)]
@@ -23,6 +25,8 @@ pub enum Effect {
     Position(StreamId, Position),
     /// Send the progress to the node. Only the latest progress matters.
     Progress(StreamId, Progress),
+    /// Send the node the parked set. Only the latest matters.
+    Parking(StreamId, ParkingReport),
     /// Send the node the snapshot that it requested. Only the latest snapshot matters.
     Snapshot(StreamId, Snapshot),
     /// Ask the node for a read index.
@@ -36,6 +40,26 @@ pub enum Effect {
     /// begins none of them, and aborts the current operation where it can.
     /// [`Event::Released`](super::Event::Released) follows once it has released all of them.
     Revoke,
+    /// The executor `http` or `exec` begins a turn with these parked operations. It precedes the first [`Effect::Execute`] of the turn.
+    TakeOver {
+        /// What earlier turns have left behind.
+        takeover: Takeover,
+        /// As in [`Run`].
+        leader_term: Option<Term>,
+    },
+    /// Whether the executor may park further operations.
+    MayPark(bool),
+    /// The answer to [`Event::LoadParked`](super::Event::LoadParked): those of the operations that are parked.
+    Loaded(Vec<Operation>),
+    /// Pass a command to the executor, which answers in an [`Event::Report`](super::Event::Report).
+    Command {
+        /// The ID from [`Event::Command`](super::Event::Command).
+        id: CommandId,
+        /// The command.
+        command: Command,
+    },
+    /// The effect of a command on this many operations is durable, or the command has failed.
+    Answer(CommandId, Result<u64, CommandError>),
     /// Reconnect the executor: [`Event::ExecutorDetached`](super::Event::ExecutorDetached) follows, and then
     /// [`Event::ExecutorAttached`](super::Event::ExecutorAttached).
     Reattach,
@@ -216,6 +240,16 @@ pub struct Snapshot {
 pub enum SnapshotState {
     /// The whole state.
     Whole(Bytes),
+    /// These bytes, followed by the beginning of a file in the data directory. The driver opens the file before it carries out later
+    /// effects, which may remove it.
+    Parked {
+        /// The first bytes of the state.
+        head: Bytes,
+        /// The file with the parked operations.
+        file: FileName,
+        /// How much of the file follows.
+        bytes: u64,
+    },
     /// This header, followed by the executor's last copy, which the driver has.
     Copied {
         /// The first bytes of the state.
@@ -327,6 +361,15 @@ pub enum Notice {
         /// The last operation that is already executed.
         after: OperationIndex,
     },
+    /// The replicator begins to execute without copies of some parked operations, and removes them from the set.
+    ParkedMissing {
+        /// The replicator's node.
+        node: NodeNumber,
+        /// Their number.
+        operations: usize,
+        /// The last of them.
+        last: OperationIndex,
+    },
     /// A node's stream was refused.
     Refused(Refusal),
     /// The disk is full, or has room again.
@@ -395,6 +438,15 @@ impl fmt::Display for Notice {
             Self::ExecutesForAll { node, term, after } => write!(
                 f,
                 "Node {node} leads term {term}: its replicator executes for all, after index {after}"
+            ),
+            Self::ParkedMissing {
+                node,
+                operations,
+                last,
+            } => write!(
+                f,
+                "Node {node}: {operations} operations up to index {last} are no longer parked, and their outcome is unknown: they had left \
+                 the parked set by the time of a restored snapshot, or this replicator has executed them for itself"
             ),
             Self::Refused(refusal) => write!(f, "Refused a ReplicateLog stream: {refusal}"),
             Self::DiskFull { node, full: true } => {

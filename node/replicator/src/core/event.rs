@@ -5,6 +5,8 @@ use raftlog_storage::{DiskError, OpId, Outcome};
 use raftlog_time::UnixMicros;
 use replicate_log::{Hello, ToReplicator};
 
+use crate::scheduler::{Command, CommandId, Report};
+
 /// Identifies a `ReplicateLog` stream from a node. Never reused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StreamId(pub u64);
@@ -46,6 +48,12 @@ pub enum Event {
         /// Operation index.
         through: OperationIndex,
     },
+    /// Changes of the parked set, and answers to commands. [`Event::Executed`] follows for the executed index in the report.
+    Report(Report),
+    /// The executor needs these parked operations. [`Effect::Loaded`](super::Effect::Loaded) answers, unless its turn ends.
+    LoadParked(Vec<OperationIndex>),
+    /// A command of an administrator. The driver chooses the ID and never reuses it. [`Effect::Answer`](super::Effect::Answer) follows.
+    Command(CommandId, Command),
     /// The executor has released everything that [`Effect::Revoke`](super::Effect::Revoke) revoked. Before
     /// that, it has reported which of those operations it executed.
     Released,

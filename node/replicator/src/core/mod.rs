@@ -25,7 +25,8 @@
 //! ```
 //!
 //! [`Replicator`] only routes events and coordinates its parts, each of which owns its state: `log` (operations,
-//! commit index, writing and compaction), `execution` (everything about the executor), `node_stream` (the
+//! commit index, writing and compaction), `execution` (everything about the executor), `parking` (the
+//! operations that it has passed without executing them), `node_stream` (the
 //! protocol with the node) and `requests` (reads of clients). Their fields state further invariants, which are
 //! asserted after each event.
 //!
@@ -49,6 +50,7 @@ mod event;
 mod execution;
 mod log;
 mod node_stream;
+mod parking;
 mod replicator;
 mod requests;
 mod status;
@@ -63,6 +65,9 @@ pub use execution::executor_state::{ExecutorKind, STATE_HEADER_BYTES};
 pub use execution::leadership::ExecuteOn;
 pub use log::record::OperationRecord;
 pub use log::retention::Retention;
+#[cfg(feature = "fuzzing")]
+pub(crate) use parking::fuzz as fuzz_parked;
+pub use parking::{CommandError, Obstacle, ParkedCounts};
 pub use replicator::Replicator;
 pub use status::{Readiness, Status};
 

@@ -1,10 +1,14 @@
 //! Routes events to the parts of the replicator, and coordinates those parts.
 
+use bytes::Bytes;
 use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_raft::planted::Planted;
 use raftlog_storage::{Disk, OpenError, WalEvent};
-use replicate_log::{Hello, Operation, OperationPosition, Position, Progress, StartAction, ToReplicator};
+use raftlog_time::UnixMicros;
+use replicate_log::{
+    Cause, Hello, Operation, OperationPosition, Position, Progress, StartAction, ToReplicator,
+};
 
 use super::config::Config;
 use super::effect::{Effect, Notice, Refusal};
@@ -18,8 +22,10 @@ use super::log::{Log, recovery};
 use super::node_stream::NodeLink;
 use super::node_stream::admission::Admission;
 use super::node_stream::feed::Rejected;
+use super::parking::{Obstacle, PARKING_FILES, ParkedCounts, Parking};
 use super::requests::{Fetches, ReadIndexes};
 use super::status::{Readiness, Status};
+use crate::scheduler::{ParkedEntry, Selection};
 
 /// The replicator: its log, the execution of that log, the stream of its node, and requests of clients.
 #[derive(Debug)]
@@ -28,6 +34,7 @@ pub struct Replicator {
     pairing: Pairing,
     log: Log,
     execution: Execution,
+    parking: Parking,
     link: NodeLink,
     fetches: Fetches,
     read_indexes: ReadIndexes,
@@ -47,8 +54,8 @@ impl Replicator {
     /// of a new directory.
     ///
     /// # Errors
-    /// The directory belongs to another node or binary, the log is corrupt, or the disk fails. Each error is one
-    /// line.
+    /// The directory belongs to another node or binary, the log is corrupt, the disk fails, or parked operations would be lost with
+    /// these settings. Each error is one line.
     pub fn open(config: Config, disk: &mut dyn Disk, random: &mut dyn rand::Rng) -> Result<Self, OpenError> {
         let (pairing, mut log, state) = recovery::open(&config, disk, random)?;
         let mut effects = Vec::new();
@@ -59,6 +66,7 @@ impl Replicator {
             pairing,
             log,
             execution: Execution::new(config.clone(), state.executed, state.mark),
+            parking: Parking::open(&config, disk, &state)?,
             link: NodeLink::default(),
             fetches: Fetches::new(&config),
             read_indexes: ReadIndexes::new(&config),
@@ -94,6 +102,11 @@ impl Replicator {
                     self.end(Effect::Fatal(error.to_string()));
                 }
             }
+            Event::Disk(PARKING_FILES, outcome) => {
+                if let Err(why) = self.parking.disk_done(outcome) {
+                    self.end(Effect::Fatal(why));
+                }
+            }
             Event::Disk(id, outcome) => match self.log.disk_done(id, outcome) {
                 Ok(events) => {
                     for event in events {
@@ -103,6 +116,9 @@ impl Replicator {
                 Err(error) => self.end(Effect::Fatal(error.to_string())),
             },
             Event::Executed { through } => self.execution.done(through),
+            Event::Report(report) => self.parking.take(report, &mut self.execution, &mut self.effects),
+            Event::LoadParked(indexes) => self.parking.load(indexes),
+            Event::Command(id, command) => self.parking.command(id, command, &mut self.effects),
             Event::Released => {
                 self.execution.released();
                 self.follow_marks();
@@ -139,6 +155,7 @@ impl Replicator {
                     self.wal_event(event);
                 }
                 self.log.write(&self.durable_state());
+                self.parking.woken(&mut self.effects);
             }
             Event::Stop => {
                 self.phase = Phase::Stopping;
@@ -169,12 +186,37 @@ impl Replicator {
             .link
             .incoming()
             .is_none_or(|snapshot| snapshot.takes_chunk(is_checked));
-        self.log.has_room() && takes_chunk && !self.waits_for_executor()
+        self.log.has_room() && takes_chunk && self.parking.takes_chunk() && !self.waits_for_executor()
     }
 
     /// The cluster of this replicator; absent until it has met a node.
     pub fn cluster(&self) -> Option<ClusterId> {
         self.pairing.cluster()
+    }
+
+    /// Why an operation that the executor is done with, or that the executed index has passed, does not count as executed.
+    pub fn cause(&self, index: OperationIndex) -> Option<Cause> {
+        self.parking.cause(index)
+    }
+
+    /// Up to `limit` of the selected parked operations after an index, in ascending order, each with its time.
+    pub fn parked(
+        &self,
+        selection: &Selection,
+        after: OperationIndex,
+        limit: usize,
+    ) -> Vec<(ParkedEntry, UnixMicros)> {
+        self.parking.list(selection, after).take(limit).collect()
+    }
+
+    /// Whether the executor parks operations that it gives up.
+    pub fn parks(&self) -> bool {
+        self.config.parks
+    }
+
+    /// The parked operations in numbers, and why no more can be parked.
+    pub fn parking_status(&self) -> (ParkedCounts, Option<Obstacle>) {
+        (self.parking.counts(), self.parking.obstacle())
     }
 
     /// The position that a node receives when it connects.
@@ -195,6 +237,7 @@ impl Replicator {
             on_leader: self.execution.is_on_leader(),
             client_port: self.config.client_port,
             feature_level: FeatureLevel::LATEST,
+            executes_all: self.config.parks && !self.execution.is_on_leader(),
             retain_all: self.config.retain_all,
         }
     }
@@ -211,6 +254,7 @@ impl Replicator {
             first_index: self.log.first_index(),
             disk_full: self.log.writing().is_disk_full(),
             wake_at: self.execution.wake_at(),
+            parking_version: self.parking.version(),
         }
     }
 
@@ -240,6 +284,7 @@ impl Replicator {
             snapshot_kept: compaction.kept(),
             persisted: writing.persisted(),
             executing_operations: self.execution.operations(),
+            parked: self.parking.counts(),
             waits_for_executor: self.waits_for_executor(),
             unpersisted_bytes: writing.unpersisted_bytes(),
             cached_bytes: self.log.cached_bytes(),
@@ -303,6 +348,7 @@ impl Replicator {
     fn advance(&mut self) {
         self.adopt_when_known();
         self.follow_marks();
+        self.advance_parking();
         self.execute_more();
         self.install_when_quiet();
         // Execution does not affect readiness, even if operations are held back for the executor.
@@ -321,16 +367,35 @@ impl Replicator {
             self.log.compaction().kept(),
         );
         self.link.answer_snapshot_request(&mut self.effects, |effects| {
-            self.execution
-                .snapshot(on_disk, kept, &mut self.log.reader(), effects)
+            let (place, state) = self
+                .execution
+                .snapshot(on_disk, kept, &mut self.log.reader(), effects)?;
+            Some((place, self.parking.snapshot().unwrap_or(state)))
         });
         self.log.start_disk_operations(&mut self.effects);
         if is_stopping
             && self.execution.operations() == 0
             && self.log.is_written(&state)
             && self.pairing.is_idle()
+            && self.parking.is_saved()
         {
             self.end(Effect::Stopped);
+        }
+    }
+
+    fn advance_parking(&mut self) {
+        let urgency = (self.phase == Phase::Stopping, self.snapshot_to_install());
+        self.parking.advance(
+            urgency,
+            &mut self.execution,
+            &mut self.log.reader(),
+            &mut self.effects,
+        );
+        // The mark or the turn may have waited for a save.
+        self.follow_marks();
+        if self.parking.needs_wake() {
+            self.log
+                .wake_for_write(self.parking.is_disk_full(), &mut self.effects);
         }
     }
 
@@ -383,10 +448,21 @@ impl Replicator {
             }
             ToReplicator::Leading(leading) => {
                 self.execution
-                    .leading(leading, has_started, committed, effects)
+                    .check_leading(leading, has_started, committed)
                     .map_err(Rejected::Protocol)?;
+                if self.execution.is_on_leader() {
+                    self.parking.announced(stream, leading);
+                }
                 self.follow_marks();
             }
+            ToReplicator::Parking(_) if !self.execution.is_on_leader() => {
+                let what = "it sent parked operations to a replicator with --execute-on every-node";
+                return Err(Rejected::Protocol(what.to_owned()));
+            }
+            ToReplicator::Parking(parking) => self
+                .parking
+                .committed(stream, parking, committed)
+                .map_err(Rejected::Protocol)?,
             ToReplicator::ReadAnswer { id, index } => {
                 self.read_indexes
                     .answered(ReadIndexId(id), index, committed, effects);
@@ -405,19 +481,32 @@ impl Replicator {
             }),
             ToReplicator::ResultsWanted { .. } => {}
             ToReplicator::TakeSnapshot { id } => self.link.snapshot_requested(id),
-            ToReplicator::Restore { offset, data } => {
-                let (applied, cluster) = (self.execution.applied(), self.pairing.cluster());
-                if self.link.restore_chunk(offset, data, applied, cluster, effects)? {
-                    // The operations that the executor was given no longer matter.
-                    self.execution.detach();
-                }
-            }
+            ToReplicator::Restore { offset, data } => self.restore_chunk(offset, &data)?,
             ToReplicator::SnapshotKept { index } => {
                 self.log.snapshot_kept(index);
-                self.execution.covered_by_snapshots(index);
+                self.execution
+                    .covered_by_snapshots(index, self.log.knows_attributes());
             }
         }
         Ok(())
+    }
+
+    fn restore_chunk(&mut self, offset: u64, data: &Bytes) -> Result<(), Rejected> {
+        let (applied, cluster) = (self.execution.applied(), self.pairing.cluster());
+        if self
+            .link
+            .restore_chunk(offset, data.clone(), applied, cluster, &mut self.effects)?
+        {
+            // The operations that the executor was given no longer matter.
+            self.execution.detach();
+        }
+        let Some(snapshot) = self.link.incoming() else {
+            return Ok(());
+        };
+        let taken = self
+            .parking
+            .take_chunk(snapshot.place().index, (offset, snapshot.is_complete()), data);
+        taken.map_err(|why| Rejected::Protocol(snapshot.problem(&why)))
     }
 
     fn start(&mut self, action: StartAction, commit: OperationIndex) -> Result<(), Rejected> {
@@ -425,6 +514,7 @@ impl Replicator {
             let what = "it sent a start message while a snapshot is being restored";
             return Err(Rejected::Protocol(what.to_owned()));
         }
+        self.parking.abandon_snapshot();
         let needs_state = self.execution.attachment().needs_state();
         self.link.start(
             action,
@@ -504,6 +594,8 @@ impl Replicator {
         self.read_indexes.node_disconnected(&mut self.effects);
         self.link.close(&mut self.effects);
         self.execution.node_disconnected(&mut self.effects);
+        self.parking.node_disconnected();
+        self.parking.follow(&mut self.execution, &mut self.effects);
         Some(stream)
     }
 
@@ -544,9 +636,15 @@ impl Replicator {
     }
 
     fn follow_marks(&mut self) {
+        if let Some(leading) = self.parking.take_leading() {
+            self.execution.leading(leading, &mut self.effects);
+        }
+        // The turn ends before the next begins, even in the same term.
+        self.parking.follow(&mut self.execution, &mut self.effects);
         if !self.is_restoring() {
             self.execution
                 .follow_marks(&mut self.log.reader(), &mut self.effects);
+            self.parking.follow(&mut self.execution, &mut self.effects);
         }
     }
 
@@ -596,9 +694,16 @@ impl Replicator {
         self.link.has_complete_snapshot() && !self.execution.is_quiet()
     }
 
-    /// Writes a complete snapshot to disk, once the executor has finished its operations.
+    /// The place of a complete snapshot, once the executor has finished its operations.
+    fn snapshot_to_install(&self) -> Option<OperationIndex> {
+        let snapshot = self.link.incoming().filter(|snapshot| snapshot.is_complete())?;
+        let is_quiet = self.phase == Phase::Running && !self.log.is_installing() && self.execution.is_quiet();
+        is_quiet.then_some(snapshot.place().index)
+    }
+
+    /// Writes a complete snapshot to disk, once the executor has finished its operations and the parked operations are on disk.
     fn install_when_quiet(&mut self) {
-        if self.phase != Phase::Running || self.log.is_installing() || !self.execution.is_quiet() {
+        if self.snapshot_to_install().is_none() || !self.parking.is_ready_to_install() {
             return;
         }
         let commit = self.log.commit().index;
@@ -654,6 +759,7 @@ impl Replicator {
             }
             Purpose::Mark => self.execution.mark_read_back(&operations),
             Purpose::SubmissionEnd => self.execution.submission_end_read_back(&operations),
+            Purpose::Parking => self.parking.read_back(operations),
             Purpose::Compaction => self.log.base_read_back(&operations, self.final_executed()),
             Purpose::Fetch(read) => {
                 self.fetches

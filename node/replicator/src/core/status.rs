@@ -4,6 +4,8 @@ use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_raft::replicated_state::Parent;
 use replicate_log::OperationPosition;
 
+use super::parking::ParkedCounts;
+
 /// The status of a replicator. All indexes are operation indexes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
@@ -52,6 +54,8 @@ pub struct Status {
     pub persisted: OperationIndex,
     /// Number of operations at the executor.
     pub executing_operations: usize,
+    /// The parked operations that the replicator holds.
+    pub parked: ParkedCounts,
     /// The replicator takes nothing from the node, because too many operations wait for the executor.
     pub waits_for_executor: bool,
     /// Size of operations that are not on disk yet, in bytes.

@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use replicate_log::{Hello, Operation, OperationPosition, Progress, ToReplicator};
+use raftlog_time::UnixMicros;
+use replicate_log::{Hello, Operation, OperationPosition, ParkingReport, Progress, ToReplicator};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::executor::Wanted;
-use crate::core::{FetchError, ReadIndexError, Status, StreamId};
+use crate::core::{CommandError, FetchError, ReadIndexError, Status, StreamId};
+use crate::scheduler::{Command, ParkedEntry, Selection};
 
 /// Maximum number of requests queued for the core.
 const REQUESTS_MAX: usize = 256;
@@ -44,6 +46,16 @@ pub(super) enum Request {
     ReadIndex {
         answer: oneshot::Sender<Result<OperationIndex, ReadIndexError>>,
     },
+    ListParked {
+        selection: Selection,
+        after: OperationIndex,
+        limit: usize,
+        answer: oneshot::Sender<Vec<(ParkedEntry, UnixMicros)>>,
+    },
+    Command {
+        command: Command,
+        answer: oneshot::Sender<Result<u64, CommandError>>,
+    },
 }
 
 /// A message of a node after the first.
@@ -62,6 +74,8 @@ pub(super) struct ToNode {
     pub(super) progress: watch::Sender<Progress>,
     /// Only the latest status matters.
     pub(super) executor: watch::Sender<Option<ExecutorStatus>>,
+    /// Only the latest parked set matters.
+    pub(super) parking: watch::Sender<Option<ParkingReport>>,
     /// Chunks of snapshots.
     pub(super) chunks: mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>,
     /// Results of operations. If this queue is full, the stream ends, and the node requests the results again

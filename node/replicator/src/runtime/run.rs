@@ -9,7 +9,6 @@ use raftlog_access::{AccessFiles, Guard};
 use raftlog_net::listener::{self, Connections};
 use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
-use raftlog_raft::ids::OperationIndex;
 use raftlog_storage::{FileDisk, IN_USE_MAX, OpenError, quarantine};
 use raftlog_telemetry::http;
 use raftlog_telemetry::logging::Logging;
@@ -66,6 +65,10 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         client_port: config.listen.port(),
         executor: config.executor.kind(),
         execute_on: config.execute_on.rule(),
+        parks: config
+            .executor
+            .schedule()
+            .is_some_and(crate::scheduler::Config::parks),
         retention: config.retention,
         retain_all: config.retain_all,
         ..core::Config::new(config.node)
@@ -106,8 +109,7 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     listeners
         .announce(&config, &core.status())
         .map_err(|error| format!("cannot determine the listening addresses: {error}"))?;
-    let indexes = (core.status().compacted_through, core.status().executed.index);
-    let executor = start_executor(&config, logging, &handle, &mut registry, runs_max, indexes)?;
+    let executor = start_executor(&config, logging, &handle, &mut registry, runs_max, &core)?;
     let (executor_status, hashes) = (executor.status.clone(), executor.hashes.clone());
     let volume = Volume::of(&config.data_dir).map_err(|error| {
         format!(
@@ -305,11 +307,15 @@ fn start_executor(
     handle: &Handle,
     registry: &mut Registry,
     runs_max: usize,
-    (compacted, executed): (OperationIndex, OperationIndex),
+    core: &Replicator,
 ) -> Result<Executor, String> {
+    let status = core.status();
+    let (compacted, executed) = (status.compacted_through, status.executed.index);
     let whose = (config.node, config.executor.kind());
     let kind = config.executor.kind();
     let may_skip = config.executor.skips()
+        || core.parks()
+        || status.parked.has_fates
         || (kind != core::ExecutorKind::StateMachine && DeadLetters::exist_in(&config.data_dir));
     let outcomes = Outcomes::new((kind, config.execute_on.rule()), may_skip, (compacted, executed));
     let (mut executor, link) = executor::link(whose, handle, runs_max, executed, outcomes);

@@ -2,11 +2,9 @@
 
 use bytes::Bytes;
 use raftlog_raft::ids::OperationIndex;
+pub use raftlog_raft::parked::PARKED_MAX;
 use replicate_log::Operation;
 use thiserror::Error;
-
-/// The most operations that can be parked.
-pub const PARKED_MAX: usize = 100_000;
 
 /// What a parked operation waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

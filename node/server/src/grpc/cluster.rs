@@ -7,7 +7,7 @@ use raftlog_access::{Guard, Permission};
 use raftlog_proto::v1::{self, cluster_client::ClusterClient, cluster_server::Cluster};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{ClusterId, MemberId};
-use tokio::sync::{Semaphore, mpsc, oneshot};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status};
@@ -23,6 +23,7 @@ use crate::handle::{Command, Handle};
 use crate::lifecycle::Lifecycle;
 use crate::peers::addresses::Addresses;
 use crate::peers::reach;
+use crate::replicator::history::Connected;
 use crate::telemetry::metrics::Metrics;
 use crate::wire;
 use raftlog_core::{Leader, MembershipRefusal, Role, TakenSnapshot};
@@ -41,6 +42,7 @@ pub(crate) struct ClusterService {
     pub(crate) downloads: Arc<Semaphore>,
     pub(crate) forwarder: Arc<Forwarder>,
     pub(crate) guard: Guard,
+    pub(crate) replicator: watch::Receiver<Connected>,
 }
 
 impl ClusterService {
@@ -108,6 +110,18 @@ impl ClusterService {
         origin: &Origin,
         timeout: Option<Duration>,
     ) -> Result<(String, ClusterClient<Channel>, Request<T>), Status> {
+        self.to_member(message, leader, (origin, Permission::Admin), timeout)
+            .await
+    }
+
+    /// Like [`Self::to_leader`] for any member, and a call that needs this permission.
+    pub(super) async fn to_member<T>(
+        &self,
+        message: T,
+        leader: &Leader,
+        (origin, permission): (&Origin, Permission),
+        timeout: Option<Duration>,
+    ) -> Result<(String, ClusterClient<Channel>, Request<T>), Status> {
         let dialer = &self.addresses.dialer;
         let used_tls = dialer.uses_tls();
         let status = self.core.published();
@@ -124,13 +138,9 @@ impl ClusterService {
         })?;
         // The settings may have changed during the connect.
         let to = (leader, used_tls && dialer.uses_tls());
-        let request = self.forwarder.request(
-            message,
-            to,
-            origin,
-            Needed::Permission(Permission::Admin),
-            timeout,
-        )?;
+        let request = self
+            .forwarder
+            .request(message, to, origin, Needed::Permission(permission), timeout)?;
         Ok((address, ClusterClient::new(channel), request))
     }
 }
@@ -213,6 +223,20 @@ impl Cluster for ClusterService {
         self.raise(&origin, deadline::of(request.metadata()))
             .await
             .map(Response::new)
+    }
+
+    async fn list_parked(
+        &self,
+        request: Request<v1::ListParkedRequest>,
+    ) -> Result<Response<v1::ListParkedResponse>, Status> {
+        self.list(request).await
+    }
+
+    async fn control_execution(
+        &self,
+        request: Request<v1::ControlExecutionRequest>,
+    ) -> Result<Response<v1::ControlExecutionResponse>, Status> {
+        self.control(request).await
     }
 
     async fn take_snapshot(

@@ -3,7 +3,7 @@
 //!
 //! - `serve` opens the ports for the services `operations`, `cluster` and `raft`, with their `health`. `callers` keeps clients from taking
 //!   the connections that are reserved for nodes. `shortcut` passes short submissions by the router.
-//! - `append`, `submit_stream` with `runs`, `query`, `feature_level`, `status_watch` and `download` implement single methods.
+//! - `append`, `submit_stream` with `runs`, `query`, `feature_level`, `parked`, `status_watch` and `download` implement single methods.
 //! - `operation`, `deadline`, `limits`, `forward` and `refusal` are shared: validation, deadlines, requests in progress, forwarding to
 //!   the leader, and errors. `sessions` binds sessions to their clients.
 
@@ -19,6 +19,7 @@ pub(crate) mod limits;
 pub(crate) mod operation;
 pub(crate) mod operations;
 pub(crate) mod origin;
+mod parked;
 mod query;
 pub(crate) mod raft;
 pub(crate) mod refusal;

@@ -10,6 +10,7 @@ use raftlog_proto::v1::{self, operations_client::OperationsClient, operations_se
 use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason};
 use raftlog_raft::attributes::Submitter;
 use raftlog_raft::ids::OperationIndex;
+use replicate_log::Cause;
 use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
@@ -215,7 +216,7 @@ impl OperationsService {
         wait_for: v1::WaitFor,
         deadline: Option<Instant>,
     ) -> Result<v1::SubmitClientRequestResponse, Status> {
-        let Outcome { result, skipped } = match wait_for {
+        let Outcome { result, skipped, .. } = match wait_for {
             v1::WaitFor::Committed => Outcome::default(),
             v1::WaitFor::Executed => self.result(committed.operation_index, deadline).await?,
         };
@@ -234,7 +235,20 @@ impl OperationsService {
 
     /// The result of a committed operation, once this node's replicator has executed it.
     async fn result(&self, index: OperationIndex, deadline: Option<Instant>) -> Result<Outcome, Status> {
-        self.awaited(index, self.results.wait_for(index), deadline).await
+        let outcome = self
+            .awaited(index, self.results.wait_for(index), deadline)
+            .await?;
+        self.check_not_parked(index, &outcome)?;
+        Ok(outcome)
+    }
+
+    /// For the calls that succeed after a skip: fails for an operation that is or may have been parked.
+    pub(crate) fn check_not_parked(&self, index: OperationIndex, outcome: &Outcome) -> Result<(), Status> {
+        match outcome.not_executed {
+            None | Some(Cause::Skipped) => Ok(()),
+            Some(Cause::Unknown) if !self.results.may_park() => Ok(()),
+            Some(cause) => Err(refusal::not_executed(index, cause)),
+        }
     }
 
     /// Like [`Self::result`], after [`Results::wait_for`] has returned `result`.

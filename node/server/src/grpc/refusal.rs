@@ -4,6 +4,7 @@ use std::fmt::Display;
 
 use raftlog_proto::{ERROR_DOMAIN, error, reason};
 use raftlog_raft::ids::OperationIndex;
+use replicate_log::Cause;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt as _};
 
@@ -99,15 +100,28 @@ pub(crate) fn feature_unavailable(why: impl Display) -> Status {
     error::status(Code::FailedPrecondition, reason::FEATURE_UNAVAILABLE, message)
 }
 
-/// The error for a submission whose operation `index` the executor has given up.
-pub(crate) fn skipped(index: OperationIndex) -> Status {
+/// The error for a submission whose operation `index` the replicator is done with, and that does not count as executed.
+pub(crate) fn not_executed(index: OperationIndex, cause: Cause) -> Status {
+    let (cause, why) = match cause {
+        Cause::Parked => ("parked", "it is parked; see 'raftctl parked list'"),
+        Cause::Dropped => (
+            "dropped",
+            "it was parked and then dropped, and will not be executed",
+        ),
+        Cause::Skipped => (
+            "skipped",
+            "the executor has given it up and skipped it; see 'raftctl health'",
+        ),
+        Cause::Unknown => (
+            "unknown",
+            "the replicator no longer knows whether it was executed; ask the endpoint",
+        ),
+    };
     with_metadata(
         Code::Aborted,
         reason::NOT_EXECUTED,
-        format!(
-            "operation {index} is committed, but the executor has given it up and skipped it; see 'raftctl health'"
-        ),
-        [("index", index.to_string()), ("cause", "skipped".to_owned())],
+        format!("operation {index} is committed, but {why}"),
+        [("index", index.to_string()), ("cause", cause.to_owned())],
     )
 }
 

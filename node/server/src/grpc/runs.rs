@@ -76,18 +76,33 @@ impl Ready {
         extend(&mut self.runs, index.0);
     }
 
+    pub(crate) fn indexes(&self) -> impl Iterator<Item = u64> {
+        indexes(&self.runs)
+    }
+
     /// The indexes that meet a condition.
     pub(crate) fn runs_where(&self, holds: impl Fn(u64) -> bool) -> Vec<IndexRun> {
         let mut runs = Vec::new();
-        let indexes = self
-            .runs
-            .iter()
-            .flat_map(|run| run.first_index..run.first_index + run.count);
-        for index in indexes.filter(|index| holds(*index)) {
+        for index in self.indexes().filter(|index| holds(*index)) {
             extend(&mut runs, index);
         }
         runs
     }
+}
+
+/// The indexes before `first` in the order of the stream, and those from there on.
+pub(crate) fn split_at(runs: &[IndexRun], first: OperationIndex) -> (Vec<IndexRun>, Vec<IndexRun>) {
+    let (mut before, mut rest) = (Vec::new(), Vec::new());
+    for index in indexes(runs) {
+        let is_before = rest.is_empty() && index != first.0;
+        extend(if is_before { &mut before } else { &mut rest }, index);
+    }
+    (before, rest)
+}
+
+fn indexes(runs: &[IndexRun]) -> impl Iterator<Item = u64> {
+    runs.iter()
+        .flat_map(|run| run.first_index..run.first_index + run.count)
 }
 
 fn extend(runs: &mut Vec<IndexRun>, index: u64) {

@@ -30,6 +30,7 @@ use crate::grpc::callers;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::health::Health;
 use crate::grpc::operations::OperationsService;
+use crate::grpc::parked::OnlyListParked;
 use crate::grpc::raft::RaftService;
 use crate::grpc::shortcut::ShortcutLayer;
 use crate::grpc::traced::Traced;
@@ -95,6 +96,7 @@ pub(crate) async fn serve(
         Some(peers) => {
             let second = for_peers(base(layers, None, &services.health.peers, &[RAFT, CLUSTER])?);
             let second = second.add_service(operations);
+            let router = router.add_service(OnlyListParked(ClusterServer::new(services.cluster.clone())));
             tokio::try_join!(
                 run(router, api, clients, &drain),
                 run(second, None, peers, &drain)

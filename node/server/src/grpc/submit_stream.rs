@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raftlog_proto::{error, reason, v1};
 use raftlog_raft::entry::Operation;
-use raftlog_raft::ids::Term;
+use raftlog_raft::ids::{OperationIndex, Term};
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 use tokio_stream::StreamExt as _;
@@ -20,7 +20,7 @@ use crate::grpc::operation;
 use crate::grpc::operations::{OperationsService, Route};
 use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
-use crate::grpc::runs::{Ready, Reorder};
+use crate::grpc::runs::{Ready, Reorder, split_at};
 use crate::grpc::sessions::Claim;
 use crate::handle::{Command, Handle, StreamResult};
 use raftlog_core::{Input, Leader, StreamId};
@@ -336,7 +336,7 @@ impl<'a> LocalStream<'a> {
 
     async fn respond(
         &mut self,
-        ready: Ready,
+        mut ready: Ready,
         answered: &mut mpsc::Receiver<StreamResult>,
         responses: &Responses,
     ) -> Result<(), Status> {
@@ -345,9 +345,18 @@ impl<'a> LocalStream<'a> {
             for _ in 0..count {
                 self.room.pop_front();
             }
-            let mut response = self.response(ready.term);
+            let (mut response, mut parked) = (self.response(ready.term), None);
             if self.requests.wait_for == v1::WaitFor::Executed {
                 self.executed(&ready, answered, responses).await?;
+                if let Some((index, status)) = self.first_parked(&ready).await {
+                    // The operations before it are answered, and the others are only committed.
+                    let committed = self.reorder.committed_from(&ready);
+                    response.committed = split_at(&committed, index).1;
+                    status.message().clone_into(&mut response.not_executed_because);
+                    ready.runs = split_at(&ready.runs, index).0;
+                    ready.not_compared.retain(|other| *other < index.0);
+                    parked = Some(status);
+                }
                 let outcomes = self.service.results.outcomes();
                 let is_skipped = |index| outcomes.as_ref()?.is_skipped(index);
                 response.has_outcomes = true;
@@ -357,10 +366,30 @@ impl<'a> LocalStream<'a> {
             response.runs = ready.runs;
             response.not_compared = ready.not_compared;
             send(response, responses).await?;
+            parked.map_or(Ok(()), Err)?;
         }
         ready
             .failed
             .map_or(Ok(()), |refused| Err(self.service.refused(refused, self.origin)))
+    }
+
+    /// The first of the operations that is or may have been parked, and the error for it. The replicator is done with all of them.
+    async fn first_parked(&self, ready: &Ready) -> Option<(OperationIndex, Status)> {
+        let service = self.service;
+        if !service.results.may_park() {
+            return None;
+        }
+        let indexes = ready.indexes().map(OperationIndex);
+        let awaited: Vec<_> = indexes
+            .map(|index| (index, service.results.wait_for(index)))
+            .collect();
+        for (index, result) in awaited {
+            let outcome = service.awaited(index, result, self.origin.execute_until).await;
+            if let Err(status) = outcome.and_then(|outcome| service.check_not_parked(index, &outcome)) {
+                return Some((index, status));
+            }
+        }
+        None
     }
 
     /// Waits until the operations of `ready` are executed. Reports meanwhile that they are committed, because the client may give up at

@@ -254,9 +254,17 @@ impl ReplicatorLink {
                     index,
                     result,
                     skipped,
+                    not_executed,
                 } in results
                 {
-                    self.results.answer(index, &Outcome { result, skipped });
+                    self.results.answer(
+                        index,
+                        &Outcome {
+                            result,
+                            skipped,
+                            not_executed,
+                        },
+                    );
                 }
                 return Ok(None);
             }

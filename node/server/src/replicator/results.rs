@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use raftlog_proto::v1::ExecutionOutcomes;
 use raftlog_raft::ids::OperationIndex;
+use replicate_log::Cause;
 use tokio::sync::{Notify, oneshot};
 
 use crate::telemetry::metrics::Level;
@@ -31,6 +32,8 @@ pub(crate) struct Outcome {
     pub(crate) result: Option<Bytes>,
     /// Whether it was given up instead of executed; `None` if that is unknown.
     pub(crate) skipped: Option<bool>,
+    /// `None` if it was executed, and from a replicator of an old version.
+    pub(crate) not_executed: Option<Cause>,
 }
 
 /// The clients that wait for results. Clones share them.
@@ -158,6 +161,14 @@ impl Results {
         self.waiting().outcomes.clone()
     }
 
+    /// Whether the replicator parks operations.
+    pub(crate) fn may_park(&self) -> bool {
+        self.waiting()
+            .outcomes
+            .as_ref()
+            .is_some_and(|outcomes| outcomes.may_park)
+    }
+
     /// Waits until there may be results to request.
     pub(crate) async fn wanted(&self) {
         self.wanted.notified().await;
@@ -241,6 +252,7 @@ mod tests {
         let done = Outcome {
             result: Some("done".into()),
             skipped: Some(false),
+            not_executed: None,
         };
         results.answer(OperationIndex(5), &done);
         results.answer(OperationIndex(4), &Outcome::default());

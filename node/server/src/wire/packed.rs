@@ -21,7 +21,7 @@ const SHORT: Malformed = Malformed("packed_operations: length");
 pub(super) enum Packed {
     /// Only operations from before feature level 3.
     Operations(Bytes),
-    /// Entries of any kind, among them a submission.
+    /// Entries of any kind, among them a kind of feature level 3.
     Entries(Bytes),
 }
 
@@ -39,8 +39,7 @@ impl Packer {
         let last = entries.last()?;
         let of = (entries.len(), last.log_index, last.term);
         if self.of != of {
-            let is_submission = |entry: &Entry| matches!(entry.payload, Payload::Submission(_));
-            let packed = if entries.iter().any(is_submission) {
+            let packed = if entries.iter().any(is_of_level_3) {
                 Some(Packed::Entries(encode_entries(entries)))
             } else {
                 encode(entries).map(Packed::Operations)
@@ -49,6 +48,10 @@ impl Packer {
         }
         self.packed.clone()
     }
+}
+
+fn is_of_level_3(entry: &Entry) -> bool {
+    matches!(entry.payload, Payload::Submission(_) | Payload::Parking { .. })
 }
 
 fn encode_entries(entries: &[Entry]) -> Bytes {
@@ -78,10 +81,11 @@ pub(super) fn decode_entries(mut packed: Bytes, entries: &mut Vec<Entry>) -> Res
         let length = next_length(&mut packed).ok_or(Malformed("packed_entries: length"))?;
         let entry = Entry::decode_after(packed.split_to(length), entries.last())
             .map_err(|_| Malformed("packed_entries: entry"))?;
-        entries.push(match entry.payload {
-            Payload::Submission(_) => entry,
+        entries.push(if is_of_level_3(&entry) {
+            entry
+        } else {
             // The other kinds are checked as in the field `entries`, which is stricter than the decoder of the own disk.
-            _ => entry_from_wire(entry_to_wire(entry))?,
+            entry_from_wire(entry_to_wire(entry))?
         });
     }
     Ok(())

@@ -341,6 +341,7 @@ pub(crate) fn append_response_to_wire(
         read_requests: response.read_requests,
         disk_full: response.full.disk,
         log_full: response.full.log,
+        executes_all: response.full.executes_all,
         feature_level_min: response.supports.min().get().into(),
         feature_level_max: response.supports.max().get().into(),
         wants_snapshot_behind: response.wants_snapshot.map(u64::from),
@@ -348,7 +349,6 @@ pub(crate) fn append_response_to_wire(
         history_after_log_index: response.history_after.map_or(0, u64::from),
         replicator_feature_level: level_to_wire(response.replicator_level),
         retain_all: response.history_after.is_some(),
-        executes_all: false,
     }
 }
 
@@ -380,6 +380,7 @@ pub(crate) fn append_response_from_wire(
         full: Full {
             disk: response.disk_full,
             log: response.log_full,
+            executes_all: response.executes_all,
         },
         supports: supports_from_wire(response.feature_level_min, response.feature_level_max)?,
         wants_snapshot: response.wants_snapshot_behind.map(LogIndex),
@@ -665,6 +666,7 @@ mod tests {
                 full: Full {
                     disk: conflict.is_some(),
                     log: conflict.is_none(),
+                    executes_all: conflict.is_none(),
                 },
                 supports: Supports::REHEARSAL,
                 wants_snapshot: conflict.map(|conflict| conflict.previous),

@@ -236,11 +236,16 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     } else {
         "All restored operations count as executed, and clients can read the latest of them (see --without-history)."
     };
+    let parked = if restore.is_replayed() {
+        ""
+    } else {
+        " The new cluster starts without parked operations: any that were parked count as executed too, and are not delivered."
+    };
     format!(
         "{}: operations 1 to {index} of cluster {cluster}{received}.\n\
          Left out: {left}.\n\
          Forgotten: all sessions, and all idempotency keys unless a state machine starts from a snapshot that has them; an operation that a client submits again may be appended twice.\n\
-         {execution}\n\
+         {execution}{parked}\n\
          Never start nodes of the old cluster with their old data again: they would continue as the old cluster, next to the new cluster.\n\
          To be done: {} becomes the data directory of node {}, at {} and for clients at {}, the only voter of a new cluster, which \
          continues with operation {}.",

@@ -26,6 +26,7 @@ fn executed(executed_index: OperationIndex, leading_term: Option<Term>) -> Progr
         first_index: OperationIndex(0),
         disk_full: false,
         wake_at: None,
+        parking_version: 0,
     }
 }
 

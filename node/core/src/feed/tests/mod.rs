@@ -95,6 +95,7 @@ fn position(last: OperationPosition, commit: OperationPosition) -> Position {
         on_leader: false,
         client_port: 0,
         feature_level: FeatureLevel::LATEST,
+        executes_all: false,
         retain_all: false,
     }
 }

@@ -1,13 +1,14 @@
 //! The state in a snapshot: two bytes that identify the executor, followed by its own state, which only the
-//! executor interprets.
+//! executor interprets, or by parked operations.
 
 use bytes::Bytes;
+use raftlog_raft::parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED};
 use std::fmt;
 
 /// Size of the header before the executor's own state: `version u8, executor u8`.
 pub const STATE_HEADER_BYTES: usize = 2;
 
-const VERSION: u8 = 1;
+const VERSION: u8 = STATE_WITHOUT_PARKED;
 
 /// Kinds of executors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,6 +50,11 @@ impl ExecutorKind {
         self == Self::StateMachine
     }
 
+    /// Whether the executor can park or skip operations.
+    pub(in crate::core) fn can_give_up(self) -> bool {
+        matches!(self, Self::Http | Self::Exec)
+    }
+
     /// The first bytes of the state in its snapshots.
     pub fn header(self) -> [u8; STATE_HEADER_BYTES] {
         [VERSION, self.byte()]
@@ -64,7 +70,7 @@ impl ExecutorKind {
         let Some([version, executor]) = state.first_chunk() else {
             return Err("it is cut short".to_owned());
         };
-        if *version != VERSION {
+        if *version != VERSION && *version != STATE_WITH_PARKED {
             return Err(format!(
                 "it has version {version}, and this binary reads {VERSION}: use the binary that the other replicators use"
             ));
@@ -82,11 +88,12 @@ impl ExecutorKind {
         Ok(())
     }
 
-    /// Checks the complete state of a snapshot for an executor without its own state. The error is a phrase.
-    pub(in crate::core) fn check_empty_state(self, state: &[u8]) -> Result<(), String> {
-        self.check_header(state)?;
-        match state.len() - STATE_HEADER_BYTES {
+    /// Checks the header of a state of this size for an executor without its own state. The error is a phrase.
+    pub(in crate::core) fn check_empty_state(self, header: &[u8], size: u64) -> Result<(), String> {
+        self.check_header(header)?;
+        match size - STATE_HEADER_BYTES as u64 {
             0 => Ok(()),
+            _ if header.first() == Some(&STATE_WITH_PARKED) => Ok(()),
             more => Err(format!("it is {more} bytes too long")),
         }
     }
@@ -106,10 +113,10 @@ mod tests {
     fn only_states_of_this_executor_and_version_are_accepted() {
         for kind in ExecutorKind::ALL {
             let state = kind.empty_state();
-            assert_eq!(kind.check_empty_state(&state), Ok(()));
+            assert_eq!(kind.check_empty_state(&state, 2), Ok(()));
             for length in 0..state.len() {
                 assert!(
-                    kind.check_empty_state(&state[..length]).is_err(),
+                    kind.check_empty_state(&state[..length], length as u64).is_err(),
                     "{length} bytes"
                 );
             }
@@ -120,7 +127,7 @@ mod tests {
                 (&[0, executor], "version 0"),
                 (&[version, 9], "executor 9"),
             ] {
-                let why = kind.check_empty_state(other).unwrap_err();
+                let why = kind.check_empty_state(other, other.len() as u64).unwrap_err();
                 assert!(why.contains(says), "{other:?}: {why}");
             }
             assert_eq!(kind.check_header(&[version, executor, 7]), Ok(()));

@@ -47,6 +47,8 @@ pub(super) struct Leadership {
     led: Option<Term>,
     /// The executor has not released all revoked operations. It gets no others meanwhile.
     revoking: bool,
+    /// The executor may retry parked operations, so it has something to revoke even if the window is empty.
+    retries_parked: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,6 +70,7 @@ impl Leadership {
             role: Role::Follows,
             led: None,
             revoking: false,
+            retries_parked: false,
         }
     }
 
@@ -150,11 +153,15 @@ impl Leadership {
     }
 
     fn stop_executing(&mut self, window: &mut Window, effects: &mut Vec<Effect>) {
-        if !window.is_idle() {
+        if std::mem::take(&mut self.retries_parked) || !window.is_idle() {
             self.revoking = true;
             effects.push(Effect::Revoke);
         }
         window.revoke();
+    }
+
+    pub(super) fn retries_parked(&mut self) {
+        self.retries_parked = true;
     }
 
     pub(super) fn released(&mut self) {
@@ -198,7 +205,7 @@ impl Leadership {
         }
     }
 
-    fn continue_after_mark(&self, window: &mut Window) {
+    pub(super) fn continue_after_mark(&self, window: &mut Window) {
         if window.executed() != self.mark {
             window.continue_after(self.mark);
         }

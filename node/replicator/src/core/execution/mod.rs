@@ -49,6 +49,10 @@ pub(super) struct Execution {
     /// If every replicator executes: the last operation that was executed before the cluster was restored. It is
     /// above the commit index until the node has sent those operations.
     executed_by_parent: OperationIndex,
+    /// The durable executed place does not pass this place, because changes of the parked set after it are not on disk.
+    held: Option<OperationPosition>,
+    /// The node's snapshots cover the operations up to here.
+    covered: OperationIndex,
 }
 
 impl Execution {
@@ -62,6 +66,8 @@ impl Execution {
             submission_end: SubmissionEnd::default(),
             deadline: None,
             executed_by_parent: OperationIndex(0),
+            held: None,
+            covered: OperationIndex(0),
             config,
         }
     }
@@ -86,14 +92,38 @@ impl Execution {
         if self.config.planted.has(Bug::ExecutedRecordedEarly) {
             self.window.given()
         } else {
-            self.executed()
+            self.executed_unless_held()
         }
+    }
+
+    fn executed_unless_held(&self) -> OperationPosition {
+        self.held
+            .filter(|held| held.index < self.executed().index)
+            .unwrap_or(self.executed())
+    }
+
+    pub(super) fn held(&self) -> Option<OperationPosition> {
+        self.held
+    }
+
+    pub(super) fn hold_at(&mut self, place: Option<OperationPosition>) {
+        self.held = place;
+    }
+
+    /// The executor may call its endpoint without any operation in the window, until it is revoked.
+    pub(super) fn retries_parked(&mut self) {
+        self.leadership.retries_parked();
+    }
+
+    /// What was done after the mark no longer counts. The executor must have no operations.
+    pub(super) fn go_back_to_mark(&mut self) {
+        self.leadership.continue_after_mark(&mut self.window);
     }
 
     /// The executed place that would survive a crash. An executor with its own state may have less than the
     /// disk records.
     pub(super) fn durable_executed(&self, on_disk: OperationPosition) -> OperationPosition {
-        std::cmp::min_by_key(on_disk, self.executed(), |place| place.index)
+        std::cmp::min_by_key(on_disk, self.executed_unless_held(), |place| place.index)
     }
 
     /// The last operation that no replicator will execute again, even after crashes and changes of the
@@ -273,13 +303,12 @@ impl Execution {
             .read_back(operations, base, &self.config, &mut self.window, effects);
     }
 
-    /// The node reports whether it leads, and the mark. The error is its violation of the protocol.
-    pub(super) fn leading(
+    /// Checks the node's report of whether it leads, and of the mark. The error is its violation of the protocol.
+    pub(super) fn check_leading(
         &mut self,
         leading: Leading,
         has_started: bool,
         commit: OperationIndex,
-        effects: &mut Vec<Effect>,
     ) -> Result<(), String> {
         let mark = leading.execute_after;
         if !self.is_on_leader() {
@@ -299,9 +328,16 @@ impl Execution {
                 "it reported index {mark} as executed, but this replicator's commit index is {commit}"
             ));
         }
+        Ok(())
+    }
+
+    /// Follows a checked report of the node, if only the leader's replicator executes.
+    pub(super) fn leading(&mut self, leading: Leading, effects: &mut Vec<Effect>) {
+        if leading.leads.is_some() {
+            self.leadership.announce(self.covered);
+        }
         self.leadership
             .reported(leading, &self.config, &mut self.window, effects);
-        Ok(())
     }
 
     pub(super) fn node_disconnected(&mut self, effects: &mut Vec<Effect>) {
@@ -331,9 +367,13 @@ impl Execution {
     }
 
     /// Operations in the node's snapshots are executed. If they are beyond the mark, they were executed
-    /// before there were marks.
-    pub(super) fn covered_by_snapshots(&mut self, index: OperationIndex) {
-        self.leadership.announce(index);
+    /// before there were marks, or the node does not have their mark yet. If that mark `may_park` some of them, they count only once
+    /// the node leads, and so has all marks.
+    pub(super) fn covered_by_snapshots(&mut self, index: OperationIndex, may_park: bool) {
+        self.covered = self.covered.max(index);
+        if !may_park {
+            self.leadership.announce(index);
+        }
     }
 
     /// Restored operations count as executed as soon as they are committed, so that both reach the disk together. A
@@ -357,6 +397,7 @@ impl Execution {
     pub(super) fn log_restored(&mut self, place: OperationPosition) {
         self.window.continue_after(place);
         self.leadership.restored(place);
+        self.held = self.held.map(|_| place);
     }
 
     pub(super) fn copy_begun(&mut self) {

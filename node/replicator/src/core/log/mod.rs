@@ -145,6 +145,11 @@ impl Log {
         }
     }
 
+    /// Whether the cluster has feature level 3, or is about to.
+    pub(super) fn knows_attributes(&self) -> bool {
+        self.attributes_from > OperationIndex(0)
+    }
+
     /// The first operation with attributes; 0 until it is committed.
     pub(super) fn committed_attributes_from(&self) -> OperationIndex {
         match self.commit.attributes_hash {
@@ -274,6 +279,16 @@ impl Log {
         } else if self.has_to_write(state) {
             self.writing.wake_in(self.config.write_delay, effects);
         }
+    }
+
+    /// Asks to be woken when a delayed write is due, or the next attempt on a full disk.
+    pub(super) fn wake_for_write(&mut self, is_disk_full: bool, effects: &mut Vec<Effect>) {
+        let delay = if is_disk_full {
+            self.config.full_disk_delay
+        } else {
+            self.config.write_delay
+        };
+        self.writing.wake_in(delay, effects);
     }
 
     /// The delay has passed: a full disk is tried again.

@@ -22,6 +22,8 @@ pub(in crate::core) enum Purpose {
     Compaction,
     /// The end of a submission, for a snapshot.
     SubmissionEnd,
+    /// Parked operations that have no copy yet.
+    Parking,
 }
 
 impl Purpose {
@@ -29,6 +31,7 @@ impl Purpose {
         match self {
             Self::Execution => 0,
             Self::Fetch(number) => number,
+            Self::Parking => u64::MAX - 4,
             Self::SubmissionEnd => u64::MAX - 3,
             Self::Mark => u64::MAX - 2,
             Self::Adoption => u64::MAX - 1,
@@ -43,6 +46,7 @@ impl Purpose {
             Self::Adoption,
             Self::Compaction,
             Self::SubmissionEnd,
+            Self::Parking,
         ]
         .into_iter()
         .find(|purpose| purpose.id() == id)

@@ -39,7 +39,7 @@ pub(in crate::core) struct IncomingSnapshot {
 enum Target {
     /// An executor with its own state may get it. That depends on the header, and on the executor's progress.
     Undecided,
-    /// The executor has no state of its own: only the header is checked.
+    /// The executor has no state of its own: only the header is checked here.
     Header(Vec<u8>),
     /// The executor gets it, and has not confirmed this many bytes.
     Executor { restore: u64, untaken: usize },
@@ -61,7 +61,7 @@ impl IncomingSnapshot {
     /// Begins with an announced snapshot. The error is a phrase.
     pub(super) fn new(place: OperationPosition, size: u64, executor: ExecutorKind) -> Result<Self, String> {
         let header = STATE_HEADER_BYTES as u64;
-        if size < header || (!executor.has_state() && size > header) {
+        if size < header {
             return Err(format!(
                 "it announces a snapshot of {size} bytes, which is not a valid size for executor {executor}"
             ));
@@ -131,13 +131,13 @@ impl IncomingSnapshot {
         let is_whole = self.is_whole();
         match &mut self.target {
             Target::Header(header) => {
-                header.extend_from_slice(&data);
-                if is_whole {
+                header.extend(data.iter().take(STATE_HEADER_BYTES - header.len()));
+                if header.len() == STATE_HEADER_BYTES {
                     self.executor
-                        .check_empty_state(header)
+                        .check_empty_state(header, self.size)
                         .map_err(|why| self.problem(&why))?;
-                    self.complete = true;
                 }
+                self.complete = is_whole;
             }
             Target::Executor { untaken, .. } => {
                 *untaken += data.len();
@@ -203,7 +203,7 @@ impl IncomingSnapshot {
         Ok(())
     }
 
-    fn problem(&self, why: &str) -> String {
+    pub(in crate::core) fn problem(&self, why: &str) -> String {
         format!(
             "the snapshot's state at index {} cannot be used: {why}",
             self.place.index
@@ -297,7 +297,7 @@ mod tests {
             (u64::MAX, ExecutorKind::StateMachine, true),
             (1, ExecutorKind::Log, false),
             (2, ExecutorKind::Log, true),
-            (3, ExecutorKind::Log, false),
+            (3, ExecutorKind::Log, true),
         ] {
             assert_eq!(IncomingSnapshot::new(place(1), size, executor).is_ok(), is_taken);
         }

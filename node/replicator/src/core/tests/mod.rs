@@ -8,6 +8,7 @@ mod history;
 mod identity;
 mod leadership;
 mod node_stream;
+mod parking;
 mod requests;
 mod retention;
 pub(super) mod rig;

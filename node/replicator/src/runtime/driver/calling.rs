@@ -1,14 +1,15 @@
 //! The driver's side of the executors `http` and `exec`.
 
 use super::Driver;
+use crate::core::Event;
 use crate::runtime::executor::{Calling, FromCalling, Order};
-use crate::scheduler::{Change, Report};
+use crate::scheduler::Report;
 
 impl Driver {
     pub(super) fn take_from_calling(&mut self, message: FromCalling) {
         match message {
             FromCalling::Report(report) => self.take_report(report),
-            FromCalling::Load { .. } => self.order(Order::Loaded(Vec::new())),
+            FromCalling::Load { indexes } => self.core.handle(Event::LoadParked(indexes)),
         }
     }
 
@@ -27,17 +28,17 @@ impl Driver {
             to_node.wanted.check(results.iter().map(|(index, _)| *index));
         }
         self.executor.results.finish(results, report.executed);
-        for change in &report.changes {
-            if let Change::Skipped(index) = change {
-                self.executor.outcomes.skips().add(*index);
-            }
+        let executed = report.executed;
+        if !report.changes.is_empty() || !report.answers.is_empty() {
+            self.note_changes(&report.changes);
+            self.core.handle(Event::Report(report));
         }
-        if let Some(through) = report.executed {
+        if let Some(through) = executed {
             self.advance_executed(through);
         }
     }
 
-    fn order(&self, order: Order) {
+    pub(super) fn order(&self, order: Order) {
         if let Some(calling) = &self.executor.calling {
             // Fails only where the executor has ended.
             let _ = calling.orders.send(order);

@@ -3,6 +3,7 @@
 mod calling;
 pub(super) mod disk_thread;
 mod notices;
+mod parking;
 mod snapshot_chunks;
 
 use std::collections::BTreeMap;
@@ -24,13 +25,17 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval, sleep_
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::executor::{Executor, FromMachine, Machine, Restore, Spool, ToMachine, Work};
+use super::executor::{Executor, FromMachine, Machine, Order, Restore, Spool, ToMachine, Work};
 use super::grpc::wire;
 use super::handle::{Fetched, FromNode, Inbox, Request, ToNode};
 use super::query::{Answer, Asker, Query, Refused};
 use super::telemetry::metrics::Metrics;
 use super::telemetry::story::{CommitLine, ReplicateLogLine};
-use crate::core::{self, Effect, Event, FetchId, Notice, ReadIndexError, ReadIndexId, Replicator, StreamId};
+use crate::core::{
+    self, CommandError, Effect, Event, FetchId, Notice, Obstacle, ParkedCounts, ReadIndexError, ReadIndexId,
+    Replicator, StreamId,
+};
+use crate::scheduler::CommandId;
 use disk_thread::{Completion, DiskThread};
 
 /// Maximum number of rounds that take further events before effects are carried out.
@@ -63,6 +68,9 @@ pub(super) struct Driver {
     streams: BTreeMap<StreamId, ToNode>,
     fetches: BTreeMap<FetchId, oneshot::Sender<Fetched>>,
     read_indexes: BTreeMap<ReadIndexId, oneshot::Sender<Result<OperationIndex, ReadIndexError>>>,
+    commands: BTreeMap<CommandId, oneshot::Sender<Result<u64, CommandError>>>,
+    /// What the status has said of parked operations.
+    parking: (ParkedCounts, Option<Obstacle>),
     last_id: u64,
     wake: Pin<Box<Sleep>>,
     wake_set: bool,
@@ -101,6 +109,8 @@ impl Driver {
             streams: BTreeMap::new(),
             fetches: BTreeMap::new(),
             read_indexes: BTreeMap::new(),
+            commands: BTreeMap::new(),
+            parking: Default::default(),
             last_id: 0,
             wake: Box::pin(sleep_until(Instant::now())),
             wake_set: false,
@@ -282,6 +292,7 @@ impl Driver {
     fn send_executor_status(&mut self) {
         let mut status = self.executor.status.borrow_and_update().clone();
         status.outcomes = Some(self.executor.outcomes.known().clone());
+        self.add_parking(&mut status);
         for to_node in self.streams.values().filter(|stream| stream.knows_executors) {
             to_node.executor.send_replace(Some(status.clone()));
         }
@@ -290,7 +301,8 @@ impl Driver {
     /// Brings the outcomes up to the executed index, and sends them if they have changed. A node must have them before that index.
     fn send_outcomes(&mut self) {
         self.executor.outcomes.passed(self.core.progress().executed_index);
-        if self.executor.outcomes.take_change() {
+        let has_parking_changed = self.take_parking_change();
+        if self.executor.outcomes.take_change() || has_parking_changed {
             self.send_executor_status();
         }
     }
@@ -302,11 +314,14 @@ impl Driver {
         let mut waiting = 0;
         for (&stream, to_node) in &mut self.streams {
             let outcomes = self.executor.outcomes.known();
-            for results in self
+            for mut results in self
                 .executor
                 .results
                 .answers(&mut to_node.wanted, executed, outcomes)
             {
+                for result in &mut results {
+                    parking::add_cause(result, &self.core, &self.executor.outcomes);
+                }
                 let message = FromReplicator::Results(results).encode();
                 if to_node.results.try_send(Ok(message)).is_err() {
                     failed.push(stream);
@@ -369,6 +384,20 @@ impl Driver {
                 let id = ReadIndexId(self.last_id);
                 self.read_indexes.insert(id, answer);
                 self.core.handle(Event::ReadIndex { id });
+            }
+            Request::ListParked {
+                selection,
+                after,
+                limit,
+                answer,
+            } => {
+                // The caller may have disconnected.
+                let _ = answer.send(self.core.parked(&selection, after, limit));
+            }
+            Request::Command { command, answer } => {
+                let id = CommandId(self.last_id);
+                self.commands.insert(id, answer);
+                self.core.handle(Event::Command(id, command));
             }
         }
     }
@@ -435,8 +464,30 @@ impl Driver {
                 if let Some(to_node) = self.streams.get(&stream) {
                     // Only the latest snapshot matters.
                     self.sending.take().inspect(AbortHandle::abort);
-                    self.sending = snapshot_chunks::send(snapshot, self.spool.take(), to_node.chunks.clone());
+                    self.sending = snapshot_chunks::send(
+                        snapshot,
+                        (self.spool.take(), &self.data_dir),
+                        to_node.chunks.clone(),
+                    );
                     self.metrics.snapshot_taken();
+                }
+            }
+            Effect::Parking(stream, report) => {
+                if let Some(to_node) = self.streams.get(&stream) {
+                    to_node.parking.send_replace(Some(report));
+                }
+            }
+            Effect::TakeOver {
+                takeover,
+                leader_term,
+            } => self.take_over(takeover, leader_term),
+            Effect::MayPark(may_park) => self.order(Order::MayPark(may_park)),
+            Effect::Loaded(operations) => self.order(Order::Loaded(operations)),
+            Effect::Command { id, command } => self.order(Order::Command { id, command }),
+            Effect::Answer(id, result) => {
+                if let Some(answer) = self.commands.remove(&id) {
+                    // The caller may have disconnected.
+                    let _ = answer.send(result);
                 }
             }
             Effect::Reattach => self.send_to_machine(ToMachine::Reattach),

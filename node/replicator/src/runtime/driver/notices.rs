@@ -14,6 +14,7 @@ pub(super) fn log(notice: &Notice) {
         | Notice::Compacted { first: index, .. }
         | Notice::ExecutorGoesOn { after: index, .. } => info!(index = index.0, "{notice}"),
         Notice::ExecutesForAll { term, after, .. } => info!(term = term.0, index = after.0, "{notice}"),
+        Notice::ParkedMissing { last, .. } => warn!(index = last.0, "{notice}"),
         Notice::Refused(ref error) => warn!(%error, "{notice}"),
         Notice::DiskFull { full: true, .. } => warn!("{notice}"),
         Notice::DiskFull { full: false, .. } => info!("{notice}"),

@@ -1,6 +1,8 @@
 //! Sends a snapshot to the node in chunks, as fast as the node takes them.
 
+use std::fs::File;
 use std::io::Read as _;
+use std::path::Path;
 
 use bytes::Bytes;
 use raftlog_proto::v1::ReplicateLogResponse;
@@ -9,7 +11,7 @@ use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, spawn_blocking};
 use tracing::warn;
 
-use crate::core::{STATE_HEADER_BYTES, Snapshot, SnapshotState};
+use crate::core::{Snapshot, SnapshotState};
 use crate::runtime::executor::Spool;
 
 const CHUNK_BYTES: u64 = 512 << 10;
@@ -17,7 +19,8 @@ const CHUNK_BYTES: u64 = 512 << 10;
 /// The state to send.
 enum State {
     Whole(Bytes),
-    Copied([u8; STATE_HEADER_BYTES], Spool),
+    /// The first bytes, and a file with the others.
+    Copied(Bytes, Spool),
 }
 
 type Chunks = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
@@ -26,13 +29,24 @@ type Chunks = mpsc::Sender<Result<ReplicateLogResponse, tonic::Status>>;
 /// longer exists.
 pub(in crate::runtime) fn send(
     snapshot: Snapshot,
-    spool: Option<Spool>,
+    (spool, directory): (Option<Spool>, &Path),
     chunks: Chunks,
 ) -> Option<AbortHandle> {
     let Snapshot { id, place, state } = snapshot;
     let state = match (state, spool) {
         (SnapshotState::Whole(state), _) => State::Whole(state),
-        (SnapshotState::Copied { header, .. }, Some(spool)) => State::Copied(header, spool),
+        (SnapshotState::Copied { header, .. }, Some(spool)) => {
+            State::Copied(Bytes::copy_from_slice(&header), spool)
+        }
+        (SnapshotState::Parked { head, file, bytes }, _) => {
+            let opened = File::open(directory.join(file.to_string()));
+            let file = opened
+                .inspect_err(
+                    |error| warn!(%error, "cannot read the parked operations for a snapshot: {error}"),
+                )
+                .ok()?;
+            State::Copied(head, Spool { file, bytes })
+        }
         (SnapshotState::Copied { .. }, None) => return None,
     };
     let sending = tokio::spawn(async move {
@@ -54,7 +68,7 @@ async fn send_all(id: u64, place: OperationPosition, state: State, chunks: &Chun
             };
             return send_chunk(chunks, chunk).await;
         }
-        State::Copied(header, spool) => (Bytes::copy_from_slice(&header), spool),
+        State::Copied(header, spool) => (header, spool),
     };
     let mut offset = header.len() as u64;
     let size = spool.bytes.saturating_add(offset);
@@ -66,7 +80,7 @@ async fn send_all(id: u64, place: OperationPosition, state: State, chunks: &Chun
     };
     send_chunk(chunks, first).await?;
     while offset < size {
-        let (data, back) = read(spool).await?;
+        let (data, back) = read(spool, CHUNK_BYTES.min(size - offset)).await?;
         spool = back;
         let bytes = data.len() as u64;
         let chunk = SnapshotChunk {
@@ -82,10 +96,10 @@ async fn send_all(id: u64, place: OperationPosition, state: State, chunks: &Chun
 }
 
 /// Reads the next chunk of a copy.
-async fn read(mut spool: Spool) -> Result<(Bytes, Spool), ()> {
+async fn read(mut spool: Spool, bytes: u64) -> Result<(Bytes, Spool), ()> {
     let reading = spawn_blocking(move || {
         let mut chunk = Vec::new();
-        let read = (&mut spool.file).take(CHUNK_BYTES).read_to_end(&mut chunk);
+        let read = (&mut spool.file).take(bytes).read_to_end(&mut chunk);
         (read.map(|_| Bytes::from(chunk)), spool)
     });
     match reading.await {

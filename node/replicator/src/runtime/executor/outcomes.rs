@@ -1,34 +1,12 @@
 //! What became of the operations up to the executed index, which also passes operations that are not executed here: those that are
-//! given up, that the leader's replicator executes, or that a snapshot covers.
+//! parked or given up, that the leader's replicator executes, or that a snapshot covers.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
 
 use raftlog_proto::v1::{ExecutionOutcome, ExecutionOutcomes, OutcomeRun};
 use raftlog_raft::ids::OperationIndex;
 
 use crate::core::{ExecuteOn, ExecutorKind};
-
-/// Operations that the executor has skipped, until the driver records them: at most those that the executor holds. Clones share them.
-#[derive(Debug, Clone, Default)]
-pub(in crate::runtime) struct Skips(Arc<Mutex<BTreeSet<OperationIndex>>>);
-
-impl Skips {
-    /// Call it before the operation is reported as executed.
-    pub(in crate::runtime) fn add(&self, index: OperationIndex) {
-        self.indexes().insert(index);
-    }
-
-    fn indexes(&self) -> MutexGuard<'_, BTreeSet<OperationIndex>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn take_first(&self, through: OperationIndex) -> Option<OperationIndex> {
-        let mut indexes = self.indexes();
-        indexes.first().filter(|first| **first <= through)?;
-        indexes.pop_first()
-    }
-}
 
 /// The latest outcomes. They change only where an operation has another outcome than the operation before it.
 #[derive(Debug)]
@@ -38,7 +16,8 @@ pub(in crate::runtime) struct Outcomes {
     through: OperationIndex,
     /// The outcome of operations that the executed index passes without the executor.
     of_passed: ExecutionOutcome,
-    skips: Skips,
+    /// The outcomes of operations after `through` that are not executed.
+    ahead: BTreeMap<OperationIndex, ExecutionOutcome>,
     has_changed: bool,
 }
 
@@ -63,7 +42,7 @@ impl Outcomes {
             } else {
                 ExecutionOutcome::Elsewhere
             },
-            skips: Skips::default(),
+            ahead: BTreeMap::new(),
             has_changed: false,
         };
         if execute_on == ExecuteOn::EveryNode && !may_skip {
@@ -77,8 +56,32 @@ impl Outcomes {
         outcomes
     }
 
-    pub(in crate::runtime) fn skips(&self) -> Skips {
-        self.skips.clone()
+    /// Records the outcome of an operation before the executed index reaches it, or the later outcome of a parked operation.
+    pub(in crate::runtime) fn record(&mut self, index: OperationIndex, outcome: ExecutionOutcome) {
+        if index > self.through {
+            self.ahead.insert(index, outcome);
+            return;
+        }
+        let (before, next) = (self.known.of(index.0), self.known.of(index.0 + 1));
+        let runs = &mut self.known.runs;
+        let at = runs.partition_point(|run| run.first_index < index.0);
+        if before == outcome || runs.first().is_none_or(|first| first.first_index > index.0) {
+            return;
+        }
+        let end = runs.partition_point(|run| run.first_index <= index.0 + 1);
+        let replacement = [(index, outcome), (index + 1, next)]
+            .into_iter()
+            .filter(|(first, _)| *first <= self.through);
+        runs.splice(
+            at..end,
+            replacement.map(|(first, outcome)| OutcomeRun {
+                first_index: first.0,
+                outcome: outcome.into(),
+            }),
+        );
+        runs.dedup_by_key(|run| run.outcome);
+        runs.drain(..runs.len().saturating_sub(ExecutionOutcomes::RUNS_MAX));
+        self.has_changed = true;
     }
 
     pub(in crate::runtime) fn known(&self) -> &ExecutionOutcomes {
@@ -101,19 +104,20 @@ impl Outcomes {
     /// The executor has moved the executed index from `before` to `executed`.
     pub(in crate::runtime) fn completed(&mut self, before: OperationIndex, executed: OperationIndex) {
         self.passed(before);
-        while let Some(skipped) = self.skips.take_first(executed) {
+        while let Some(first) = self.ahead.first_entry().filter(|first| *first.key() <= executed) {
+            let (index, outcome) = first.remove_entry();
             // An earlier operation was taken back from the executor.
-            if skipped > self.through {
-                self.extend(skipped - 1, ExecutionOutcome::Executed);
-                self.extend(skipped, ExecutionOutcome::Skipped);
+            if index > self.through {
+                self.extend(index - 1, ExecutionOutcome::Executed);
+                self.extend(index, outcome);
             }
         }
         self.extend(executed, ExecutionOutcome::Executed);
     }
 
     /// The executor holds no operations. Those that it skipped after they were taken back may be executed later.
-    pub(in crate::runtime) fn released(&self) {
-        self.skips.indexes().clear();
+    pub(in crate::runtime) fn released(&mut self) {
+        self.ahead.clear();
     }
 
     fn extend(&mut self, through: OperationIndex, outcome: ExecutionOutcome) {
@@ -160,7 +164,7 @@ mod tests {
 
     fn complete(outcomes: &mut Outcomes, (before, executed): (u64, u64), skipped: &[u64]) {
         for index in skipped {
-            outcomes.skips().add(OperationIndex(*index));
+            outcomes.record(OperationIndex(*index), ExecutionOutcome::Skipped);
         }
         outcomes.completed(OperationIndex(before), OperationIndex(executed));
     }
@@ -184,6 +188,30 @@ mod tests {
         // A new leader's replicator goes back to the mark.
         complete(&mut outcomes, (7, 9), &[]);
         assert_eq!(letters(&outcomes), "??xssxxxx");
+    }
+
+    #[test]
+    fn parked_operations_get_their_later_outcomes() {
+        let mut outcomes = Outcomes::new(
+            (ExecutorKind::Http, ExecuteOn::Leader),
+            true,
+            (OperationIndex(0), OperationIndex(0)),
+        );
+        for index in [2, 3, 4, 6] {
+            outcomes.record(OperationIndex(index), ExecutionOutcome::Parked);
+        }
+        complete(&mut outcomes, (0, 6), &[]);
+        assert_eq!(letters(&outcomes), "xpppxp");
+        for (index, outcome, expected) in [
+            (3, ExecutionOutcome::Dropped, "xpdpxp"),
+            (2, ExecutionOutcome::Executed, "xxdpxp"),
+            (6, ExecutionOutcome::Executed, "xxdpxx"),
+            (4, ExecutionOutcome::Dropped, "xxddxx"),
+        ] {
+            outcomes.record(OperationIndex(index), outcome);
+            assert_eq!(letters(&outcomes), expected);
+        }
+        assert_eq!(outcomes.known().runs.len(), 3);
     }
 
     #[test]

@@ -234,6 +234,7 @@ impl Results {
                 index,
                 result,
                 skipped,
+                not_executed: None,
             });
         }
         messages.push(message);

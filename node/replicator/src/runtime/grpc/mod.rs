@@ -6,6 +6,7 @@ mod lookups;
 mod matches;
 pub(super) mod operation_log;
 pub(super) mod outlet;
+mod parked;
 mod relayed;
 pub(super) mod replicate_log;
 mod reports;

@@ -9,22 +9,23 @@ use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
 use raftlog_proto::v1::replicator_server::Replicator;
 use raftlog_proto::v1::{
-    HashOperationsRequest, HashOperationsResponse, LookUpSubjectsRequest, LookUpSubjectsResponse,
+    ControlExecutionRequest, ControlExecutionResponse, HashOperationsRequest, HashOperationsResponse,
+    ListParkedRequest, ListParkedResponse, LookUpSubjectsRequest, LookUpSubjectsResponse,
     ReplicateLogRequest, ReplicateLogResponse,
 };
 use raftlog_proto::{HASHED_OPERATIONS_MAX, QUERIES_MAX, reason};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use replicate_log::{Hello, Progress, ToReplicator};
+use replicate_log::{FromReplicator, Hello, Progress, ToReplicator};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, watch};
 use tokio::time::timeout;
-use tokio_stream::wrappers::ReceiverStream;
+use tokio_stream::wrappers::{ReceiverStream, WatchStream};
 use tokio_stream::{Stream, StreamExt as _};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::runtime::executor::Wanted;
 use crate::runtime::grpc::reports::Reports;
-use crate::runtime::grpc::{lookups, wire};
+use crate::runtime::grpc::{lookups, parked, wire};
 use crate::runtime::handle::{FromNode, Handle, Request as CoreRequest, ToNode};
 use crate::runtime::subjects::SubjectIndex;
 
@@ -73,6 +74,7 @@ impl Replicator for ReplicatorService {
         let (messages, message_queue) = mpsc::channel(MESSAGES_MAX);
         let (progress, progresses) = watch::channel(Progress::default());
         let (executor, executors) = watch::channel(None);
+        let (parking, parked_sets) = watch::channel(None);
         let (chunks, chunk_queue) = mpsc::channel(CHUNKS_MAX);
         let (results, result_queue) = mpsc::channel(RESULTS_MAX);
         let (answers, answer_queue) = mpsc::channel(QUERIES_MAX);
@@ -80,6 +82,7 @@ impl Replicator for ReplicatorService {
             messages,
             progress,
             executor,
+            parking,
             chunks,
             results,
             wanted: Wanted::default(),
@@ -90,6 +93,8 @@ impl Replicator for ReplicatorService {
         };
         tokio::spawn(listen(self.handle.clone(), request.into_inner(), to_node, permit));
         let reports = Reports::new(progresses, executors).map(|report| Ok(report.encode()));
+        let parked_sets = WatchStream::from_changes(parked_sets)
+            .filter_map(|report| Some(Ok(FromReplicator::Parking(report?).encode())));
         let messages = ReceiverStream::new(message_queue);
         let answers = ReceiverStream::new(answer_queue);
         let chunks = ReceiverStream::new(chunk_queue);
@@ -99,6 +104,7 @@ impl Replicator for ReplicatorService {
             results
                 .merge(messages)
                 .merge(reports)
+                .merge(parked_sets)
                 .merge(answers)
                 .merge(chunks),
         )))
@@ -110,6 +116,24 @@ impl Replicator for ReplicatorService {
     ) -> Result<Response<LookUpSubjectsResponse>, Status> {
         let answer = lookups::answer(request.into_inner(), &self.handle, &self.subjects).await;
         answer.map(Response::new)
+    }
+
+    async fn list_own_parked(
+        &self,
+        request: Request<ListParkedRequest>,
+    ) -> Result<Response<ListParkedResponse>, Status> {
+        parked::list(request.into_inner(), &self.handle)
+            .await
+            .map(Response::new)
+    }
+
+    async fn control_own_execution(
+        &self,
+        request: Request<ControlExecutionRequest>,
+    ) -> Result<Response<ControlExecutionResponse>, Status> {
+        parked::control(request.into_inner(), &self.handle)
+            .await
+            .map(Response::new)
     }
 
     async fn hash_operations(

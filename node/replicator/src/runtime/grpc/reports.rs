@@ -36,7 +36,7 @@ impl Reports {
     fn unsent_status(&mut self) -> Option<FromReplicator> {
         let status = self.status.borrow_and_update();
         let unsent = status.as_ref().filter(|_| status.has_changed());
-        unsent.cloned().map(FromReplicator::Executor)
+        unsent.cloned().map(Box::new).map(FromReplicator::Executor)
     }
 }
 
@@ -73,7 +73,7 @@ mod tests {
         let (progress, progresses) = watch::channel(Progress::default());
         let (status, statuses) = watch::channel(None);
         let mut reports = Reports::new(progresses, statuses);
-        let executor = FromReplicator::Executor(ExecutorStatus::default());
+        let executor = FromReplicator::Executor(Box::default());
         status.send_replace(Some(ExecutorStatus::default()));
         assert_eq!(reports.next().await, Some(executor.clone()));
         status.send_replace(Some(ExecutorStatus::default()));

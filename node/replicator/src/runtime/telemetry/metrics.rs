@@ -44,6 +44,12 @@ raftlog_metrics::declare! {
         settings: Family<ExecutorSettings, Gauge> = "raftlog_replicator_executor_info",
         /// Operations at the executor
         executing: Gauge = "raft_replicator_executing_operations",
+        /// Parked operations that the replicator holds. With `--execute-on leader`, all replicators hold the same
+        parked: Gauge = "raft_replicator_parked_operations",
+        /// Parked operations that wait for `raftctl parked retry` or `drop`
+        parked_given_up: Gauge = "raft_replicator_parked_given_up_operations",
+        /// Size of the parked operations, as it counts towards `--parked-max`
+        parked_bytes: Gauge = "raft_replicator_parked_bytes",
         /// 1 while the replicator takes nothing from the node, because too many operations wait for the executor
         waits_for_executor: Gauge = "raft_replicator_waits_for_executor",
         /// Size of operations that are not on disk yet
@@ -141,6 +147,9 @@ impl Metrics {
         self.executes_for_all.set(i64::from(status.executes_in.is_some()));
         self.persisted.set(number(status.persisted.0));
         self.executing.set(size(status.executing_operations));
+        self.parked.set(number(status.parked.operations));
+        self.parked_given_up.set(number(status.parked.given_up));
+        self.parked_bytes.set(number(status.parked.bytes));
         self.waits_for_executor.set(i64::from(status.waits_for_executor));
         self.unpersisted_bytes.set(size(status.unpersisted_bytes));
         self.cached_bytes.set(size(status.cached_bytes));

@@ -94,15 +94,19 @@ impl OperationsService {
         room: &mut usize,
         deadline: Option<Instant>,
     ) -> Result<(), Status> {
-        let (mut results, mut first_skipped) = (Vec::with_capacity(awaited.len()), None);
+        let (mut results, mut first_not_executed) = (Vec::with_capacity(awaited.len()), None);
         for (index, result) in awaited {
             let executed = self.awaited(index, result, deadline).await?;
             // The later operations could be those of another client.
             let is_own = !outcome.not_compared || results.is_empty();
-            let Outcome { result, skipped } = if is_own { executed } else { Outcome::default() };
+            let Outcome {
+                result,
+                skipped,
+                not_executed,
+            } = if is_own { executed } else { Outcome::default() };
             let result = result.and_then(|result| fitting(result, room));
-            if skipped == Some(true) {
-                first_skipped.get_or_insert(index);
+            if let Some(cause) = not_executed {
+                first_not_executed.get_or_insert((index, cause));
             }
             results.push(v1::ExecutionResult {
                 result_available: result.is_some(),
@@ -111,7 +115,7 @@ impl OperationsService {
             });
         }
         outcome.results = results;
-        first_skipped.map_or(Ok(()), |index| Err(refusal::skipped(index)))
+        first_not_executed.map_or(Ok(()), |(index, cause)| Err(refusal::not_executed(index, cause)))
     }
 }
 

@@ -204,7 +204,7 @@ impl<E: Endpoint> CallingExecutor<E> {
             Some(tenure) => tenure.leader_term = run.leader_term,
             None => {
                 self.begin_tenure(Takeover::default(), run.leader_term, run.lease)
-                    .await
+                    .await;
             }
         }
         self.handle(Event::Committed(run.operations));

@@ -1,0 +1,106 @@
+//! The parked set between the log and a replicator that executes only while its node leads. The replicator gets the committed set. While
+//! the node leads, the replicator reports the set that it has arrived at, and the next progress mark records the difference.
+//!
+//! The replicator starts each **turn** from the committed set, so a turn begins only when no mark is uncommitted, and reports of earlier
+//! turns do not count.
+
+use std::sync::Arc;
+
+use raftlog_raft::feature::FeatureLevel;
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::log::Log;
+use replicate_log::{CommittedParking, ParkingReport};
+
+/// The exchange on one stream.
+#[derive(Debug, Default)]
+pub(super) struct ParkingFeed {
+    turn: u64,
+    /// The latest report of this turn.
+    report: Option<ParkingReport>,
+    /// The version of the last report of this turn that the log has.
+    recorded: u64,
+    /// The version of the last report of this turn that is committed.
+    confirmed: u64,
+    sent: Option<Sent>,
+}
+
+/// Identifies a [`CommittedParking`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct Sent {
+    /// `None` below feature level 3.
+    revision: Option<u64>,
+    turn: u64,
+    confirmed: u64,
+    /// The set was truncated after this operation, because the replicator did not know that later operations are committed.
+    truncated_at: Option<OperationIndex>,
+}
+
+fn revision(log: &Log) -> Option<u64> {
+    (log.committed_feature_level() >= FeatureLevel::ATTRIBUTES).then(|| log.committed_parked_revision())
+}
+
+impl ParkingFeed {
+    /// Whether a replicator that knows of commits up to `known` can start from the committed set.
+    pub(super) fn can_begin_turn(log: &Log, known: OperationIndex) -> bool {
+        revision(log).is_none()
+            || !log.has_uncommitted_mark() && log.replicated_state().parked.last() <= known
+    }
+
+    pub(super) fn begin_turn(&mut self) {
+        (self.report, self.recorded, self.confirmed) = (None, 0, 0);
+        self.turn += 1;
+    }
+
+    pub(super) fn reported(&mut self, report: ParkingReport) {
+        if report.turn == self.turn {
+            self.report = Some(report);
+        }
+    }
+
+    /// Whether the report has arrived that a progress with this version depends on.
+    pub(super) fn has_version(&self, version: u64) -> bool {
+        self.report.as_ref().map_or(0, |report| report.version) == version
+    }
+
+    /// The report that the log does not have yet, if it can have it.
+    pub(super) fn unrecorded(&self, log: &Log) -> Option<&ParkingReport> {
+        let report = self.report.as_ref();
+        report.filter(|report| report.version > self.recorded && log.replicated_state().has_attributes())
+    }
+
+    /// The log has the latest report.
+    pub(super) fn recorded(&mut self) {
+        self.recorded = self.report.as_ref().map_or(0, |report| report.version);
+    }
+
+    /// The node still leads in this turn, and its last mark is committed.
+    pub(super) fn confirm(&mut self) {
+        self.confirmed = self.recorded;
+    }
+
+    /// Whether the replicator lacks anything that [`ParkingFeed::next_message`] would tell it.
+    pub(super) fn has_news(&self, log: &Log, known: OperationIndex) -> bool {
+        self.sent.is_none_or(|sent| {
+            (sent.revision, sent.turn, sent.confirmed) != (revision(log), self.turn, self.confirmed)
+                || sent.truncated_at.is_some_and(|at| at < known)
+        })
+    }
+
+    pub(super) fn next_message(&mut self, log: &Log, known: OperationIndex) -> CommittedParking {
+        let revision = revision(log);
+        let mut set = revision.map(|_| log.committed_parked());
+        let beyond = set.as_mut().filter(|set| set.last() > known);
+        let truncated_at = beyond.map(|set| {
+            Arc::make_mut(set).truncate(known);
+            known
+        });
+        let (turn, confirmed) = (self.turn, self.confirmed);
+        self.sent = Some(Sent {
+            revision,
+            turn,
+            confirmed,
+            truncated_at,
+        });
+        CommittedParking { set, turn, confirmed }
+    }
+}

@@ -1,0 +1,128 @@
+//! The set of parked, dropped and skipped operations on its way between node and replicator. Messages carry the whole set, so that only
+//! the latest matters.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftlog_proto::v1::{self, ExecutionOutcome};
+use raftlog_raft::parked::{Fate, ParkedSet};
+
+use crate::Malformed;
+
+/// The committed set. It belongs to the [`Leading`](crate::Leading) that follows, and to later ones until it is replaced.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct CommittedParking {
+    /// Absent below feature level 3, where the set is not replicated.
+    pub set: Option<Arc<ParkedSet>>,
+    /// Counts how often the node has begun to lead on this stream.
+    pub turn: u64,
+    /// The version of the last [`ParkingReport`] of this turn that is committed.
+    pub confirmed: u64,
+}
+
+/// The set that the leader's replicator has arrived at. Its copies of the parked operations are on disk.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ParkingReport {
+    /// The set.
+    pub set: Arc<ParkedSet>,
+    /// The turn from whose committed set the replicator has started.
+    pub turn: u64,
+    /// Higher in every report. A [`Progress`](crate::Progress) names the report that it depends on.
+    pub version: u64,
+}
+
+/// Why an operation that the replicator is done with does not count as executed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Cause {
+    /// It is parked.
+    Parked,
+    /// It was parked, and then dropped.
+    Dropped,
+    /// It was recorded as a dead letter.
+    Skipped,
+    /// It is not known whether it was executed.
+    Unknown,
+}
+
+impl From<Fate> for Cause {
+    fn from(fate: Fate) -> Self {
+        match fate {
+            Fate::Waiting | Fate::Retrying | Fate::GivenUp => Self::Parked,
+            Fate::Dropped => Self::Dropped,
+            Fate::Skipped => Self::Skipped,
+        }
+    }
+}
+
+impl From<Cause> for ExecutionOutcome {
+    fn from(cause: Cause) -> Self {
+        match cause {
+            Cause::Parked => Self::Parked,
+            Cause::Dropped => Self::Dropped,
+            Cause::Skipped => Self::Skipped,
+            Cause::Unknown => Self::Unspecified,
+        }
+    }
+}
+
+impl Cause {
+    pub(crate) fn encode(self) -> i32 {
+        ExecutionOutcome::from(self).into()
+    }
+
+    /// A cause of a later version is unknown.
+    pub(crate) fn decode(outcome: i32) -> Self {
+        let mut known = [Self::Parked, Self::Dropped, Self::Skipped].into_iter();
+        known
+            .find(|cause| cause.encode() == outcome)
+            .unwrap_or(Self::Unknown)
+    }
+}
+
+impl CommittedParking {
+    pub(crate) fn encode(&self) -> v1::CommittedParking {
+        v1::CommittedParking {
+            set: self.set.as_deref().map(encode),
+            turn: self.turn,
+            confirmed_version: self.confirmed,
+        }
+    }
+
+    pub(crate) fn decode(message: v1::CommittedParking) -> Result<Self, Malformed> {
+        Ok(Self {
+            set: message.set.map(decode).transpose()?,
+            turn: message.turn,
+            confirmed: message.confirmed_version,
+        })
+    }
+}
+
+impl ParkingReport {
+    pub(crate) fn encode(&self) -> v1::ParkingReport {
+        v1::ParkingReport {
+            set: encode(&self.set),
+            turn: self.turn,
+            version: self.version,
+        }
+    }
+
+    pub(crate) fn decode(message: v1::ParkingReport) -> Result<Self, Malformed> {
+        Ok(Self {
+            set: decode(message.set)?,
+            turn: message.turn,
+            version: message.version,
+        })
+    }
+}
+
+fn encode(set: &ParkedSet) -> Bytes {
+    let mut out = Vec::new();
+    set.encode(&mut out);
+    out.into()
+}
+
+fn decode(mut bytes: Bytes) -> Result<Arc<ParkedSet>, Malformed> {
+    let set = ParkedSet::decode(&mut bytes).ok().filter(|_| bytes.is_empty());
+    set.map(Arc::new)
+        .ok_or(Malformed("the set of parked operations is invalid"))
+}

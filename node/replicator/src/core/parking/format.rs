@@ -1,0 +1,230 @@
+//! The bytes of parked operations, on disk and in snapshots. Everything consists of frames: little-endian `length u32, XXH3-64 u64`, and
+//! a body of that length and hash.
+//!
+//! | | frames |
+//! | --- | --- |
+//! | file `parked` | one [`Manifest`] |
+//! | file `parked-a` or `parked-b` | a [copy](encode_copy) of each operation, up to the length in the manifest |
+//! | state in a snapshot, after its header | the set, and then the frames of such a file |
+
+use bytes::{Buf as _, BufMut as _, Bytes};
+use raftlog_raft::parked::ParkedSet;
+use raftlog_storage::{RECORD_BYTES_MAX, Record as _};
+use replicate_log::Operation;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::core::log::record::OperationRecord;
+
+const FRAME_HEADER_BYTES: usize = 12;
+/// The longest error that a copy has.
+const ERROR_BYTES_MAX: usize = 1_024;
+/// The longest frame.
+pub(super) const FRAME_BYTES_MAX: usize = RECORD_BYTES_MAX + 2 * ERROR_BYTES_MAX;
+
+const VERSION: u8 = 1;
+/// Flags of the manifest.
+const ON_LEADER: u8 = 1;
+const HOLDS_PARKED: u8 = 2;
+const SECOND_FILE: u8 = 4;
+
+/// The failed attempts of a parked operation, as far as this replicator knows them.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub(super) struct Failures {
+    pub(super) attempts: u64,
+    pub(super) error: String,
+}
+
+/// The file that is replaced as a whole, and thereby makes a change durable.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Manifest {
+    /// The set is that of the cluster, because only the leader's replicator executes.
+    pub(super) on_leader: bool,
+    /// There are copies of parked operations, which the committed set need not have yet.
+    pub(super) holds_parked: bool,
+    pub(super) in_second_file: bool,
+    /// The length of the file with the copies. Further bytes are the remains of an interrupted write.
+    pub(super) file_bytes: u64,
+}
+
+impl Manifest {
+    /// A frame with `version u8, flags u8, file_bytes u64` and the set.
+    pub(super) fn encode(&self, set: &ParkedSet) -> Bytes {
+        let flag = |is_set, flag| if is_set { flag } else { 0 };
+        let mut out = Vec::new();
+        put_frame(&mut out, |out| {
+            out.put_u8(VERSION);
+            out.put_u8(
+                flag(self.on_leader, ON_LEADER)
+                    | flag(self.holds_parked, HOLDS_PARKED)
+                    | flag(self.in_second_file, SECOND_FILE),
+            );
+            out.put_u64_le(self.file_bytes);
+            set.encode(out);
+        });
+        out.into()
+    }
+
+    /// Decodes a whole file. The error is a phrase.
+    pub(super) fn decode(mut file: Bytes) -> Result<(Self, ParkedSet), String> {
+        let frame = take_frame(&mut file)?.filter(|_| file.is_empty());
+        let mut from = body(&frame.ok_or("it has the wrong length")?);
+        let short = |_| "it is cut short".to_owned();
+        let (version, flags) = (
+            from.try_get_u8().map_err(short)?,
+            from.try_get_u8().map_err(short)?,
+        );
+        if version != VERSION || flags & !(ON_LEADER | HOLDS_PARKED | SECOND_FILE) != 0 {
+            return Err(format!(
+                "it has version {version} with flags {flags:#x}, and this binary reads version {VERSION}"
+            ));
+        }
+        let manifest = Self {
+            on_leader: flags & ON_LEADER != 0,
+            holds_parked: flags & HOLDS_PARKED != 0,
+            in_second_file: flags & SECOND_FILE != 0,
+            file_bytes: from.try_get_u64_le().map_err(short)?,
+        };
+        Ok((manifest, whole_set(from)?))
+    }
+}
+
+/// Appends a frame with the set.
+pub(super) fn encode_set(set: &ParkedSet, out: &mut Vec<u8>) {
+    put_frame(out, |out| set.encode(out));
+}
+
+pub(super) fn decode_set(frame: &Bytes) -> Result<ParkedSet, String> {
+    whole_set(body(frame))
+}
+
+fn whole_set(mut from: Bytes) -> Result<ParkedSet, String> {
+    let set = ParkedSet::decode(&mut from).map_err(|error| format!("its parked set is {error}"))?;
+    if from.is_empty() {
+        Ok(set)
+    } else {
+        Err("its parked set is too long".to_owned())
+    }
+}
+
+/// A frame with `attempts u64, length of the error u16`, the error, and the operation as in the log.
+pub(super) fn encode_copy(operation: Operation, failures: &Failures) -> Bytes {
+    let error = &failures.error[..failures.error.floor_char_boundary(ERROR_BYTES_MAX)];
+    let mut out = Vec::new();
+    put_frame(&mut out, |out| {
+        out.put_u64_le(failures.attempts);
+        out.put_u16_le(u16::try_from(error.len()).expect("the error is truncated"));
+        out.put_slice(error.as_bytes());
+        OperationRecord(operation).encode(out);
+    });
+    out.into()
+}
+
+pub(super) fn decode_copy(frame: &Bytes) -> Result<(Operation, Failures), String> {
+    const SHORT: &str = "a parked operation is cut short";
+    let mut from = body(frame);
+    let attempts = from.try_get_u64_le().map_err(|_| SHORT)?;
+    let length = usize::from(from.try_get_u16_le().map_err(|_| SHORT)?);
+    if length > from.len().min(ERROR_BYTES_MAX) {
+        return Err(SHORT.to_owned());
+    }
+    let error = String::from_utf8_lossy(&from.split_to(length)).into_owned();
+    let OperationRecord(operation) = OperationRecord::decode(from)?;
+    Ok((operation, Failures { attempts, error }))
+}
+
+fn put_frame(out: &mut Vec<u8>, put_body: impl FnOnce(&mut Vec<u8>)) {
+    let mut body = Vec::new();
+    put_body(&mut body);
+    out.put_u32_le(u32::try_from(body.len()).expect("a frame is bounded"));
+    out.put_u64_le(xxh3_64(&body));
+    out.put_slice(&body);
+}
+
+/// Takes the next frame, with its header, and checks it. `None` if `from` has only a part of it. The error is a phrase.
+pub(super) fn take_frame(from: &mut Bytes) -> Result<Option<Bytes>, String> {
+    let mut header = &from[..];
+    let (Ok(length), Ok(hash)) = (header.try_get_u32_le(), header.try_get_u64_le()) else {
+        return Ok(None);
+    };
+    let length = length as usize;
+    if length > FRAME_BYTES_MAX - FRAME_HEADER_BYTES {
+        return Err(format!("a record has the impossible length {length}"));
+    }
+    match header.get(..length) {
+        None => Ok(None),
+        Some(body) if xxh3_64(body) == hash => Ok(Some(from.split_to(FRAME_HEADER_BYTES + length))),
+        Some(_) => Err("a record does not match its checksum".to_owned()),
+    }
+}
+
+/// The body of a frame from [`take_frame`].
+fn body(frame: &Bytes) -> Bytes {
+    frame.slice(FRAME_HEADER_BYTES..)
+}
+
+/// Gives arbitrary bytes to every decoder, also as the body of a valid frame. Whatever is accepted must survive a round trip.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn fuzz(bytes: &[u8]) {
+    let mut framed = Vec::new();
+    put_frame(&mut framed, |out| out.put_slice(bytes));
+    for mut input in [Bytes::copy_from_slice(bytes), framed.into()] {
+        if let Ok((manifest, set)) = Manifest::decode(input.clone()) {
+            assert_eq!(Manifest::decode(manifest.encode(&set)), Ok((manifest, set)));
+        }
+        while let Ok(Some(frame)) = take_frame(&mut input) {
+            if let Ok((operation, failures)) = decode_copy(&frame) {
+                let again = decode_copy(&encode_copy(operation.clone(), &failures));
+                assert_eq!(again.map(|(again, _)| again), Ok(operation));
+            }
+            if let Ok(set) = decode_set(&frame) {
+                let mut again = Vec::new();
+                encode_set(&set, &mut again);
+                assert_eq!(again, frame);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftlog_raft::ids::{OperationIndex, Term};
+    use raftlog_raft::parked::Fate;
+
+    use super::*;
+
+    #[test]
+    fn every_changed_or_missing_byte_is_noticed() {
+        let mut set = ParkedSet::default();
+        set.set(OperationIndex(7), Some(Fate::GivenUp));
+        let manifest = Manifest {
+            on_leader: true,
+            holds_parked: false,
+            in_second_file: true,
+            file_bytes: 99,
+        };
+        let operation = Operation {
+            index: OperationIndex(7),
+            term: Term(2),
+            running_hash: 5,
+            data: "data".into(),
+            attributes: None,
+        };
+        let failures = Failures {
+            attempts: 3,
+            error: "status 400".to_owned(),
+        };
+        let (file, copy) = (manifest.encode(&set), encode_copy(operation.clone(), &failures));
+        assert_eq!(Manifest::decode(file.clone()), Ok((manifest, set)));
+        assert_eq!(decode_copy(&copy), Ok((operation, failures)));
+        for frame in [file, copy] {
+            for at in 0..frame.len() {
+                let mut changed = frame.to_vec();
+                changed[at] ^= 1;
+                fuzz(&changed[at.min(FRAME_HEADER_BYTES)..]);
+                for mut bytes in [changed.into(), frame.slice(..at)] {
+                    assert!(!matches!(take_frame(&mut bytes), Ok(Some(_))), "byte {at}");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,574 @@
+//! The operations that the executor has parked, dropped or skipped. The executor decides; this part makes its decisions durable, and
+//! never lets the executed index or the mark pass an operation that would be lost with the log.
+//!
+//! The executor works in **turns**: one for the life of the process if every replicator executes, and otherwise one each time that the
+//! replicator executes for all. A turn starts from the durable set, and changes a set of its own.
+//!
+//! | | every replicator executes | only the leader's does |
+//! | --- | --- | --- |
+//! | the set on disk | that of the turn | the committed set, from the node |
+//! | copies on disk | of its parked operations | of those that are parked in either set |
+//! | the durable executed index waits for | the next save | the next save, after which the node gets the set of the turn |
+//! | the mark waits for | | the save of the committed set that belongs to it |
+//! | snapshots | have nothing, and replace nothing | have the set and the copies on disk, and replace both |
+//!
+//! The log is compacted only up to the durable executed index and the mark, so an operation without a copy is still in it. A node that
+//! replays its log passes on outdated sets, with operations whose copies are gone. It never leads with such a set.
+
+mod commands;
+mod files;
+mod format;
+mod store;
+mod view;
+
+use std::sync::Arc;
+
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_raft::parked::{Fate, ParkedSet};
+use raftlog_raft::planted::Bug;
+use raftlog_storage::{Disk, DiskError, OpenError, Outcome};
+use replicate_log::{CommittedParking, Leading, Operation, OperationPosition, ParkingReport};
+
+use super::config::Config;
+use super::effect::{Effect, Notice, SnapshotState};
+use super::event::StreamId;
+use super::execution::Execution;
+use super::execution::leadership::ExecuteOn;
+use super::log::durable_state::DurableState;
+use super::log::reader::Reader;
+use crate::scheduler::{Change, Command, CommandId, ParkedStatus, Refused, Report, Takeover};
+pub use commands::CommandError;
+use commands::{Commands, Durable};
+pub(super) use files::PARKING_FILES;
+use format::Failures;
+#[cfg(feature = "fuzzing")]
+pub(crate) use format::fuzz;
+use store::{Details, Store};
+pub use view::{Obstacle, ParkedCounts};
+
+#[derive(Debug)]
+pub(super) struct Parking {
+    config: Config,
+    store: Store,
+    /// The set that the next turn starts from.
+    settled: Arc<ParkedSet>,
+    /// The mark that `settled` belongs to. It never decreases.
+    through: OperationIndex,
+    /// The mark may move up to here: `settled` was saved when `through` had this value.
+    cleared: OperationIndex,
+    /// The cluster has feature level 3.
+    is_replicated: bool,
+    turn: Option<Turn>,
+    node: Option<FromNode>,
+    /// Counts the changes of both sets.
+    changes: u64,
+    /// The value of `changes` when `settled` changed last.
+    settled_at: u64,
+    /// This many changes are on disk.
+    saved: u64,
+    saving: Option<Saving>,
+    /// The delay of writes has passed.
+    is_due: bool,
+    /// The version of the last report to the node.
+    version: u64,
+    commands: Commands,
+    counts: ParkedCounts,
+}
+
+#[derive(Debug)]
+struct Turn {
+    /// `None` if every replicator executes.
+    term: Option<Term>,
+    set: Arc<ParkedSet>,
+    /// The stream and the node's number for the turn, if the node takes reports.
+    reports_to: Option<(StreamId, u64)>,
+    reported: Option<Arc<ParkedSet>>,
+    /// What the executor was told last.
+    may_park: bool,
+}
+
+/// The latest messages on the open stream.
+#[derive(Debug)]
+struct FromNode {
+    stream: StreamId,
+    /// `None` from a node of an earlier version.
+    parking: Option<CommittedParking>,
+    leading: Leading,
+    /// What execution was told last.
+    passed_on: Leading,
+}
+
+/// The state when the current save began.
+#[derive(Debug)]
+struct Saving {
+    changes: u64,
+    through: OperationIndex,
+    /// The set of the turn and the executed place, until the turn ends.
+    turn: Option<(Arc<ParkedSet>, OperationPosition)>,
+}
+
+impl Parking {
+    pub(super) fn open(
+        config: &Config,
+        disk: &mut dyn Disk,
+        state: &DurableState,
+    ) -> Result<Self, OpenError> {
+        let (store, manifest) = Store::open(config, disk)?;
+        let mut settled = Arc::clone(store.set());
+        let on_leader = config.execute_on == ExecuteOn::Leader;
+        match manifest {
+            Some(manifest) if manifest.holds_parked && (!config.parks || manifest.on_leader != on_leader) => {
+                let execute_on = if manifest.on_leader {
+                    "leader"
+                } else {
+                    "every-node"
+                };
+                return Err(OpenError::Identity(format!(
+                    "data directory {} holds parked operations, which would be lost: start the replicator with --on-failure park and \
+                     --execute-on {execute_on}, and change these flags once 'raftctl parked retry' or 'raftctl parked drop' has left none",
+                    disk.directory()
+                )));
+            }
+            Some(_) => {}
+            // These operations may have come in a snapshot.
+            None => Arc::make_mut(&mut settled).forget_through(state.base.index),
+        }
+        let through = state.mark.unwrap_or(state.executed).index;
+        let mut parking = Self {
+            config: config.clone(),
+            store,
+            settled,
+            through,
+            cleared: through,
+            is_replicated: on_leader && state.attributes_from > OperationIndex(0),
+            turn: None,
+            node: None,
+            changes: 0,
+            settled_at: 0,
+            saved: 0,
+            saving: None,
+            is_due: false,
+            version: 0,
+            commands: Commands::default(),
+            counts: ParkedCounts::default(),
+        };
+        if parking.store.is_outdated() {
+            parking.settled_changed();
+        }
+        parking.count();
+        Ok(parking)
+    }
+
+    fn is_on_leader(&self) -> bool {
+        self.config.execute_on == ExecuteOn::Leader
+    }
+
+    fn settled_changed(&mut self) {
+        self.changes += 1;
+        self.settled_at = self.changes;
+    }
+
+    fn is_settled_saved(&self) -> bool {
+        self.saved >= self.settled_at
+    }
+
+    /// Whether every change is on disk.
+    pub(super) fn is_saved(&self) -> bool {
+        self.saved == self.changes
+    }
+
+    pub(super) fn is_disk_full(&self) -> bool {
+        self.store.is_full()
+    }
+
+    /// The version of the report that the durable executed index depends on.
+    pub(super) fn version(&self) -> u64 {
+        let reported = self.turn.as_ref().and_then(|turn| turn.reported.as_ref());
+        reported.map_or(0, |_| self.version)
+    }
+
+    fn of_stream(&mut self, stream: StreamId) -> &mut FromNode {
+        self.node.get_or_insert(FromNode {
+            stream,
+            parking: None,
+            leading: Leading::default(),
+            passed_on: Leading::default(),
+        })
+    }
+
+    /// Takes the committed set for the next mark. The error is the node's violation of the protocol.
+    pub(super) fn committed(
+        &mut self,
+        stream: StreamId,
+        parking: CommittedParking,
+        commit: OperationIndex,
+    ) -> Result<(), String> {
+        let last = parking.set.as_ref().map_or(OperationIndex(0), |set| set.last());
+        if last > commit {
+            return Err(format!(
+                "it reported index {last} as parked, but this replicator's commit index is {commit}"
+            ));
+        }
+        self.of_stream(stream).parking = Some(parking);
+        Ok(())
+    }
+
+    /// The node reports whether it leads, and a mark at or below the commit index.
+    pub(super) fn announced(&mut self, stream: StreamId, leading: Leading) {
+        let node = self.of_stream(stream);
+        node.leading = leading;
+        let set = node.parking.as_ref().and_then(|parking| parking.set.clone());
+        self.is_replicated |= set.is_some();
+        // Otherwise the node replays its log, or the set came in a snapshot that its log does not reach beyond.
+        if leading.execute_after < self.through {
+            return;
+        }
+        self.through = leading.execute_after;
+        if let Some(set) = set {
+            if !Arc::ptr_eq(&set, &self.settled) && set != self.settled {
+                self.settled_changed();
+            }
+            self.settled = set;
+        }
+    }
+
+    /// What execution may newly know of the node's last message. The mark and the beginning of a turn wait until the set is saved.
+    pub(super) fn take_leading(&mut self) -> Option<Leading> {
+        if self.is_settled_saved() {
+            self.cleared = self.through;
+        }
+        let may_begin = self.is_settled_saved() && self.obstacle() != Some(Obstacle::FlagMissing);
+        let FromNode {
+            leading, passed_on, ..
+        } = self.node.as_mut()?;
+        let leading = Leading {
+            leads: leading
+                .leads
+                .filter(|_| may_begin || passed_on.leads == leading.leads),
+            execute_after: leading.execute_after.min(self.cleared),
+        };
+        (std::mem::replace(passed_on, leading) != leading).then_some(leading)
+    }
+
+    pub(super) fn node_disconnected(&mut self) {
+        self.node = None;
+        self.store.abandon_snapshot();
+    }
+
+    /// Ends and begins turns, as execution has stopped or begun.
+    pub(super) fn follow(&mut self, execution: &mut Execution, effects: &mut Vec<Effect>) {
+        let term = execution.leader_term();
+        if let Some(turn) = self.turn.take_if(|turn| turn.term != term) {
+            self.end_turn(&turn, execution, effects);
+        }
+        if self.turn.is_none()
+            && (term.is_some() || !self.is_on_leader())
+            && self.config.executor.can_give_up()
+        {
+            self.begin_turn(term, execution, effects);
+        }
+    }
+
+    fn end_turn(&mut self, turn: &Turn, execution: &mut Execution, effects: &mut Vec<Effect>) {
+        if self.is_replicated && turn.set != self.settled {
+            // The operations after the mark count as done only together with these changes.
+            execution.go_back_to_mark();
+        }
+        execution.hold_at(None);
+        if let Some(saving) = &mut self.saving {
+            saving.turn = None;
+        }
+        self.store.load(None);
+        self.commands.leadership_lost(effects);
+        // The next save lets go of the copies that only this turn has needed.
+        self.changes += u64::from(turn.set.parked_count() > 0);
+        self.count();
+    }
+
+    fn begin_turn(&mut self, term: Option<Term>, execution: &mut Execution, effects: &mut Vec<Effect>) {
+        let mut set = Arc::clone(&self.settled);
+        if let Some(mark) = execution
+            .mark()
+            .filter(|mark| !self.is_replicated || mark.index > self.through)
+        {
+            Arc::make_mut(&mut set).forget_through(mark.index);
+        }
+        let parked = self.settled.parked_from(OperationIndex(0));
+        let lost: Vec<_> = parked
+            .map(|(index, _)| index)
+            .filter(|&index| !self.store.has_copy(index))
+            .collect();
+        if let Some(&last) = lost.last() {
+            let set = Arc::make_mut(&mut set);
+            set.forget_through(last);
+            for &index in &lost {
+                set.set(index, None);
+            }
+            let (node, operations) = (self.config.node, lost.len());
+            effects.push(Effect::Notice(Notice::ParkedMissing {
+                node,
+                operations,
+                last,
+            }));
+        }
+        let executed = execution.executed().index;
+        let settled = set
+            .iter()
+            .filter(|(index, fate)| *index > executed && !fate.is_parked());
+        let parked = set.parked_from(OperationIndex(0));
+        let takeover = Takeover {
+            parked: parked.map(|(index, fate)| self.entry(index, fate).0).collect(),
+            settled: settled.map(|(index, _)| index).collect(),
+            may_park: self.may_park(),
+        };
+        let node = self.node.as_ref();
+        self.turn = Some(Turn {
+            term,
+            set: Arc::clone(&set),
+            reports_to: node.and_then(|node| Some((node.stream, node.parking.as_ref()?.turn))),
+            reported: None,
+            may_park: takeover.may_park,
+        });
+        if self.config.parks && term.is_some() {
+            execution.retries_parked();
+        }
+        effects.push(Effect::TakeOver {
+            takeover,
+            leader_term: term,
+        });
+        self.report(set, effects);
+        self.count();
+    }
+
+    fn may_park(&self) -> bool {
+        self.config.parks && (self.is_replicated || !self.is_on_leader()) && !self.store.is_full()
+    }
+
+    /// Sends the node a set of this turn whose copies are on disk, unless it has that set.
+    fn report(&mut self, set: Arc<ParkedSet>, effects: &mut Vec<Effect>) {
+        if let Some(Turn {
+            reports_to: Some((stream, turn)),
+            reported,
+            ..
+        }) = &mut self.turn
+            && reported.as_ref() != Some(&set)
+        {
+            self.version += 1;
+            *reported = Some(Arc::clone(&set));
+            let (turn, version) = (*turn, self.version);
+            effects.push(Effect::Parking(*stream, ParkingReport { set, turn, version }));
+        }
+    }
+
+    /// Takes a report of the executor, before execution learns of the executed index in it.
+    pub(super) fn take(&mut self, report: Report, execution: &mut Execution, effects: &mut Vec<Effect>) {
+        let Some(turn) = &mut self.turn else { return };
+        let failures = |status: ParkedStatus| Failures {
+            attempts: status.attempts,
+            error: status.error,
+        };
+        let mut has_changed = false;
+        for change in report.changes {
+            let (index, fate) = match change {
+                Change::Parked { operation, status } => {
+                    let fate = view::fate(status.state);
+                    self.store
+                        .details
+                        .insert(operation.index, Details::of(&operation, failures(status)));
+                    (operation.index, Some(fate))
+                }
+                Change::Status { index, .. } if !turn.set.is_parked(index) => continue,
+                Change::Status { index, status } => {
+                    let fate = view::fate(status.state);
+                    self.store
+                        .details
+                        .entry(index)
+                        .and_modify(|details| details.failures = failures(status));
+                    (index, Some(fate))
+                }
+                Change::Executed(index) => (index, None),
+                Change::Dropped(index) => (index, Some(Fate::Dropped)),
+                Change::Skipped(index) => (index, Some(Fate::Skipped)),
+            };
+            if turn.set.fate(index) != fate {
+                has_changed |= Arc::make_mut(&mut turn.set).set(index, fate);
+            }
+        }
+        if has_changed {
+            self.changes += 1;
+            if execution.held().is_none() && !self.config.planted.has(Bug::ParkedNotSynced) {
+                execution.hold_at(Some(execution.executed()));
+            }
+        }
+        for (id, result) in report.answers {
+            self.commands.applied(id, result, self.changes, effects);
+        }
+    }
+
+    pub(super) fn command(&mut self, id: CommandId, command: Command, effects: &mut Vec<Effect>) {
+        let error = match &self.turn {
+            Some(_) => return self.commands.begin(id, command, effects),
+            None if self.config.executor.can_give_up() => CommandError::Refused(Refused::NotExecuting),
+            None => CommandError::OtherExecutor,
+        };
+        effects.push(Effect::Answer(id, Err(error)));
+    }
+
+    /// The executor needs these parked operations.
+    pub(super) fn load(&mut self, indexes: Vec<OperationIndex>) {
+        if let Some(turn) = &self.turn {
+            let parked = indexes.into_iter().filter(|&index| turn.set.is_parked(index));
+            self.store.load(Some(parked.collect()));
+        }
+    }
+
+    /// The delay of writes has passed.
+    pub(super) fn woken(&mut self, effects: &mut Vec<Effect>) {
+        self.is_due = !self.is_saved();
+        self.store.retry(effects);
+    }
+
+    /// Whether [`Parking::woken`] has to be called.
+    pub(super) fn needs_wake(&self) -> bool {
+        self.store.is_full() || !self.is_saved() && !self.is_due && self.saving.is_none()
+    }
+
+    pub(super) fn disk_done(&mut self, result: Result<Outcome, DiskError>) -> Result<(), String> {
+        self.store.disk_done(result)
+    }
+
+    pub(super) fn read_back(&mut self, operations: Vec<Operation>) {
+        self.store.read_back(operations);
+    }
+
+    /// Saves changes, and does what has waited for that. `installs` is the place of a snapshot that is ready to replace the log.
+    pub(super) fn advance(
+        &mut self,
+        (is_urgent, installs): (bool, Option<OperationIndex>),
+        execution: &mut Execution,
+        log: &mut Reader<'_>,
+        effects: &mut Vec<Effect>,
+    ) {
+        loop {
+            if self.store.advance(log, effects) {
+                self.finish_save(execution, effects);
+            } else if !(installs.is_some_and(|place| self.prepare_install(place))
+                || self.store.rewrite_when_due()
+                || self.save_when_due(is_urgent || installs.is_some(), execution))
+            {
+                break;
+            }
+        }
+        let may_park = self.may_park();
+        if let Some(turn) = &mut self.turn
+            && std::mem::replace(&mut turn.may_park, may_park) != may_park
+        {
+            effects.push(Effect::MayPark(may_park));
+        }
+        let node = self.node.as_ref().and_then(|node| node.parking.as_ref());
+        let durable = match (execution.mark(), node) {
+            (None, _) => Durable::Locally,
+            (Some(_), Some(node)) if self.is_replicated => Durable::Version(node.confirmed),
+            (Some(mark), _) => Durable::Mark(mark.index),
+        };
+        self.commands.answer((self.saved, self.version), durable, effects);
+    }
+
+    /// Returns whether a save has begun. Changes of the executor wait for others, so that few saves are needed.
+    fn save_when_due(&mut self, is_urgent: bool, execution: &Execution) -> bool {
+        let is_awaited = !self.is_settled_saved() || !self.commands.is_empty() || self.store.load_waits();
+        let is_due = !self.is_saved() && (self.is_due || is_urgent || is_awaited);
+        if !self.store.is_free() || !is_due && !self.store.is_outdated() {
+            return false;
+        }
+        let own = self.turn.as_ref().map(|turn| Arc::clone(&turn.set));
+        match &own {
+            Some(own) if !self.is_on_leader() => self.store.begin_save(Arc::clone(own), None),
+            _ => self.store.begin_save(Arc::clone(&self.settled), own.as_deref()),
+        }
+        self.is_due = false;
+        self.saving = Some(Saving {
+            changes: self.changes,
+            through: self.through,
+            turn: own.map(|set| (set, execution.executed())),
+        });
+        true
+    }
+
+    fn finish_save(&mut self, execution: &mut Execution, effects: &mut Vec<Effect>) {
+        let saving = self
+            .saving
+            .take()
+            .expect("the store completes only a save that has begun");
+        self.saved = saving.changes;
+        self.cleared = self.cleared.max(saving.through);
+        if let Some((set, executed)) = saving.turn {
+            // Changes since the save began may have been the first to hold execution, at a later place.
+            let held = execution.held().filter(|_| !self.is_saved());
+            execution.hold_at(held.map(|held| std::cmp::max_by_key(held, executed, |place| place.index)));
+            self.report(set, effects);
+        }
+        self.store
+            .forget_details(self.turn.as_ref().map(|turn| &*turn.set));
+        self.count();
+    }
+
+    /// The state of a snapshot at or below the mark, if it has to contain the set.
+    pub(super) fn snapshot(&self) -> Option<SnapshotState> {
+        self.is_replicated
+            .then(|| self.store.snapshot(self.config.executor.header()))?
+    }
+
+    pub(super) fn takes_chunk(&self) -> bool {
+        self.store.takes_chunk()
+    }
+
+    /// Takes a chunk of the state of a snapshot at `place`. The error is a phrase.
+    pub(super) fn take_chunk(
+        &mut self,
+        place: OperationIndex,
+        (offset, is_last): (u64, bool),
+        data: &[u8],
+    ) -> Result<(), String> {
+        if !self.is_on_leader() {
+            return Ok(());
+        }
+        self.store.take_chunk(place, offset, data)?;
+        if is_last {
+            self.store.check_snapshot_end()
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The node has announced another snapshot, or none.
+    pub(super) fn abandon_snapshot(&mut self) {
+        self.store.abandon_snapshot();
+    }
+
+    /// Prepares for a complete snapshot at `place` to replace the log. Returns whether that has changed anything.
+    fn prepare_install(&mut self, place: OperationIndex) -> bool {
+        if let Some(place) = self.store.take_snapshot() {
+            (self.settled, self.through) = (Arc::clone(self.store.set()), self.through.max(place));
+        } else if let Some(turn) = self
+            .turn
+            .as_mut()
+            .filter(|turn| turn.set.unknown_through() < place)
+        {
+            let set = Arc::make_mut(&mut turn.set);
+            if self.config.planted.has(Bug::ParkedReplaced) {
+                set.truncate(OperationIndex(0));
+            }
+            set.forget_through(place);
+        } else {
+            return false;
+        }
+        self.settled_changed();
+        true
+    }
+
+    /// Whether everything is on disk that a snapshot's replacement of the log depends on.
+    pub(super) fn is_ready_to_install(&self) -> bool {
+        self.is_saved() && !self.store.has_incoming()
+    }
+}

@@ -1,0 +1,149 @@
+//! What clients, administrators and the status learn of the parked set.
+
+use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::parked::{Fate, ParkedSet};
+use raftlog_time::UnixMicros;
+use replicate_log::Cause;
+
+use super::Parking;
+use crate::scheduler::{ParkedEntry, ParkedState, ParkedStatus, Selection};
+
+/// The parked operations in numbers, as of the last save.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub struct ParkedCounts {
+    /// All parked operations.
+    pub operations: u64,
+    /// Those that wait for an administrator.
+    pub given_up: u64,
+    /// The sum of their weights.
+    pub bytes: u64,
+    /// The lowest index; 0 if there is none.
+    pub first: OperationIndex,
+    /// Some operation is known to be parked, dropped or skipped.
+    pub has_fates: bool,
+}
+
+/// Why a replicator does not park, or does not execute at all.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Obstacle {
+    /// The set cannot be replicated.
+    #[error(
+        "with --execute-on leader, operations are parked only from feature level 3 on: see 'raftctl feature-level'"
+    )]
+    FeatureLevel,
+    /// The copies cannot be written.
+    #[error("the replicator's disk is full: make room")]
+    DiskFull,
+    /// Its executor would let later operations overtake the parked operations. So it does not execute for all.
+    #[error(
+        "the cluster has parked operations, so this replicator executes nothing without --on-failure park: add the flag"
+    )]
+    FlagMissing,
+}
+
+pub(super) fn fate(state: ParkedState) -> Fate {
+    match state {
+        ParkedState::Waiting => Fate::Waiting,
+        ParkedState::Retrying => Fate::Retrying,
+        ParkedState::GivenUp => Fate::GivenUp,
+    }
+}
+
+impl Parking {
+    /// The most recent set that this replicator knows.
+    fn latest(&self) -> &ParkedSet {
+        self.turn.as_ref().map_or(&self.settled, |turn| &turn.set)
+    }
+
+    /// Why an operation that the executor is done with, or that the executed index has passed, does not count as executed.
+    pub(in crate::core) fn cause(&self, index: OperationIndex) -> Option<Cause> {
+        let set = self.latest();
+        let is_known = self.turn.is_some() || self.is_replicated && index <= self.through;
+        match set.fate(index) {
+            Some(fate) => Some(fate.into()),
+            None if !self.config.executor.can_give_up() => None,
+            None => (!is_known || index <= set.unknown_through()).then_some(Cause::Unknown),
+        }
+    }
+
+    /// The selected parked operations after an index, in ascending order, each with its time.
+    pub(in crate::core) fn list<'a>(
+        &'a self,
+        selection: &'a Selection,
+        after: OperationIndex,
+    ) -> impl Iterator<Item = (ParkedEntry, UnixMicros)> + 'a {
+        let mut indexes = match selection {
+            Selection::Indexes(indexes) => indexes.clone(),
+            _ => Vec::new(),
+        };
+        indexes.sort_unstable();
+        let is_selected = move |(index, _): &(OperationIndex, Fate)| match selection {
+            Selection::Indexes(_) => indexes.binary_search(index).is_ok(),
+            Selection::Subject(subject) => self
+                .store
+                .details
+                .get(index)
+                .is_some_and(|it| it.subject == *subject),
+            Selection::All => true,
+        };
+        let parked = self.latest().parked_from(after.saturating_add(1));
+        parked
+            .filter(is_selected)
+            .map(|(index, fate)| self.entry(index, fate))
+    }
+
+    /// An operation without a copy has only its index and state.
+    pub(super) fn entry(&self, index: OperationIndex, fate: Fate) -> (ParkedEntry, UnixMicros) {
+        let details = self.store.details.get(&index).cloned().unwrap_or_default();
+        let status = ParkedStatus {
+            state: match fate {
+                Fate::Waiting => ParkedState::Waiting,
+                Fate::Retrying => ParkedState::Retrying,
+                Fate::GivenUp | Fate::Dropped | Fate::Skipped => ParkedState::GivenUp,
+            },
+            attempts: details.failures.attempts,
+            error: details.failures.error,
+        };
+        let entry = ParkedEntry {
+            index,
+            subject: details.subject,
+            weight: details.weight,
+            status,
+        };
+        (entry, details.time)
+    }
+
+    pub(in crate::core) fn counts(&self) -> ParkedCounts {
+        self.counts
+    }
+
+    pub(super) fn count(&mut self) {
+        let mut counts = ParkedCounts {
+            has_fates: !self.latest().is_empty(),
+            ..ParkedCounts::default()
+        };
+        for (index, fate) in self.latest().parked_from(OperationIndex(0)) {
+            if counts.operations == 0 {
+                counts.first = index;
+            }
+            counts.operations += 1;
+            counts.given_up += u64::from(fate == Fate::GivenUp);
+            counts.bytes += self
+                .store
+                .details
+                .get(&index)
+                .map_or(0, |details| details.weight as u64);
+        }
+        self.counts = counts;
+    }
+
+    pub(in crate::core) fn obstacle(&self) -> Option<Obstacle> {
+        if !self.config.parks {
+            (self.latest().parked_count() > 0).then_some(Obstacle::FlagMissing)
+        } else if self.is_on_leader() && !self.is_replicated && self.turn.is_some() {
+            Some(Obstacle::FeatureLevel)
+        } else {
+            self.store.is_full().then_some(Obstacle::DiskFull)
+        }
+    }
+}

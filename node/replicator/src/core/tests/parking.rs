@@ -1,0 +1,264 @@
+//! Parked operations on disk and in snapshots. The cluster simulator covers their replication under faults.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftlog_raft::ids::{OperationIndex, Term};
+use raftlog_raft::parked::{Fate, ParkedSet};
+use raftlog_storage::FileName;
+use replicate_log::{Cause, CommittedParking};
+
+use super::rig::{NODE, Rig, log};
+use crate::core::{
+    Config, Effect, Event, ExecuteOn, ExecutorKind, Leading, Obstacle, Operation, Replicator, SnapshotState,
+    StartAction, StateSnapshot, StreamId, ToReplicator,
+};
+use crate::scheduler::{Change, Command, CommandId, ParkedStatus, Report, Selection};
+
+fn config(execute_on: ExecuteOn) -> Config {
+    Config {
+        executor: ExecutorKind::Http,
+        execute_on,
+        parks: true,
+        cache_bytes: 0,
+        write_bytes: 100,
+        segment_bytes: Some(2 << 20),
+        ..Config::new(NODE)
+    }
+}
+
+/// A replicator with these committed operations. Nothing is on disk or executed yet.
+fn fed(config: Config, operations: &[Operation]) -> (Rig, StreamId) {
+    let mut rig = Rig::with(config, 1);
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(1)), 0);
+    rig.feed(stream, operations, operations.len() as u64);
+    (rig, stream)
+}
+
+fn report(rig: &mut Rig, changes: impl IntoIterator<Item = Change>) {
+    rig.handle(Event::Report(Report {
+        changes: changes.into_iter().collect(),
+        ..Report::default()
+    }));
+}
+
+fn parked(operation: &Operation) -> Change {
+    Change::Parked {
+        operation: operation.clone(),
+        status: ParkedStatus::default(),
+    }
+}
+
+/// The copies of all parked operations.
+fn copies(rig: &mut Rig) -> Vec<Operation> {
+    let listed = rig.core.parked(&Selection::All, OperationIndex(0), usize::MAX);
+    rig.handle(Event::LoadParked(
+        listed.iter().map(|(entry, _)| entry.index).collect(),
+    ));
+    while rig.disk_step() {}
+    let loaded = rig.take_others().into_iter().find_map(|effect| match effect {
+        Effect::Loaded(operations) => Some(operations),
+        _ => None,
+    });
+    loaded.expect("the load is answered")
+}
+
+/// The node passes on a mark, and the indexes that are parked by then; `None` below feature level 3.
+fn mark(rig: &mut Rig, stream: StreamId, (leads, mark): (Option<u64>, u64), parked: Option<&[u64]>) {
+    let set = parked.map(|indexes| {
+        let mut set = ParkedSet::default();
+        for &index in indexes {
+            set.set(OperationIndex(index), Some(Fate::GivenUp));
+        }
+        Arc::new(set)
+    });
+    let leading = Leading {
+        leads: leads.map(Term),
+        execute_after: OperationIndex(mark),
+    };
+    let parking = CommittedParking {
+        set,
+        ..CommittedParking::default()
+    };
+    for message in [ToReplicator::Parking(parking), ToReplicator::Leading(leading)] {
+        rig.handle(Event::Received { stream, message });
+    }
+}
+
+fn copy_bytes(rig: &Rig) -> usize {
+    let files = ["parked-a", "parked-b"].map(|name| rig.disk.content(FileName::named(name)));
+    files.into_iter().flatten().map(<[u8]>::len).sum()
+}
+
+#[test]
+fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
+    let operations = log(&[1; 12]);
+    for steps in 0.. {
+        let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
+        report(&mut rig, operations.iter().map(parked));
+        rig.execute_step();
+        let mut has_released = false;
+        let is_complete = (0..steps).any(|_| {
+            if rig.disk_step() || rig.wake_step() {
+                return false;
+            }
+            // This makes it rewrite the file.
+            report(
+                &mut rig,
+                (2..12).map(|index| Change::Executed(OperationIndex(index))),
+            );
+            std::mem::replace(&mut has_released, true)
+        });
+        rig.restart(true);
+        let found = copies(&mut rig);
+        if rig.core.progress().executed_index > OperationIndex(0) {
+            let rest = [operations[0].clone(), operations[11].clone()];
+            assert!(
+                found == operations || has_released && found == rest,
+                "after {steps} steps: {found:?}"
+            );
+        }
+        if is_complete {
+            assert_eq!(found.len(), 2);
+            assert!(copy_bytes(&rig) < 200, "{} bytes", copy_bytes(&rig));
+            break;
+        }
+    }
+}
+
+#[test]
+fn a_full_disk_holds_back_parking_the_executed_index_and_answers() {
+    let operations = log(&[1; 2]);
+    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    while rig.disk_step() || rig.wake_step() {}
+    rig.disk.limit_to(rig.disk.used_bytes());
+    let id = CommandId(7);
+    rig.handle(Event::Command(id, Command::Retry(Selection::All)));
+    rig.handle(Event::Report(Report {
+        changes: vec![parked(&operations[0])],
+        answers: vec![(id, Ok(1))],
+        ..Report::default()
+    }));
+    rig.execute_step();
+    for _ in 0..3 {
+        rig.wake_step();
+        while rig.disk_step() {}
+    }
+    assert_eq!(rig.progress.durable_executed_index, OperationIndex(0));
+    assert_eq!(rig.core.parking_status().1, Some(Obstacle::DiskFull));
+    assert!(matches!(rig.take_others().last(), Some(Effect::MayPark(false))));
+    rig.disk.limit_to(64 << 20);
+    rig.settle();
+    assert_eq!(rig.progress.durable_executed_index, OperationIndex(2));
+    assert!(matches!(
+        rig.take_others()[..],
+        [Effect::MayPark(true), Effect::Answer(CommandId(7), Ok(1))]
+    ));
+}
+
+#[test]
+fn a_corrupt_or_missing_copy_is_refused_at_the_start() {
+    let operations = log(&[1]);
+    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    report(&mut rig, operations.iter().map(parked));
+    rig.settle();
+    let file = FileName::named("parked-a");
+    assert!(rig.disk.rot(file, 30));
+    for problem in ["checksum", "missing"] {
+        let error = Replicator::open(rig.config.clone(), &mut rig.disk, &mut rig.random)
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("parked-a is corrupt") && error.contains(problem),
+            "{error}"
+        );
+        rig.disk.remove(file);
+    }
+}
+
+#[test]
+fn a_snapshot_takes_the_parked_operations_to_an_empty_replicator() {
+    let operations = log(&[1; 5]);
+    let (mut follower, stream) = fed(config(ExecuteOn::Leader), &operations);
+    follower.settle();
+    mark(&mut follower, stream, (None, 4), Some(&[2, 5]));
+    assert_eq!(
+        follower.progress.executed_index,
+        OperationIndex(0),
+        "the mark waits for the copies"
+    );
+    follower.settle();
+    let message = ToReplicator::TakeSnapshot { id: 1 };
+    follower.handle(Event::Received { stream, message });
+    let Some(Effect::Snapshot(_, snapshot)) = follower.take_others().pop() else {
+        panic!("there is a snapshot");
+    };
+    let SnapshotState::Parked { head, file, .. } = snapshot.state else {
+        panic!("it has parked operations");
+    };
+    let state = Bytes::from([&head[..], follower.disk.content(file).unwrap()].concat());
+
+    for length in [state.len() - 1, state.len()] {
+        let mut rig = Rig::with(config(ExecuteOn::Leader), 2);
+        let (place, size) = (snapshot.place, length as u64);
+        let stream = rig.started(StartAction::Restore(StateSnapshot { place, size }), 4);
+        for offset in 0..length {
+            assert!(rig.core.takes_feed());
+            let (offset, data) = (offset as u64, state.slice(offset..=offset));
+            rig.handle(Event::Received {
+                stream,
+                message: ToReplicator::Restore { offset, data },
+            });
+            rig.settle();
+        }
+        if length < state.len() {
+            assert!(matches!(rig.take_others().pop(), Some(Effect::Close(..))));
+            assert_eq!(copy_bytes(&rig), 0);
+            continue;
+        }
+        rig.restart(true);
+        let stream = rig.started(StartAction::ResumeFrom(OperationIndex(5)), 4);
+        // The node has not reached the entry that parks them.
+        mark(&mut rig, stream, (None, 1), Some(&[]));
+        rig.feed(stream, &operations[4..], 5);
+        rig.settle();
+        mark(&mut rig, stream, (Some(2), 4), Some(&[2, 5]));
+        rig.settle();
+        assert_eq!(copies(&mut rig), [operations[1].clone(), operations[4].clone()]);
+        assert_eq!(
+            [1, 2].map(|index| rig.core.cause(OperationIndex(index))),
+            [None, Some(Cause::Parked)]
+        );
+    }
+}
+
+#[test]
+fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
+    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
+    mark(&mut rig, stream, (Some(1), 1), None);
+    rig.settle();
+    let refuses = |effect: &Effect| matches!(effect, Effect::TakeOver { takeover, .. } if !takeover.may_park);
+    assert!(rig.take_others().iter().any(refuses));
+    assert_eq!(rig.core.parking_status().1, Some(Obstacle::FeatureLevel));
+    assert_eq!(
+        [1, 2].map(|index| rig.core.cause(OperationIndex(index))),
+        [Some(Cause::Unknown), None]
+    );
+    assert_eq!(rig.disk.content(FileName::named("parked")), None);
+    mark(&mut rig, stream, (Some(1), 3), Some(&[]));
+    assert!(matches!(rig.take_others()[..], [Effect::MayPark(true)]));
+}
+
+#[test]
+fn a_replicator_without_park_copies_parked_operations_and_does_not_execute() {
+    let config = Config {
+        parks: false,
+        ..config(ExecuteOn::Leader)
+    };
+    let (mut rig, stream) = fed(config, &log(&[1; 3]));
+    mark(&mut rig, stream, (Some(1), 2), Some(&[1]));
+    rig.settle();
+    assert_eq!((rig.progress.leading_term, rig.printed.len()), (None, 0));
+    assert_eq!(rig.core.parking_status().1, Some(Obstacle::FlagMissing));
+    assert!(copy_bytes(&rig) > 0);
+}

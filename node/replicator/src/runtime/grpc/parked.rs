@@ -1,0 +1,121 @@
+//! `ListOwnParked` and `ControlOwnExecution`: checks the requests, and passes them to the core.
+
+use raftlog_proto::error::status;
+use raftlog_proto::v1::control_execution_request::Command as Requested;
+use raftlog_proto::{reason, v1};
+use raftlog_raft::ids::OperationIndex;
+use raftlog_time::UnixMicros;
+use tokio::sync::oneshot;
+use tonic::{Code, Status};
+
+use crate::core::CommandError;
+use crate::runtime::grpc::wire;
+use crate::runtime::handle::{Handle, Request};
+use crate::scheduler::{Command, ParkedEntry, ParkedState, Refused, Selection};
+
+/// Maximum number of operations in a page.
+const PAGE_MAX: usize = 1_000;
+/// Maximum number of indexes in a selection.
+const INDEXES_MAX: usize = 10_000;
+
+pub(super) async fn list(
+    request: v1::ListParkedRequest,
+    handle: &Handle,
+) -> Result<v1::ListParkedResponse, Status> {
+    let limit = match request.limit as usize {
+        0 => PAGE_MAX,
+        limit => limit.min(PAGE_MAX),
+    };
+    let (answer, answered) = oneshot::channel();
+    let list = Request::ListParked {
+        selection: request.selection.map_or(Ok(Selection::All), selection)?,
+        after: OperationIndex(request.after_index),
+        limit: limit + 1,
+        answer,
+    };
+    handle.request(list).await.map_err(|_| wire::stopping())?;
+    let found = answered.await.map_err(|_| wire::stopping())?;
+    let replicator = handle.status();
+    Ok(v1::ListParkedResponse {
+        more: found.len() > limit,
+        operations: found.into_iter().take(limit).map(operation).collect(),
+        node: replicator.node,
+        on_leader: replicator.mark.is_some(),
+    })
+}
+
+pub(super) async fn control(
+    request: v1::ControlExecutionRequest,
+    handle: &Handle,
+) -> Result<v1::ControlExecutionResponse, Status> {
+    let command = match request.command {
+        Some(Requested::Retry(selected)) => Command::Retry(selection(selected)?),
+        Some(Requested::Drop(selected)) => Command::Drop(selection(selected)?),
+        Some(Requested::Resume(true)) => Command::Resume,
+        Some(Requested::Skip(index @ 1..)) => Command::Skip(OperationIndex(index)),
+        _ => {
+            return Err(wire::invalid(
+                "give one command: retry, drop, resume, or skip with an index",
+            ));
+        }
+    };
+    let (answer, answered) = oneshot::channel();
+    handle
+        .request(Request::Command { command, answer })
+        .await
+        .map_err(|_| wire::stopping())?;
+    let result = answered.await.map_err(|_| wire::stopping())?;
+    let replicator = handle.status();
+    Ok(v1::ControlExecutionResponse {
+        operations: result.map_err(|error| failed(replicator.node, &error))?,
+        node: replicator.node,
+        on_leader: replicator.mark.is_some(),
+    })
+}
+
+fn selection(selection: v1::ParkedSelection) -> Result<Selection, Status> {
+    let v1::ParkedSelection {
+        indexes,
+        subject,
+        all,
+    } = selection;
+    match (indexes.len(), subject, all) {
+        (0, None, true) => Ok(Selection::All),
+        (0, Some(subject), false) => Ok(Selection::Subject(subject)),
+        (1..=INDEXES_MAX, None, false) => Ok(Selection::Indexes(
+            indexes.into_iter().map(OperationIndex).collect(),
+        )),
+        _ => Err(wire::invalid(&format!(
+            "select parked operations in one way: by up to {INDEXES_MAX} indexes, by a subject, or all"
+        ))),
+    }
+}
+
+fn operation((entry, time): (ParkedEntry, UnixMicros)) -> v1::ParkedOperation {
+    let state = match entry.status.state {
+        ParkedState::Waiting => v1::ParkedState::Waiting,
+        ParkedState::Retrying => v1::ParkedState::Retrying,
+        ParkedState::GivenUp => v1::ParkedState::GivenUp,
+    };
+    v1::ParkedOperation {
+        index: entry.index.0,
+        subject: entry.subject,
+        state: state.into(),
+        attempts: entry.status.attempts,
+        error: entry.status.error,
+        time_micros: time.0,
+        bytes: entry.weight as u64,
+    }
+}
+
+fn failed(node: u32, error: &CommandError) -> Status {
+    let (code, reason) = match error {
+        CommandError::Refused(Refused::NotExecuting) => (Code::Unavailable, reason::NO_REPLICATOR),
+        CommandError::Refused(_) | CommandError::OtherExecutor => {
+            (Code::FailedPrecondition, reason::NOT_APPLICABLE)
+        }
+        CommandError::Busy(_) => (Code::ResourceExhausted, reason::BACKPRESSURE),
+        CommandError::LeadershipLost => (Code::Aborted, reason::LEADERSHIP_LOST),
+    };
+    status(code, reason, format!("node {node}: {error}"))
+}
