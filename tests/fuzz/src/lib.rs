@@ -8,6 +8,7 @@ pub mod checkpoint;
 pub mod entry;
 pub mod identity;
 pub mod node;
+pub mod parked;
 pub mod replicator;
 pub mod seeds;
 pub mod snapshots;

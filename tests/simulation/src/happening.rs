@@ -55,6 +55,8 @@ pub(crate) enum Happening {
     Machine(u64, MachineStep),
     /// The executor has stopped the execution that was taken back.
     TakenBack,
+    /// The executor with this number retries or drops parked operations.
+    AttendToParked(u64),
     /// The wake-up time of a replicator has passed.
     Wake,
     /// A node opens a stream to its replicator.
@@ -252,6 +254,7 @@ impl Entry {
             Happening::LookUp(Lookup { id, .. })
             | Happening::Found(id, _)
             | Happening::Submit(id)
+            | Happening::AttendToParked(id)
             | Happening::Read(id)
             | Happening::RequestTimeout(id) => id.hash(trace),
             Happening::Response(id, result) => {

@@ -31,6 +31,7 @@ pub mod invariants;
 mod machine;
 mod network;
 mod options;
+mod parking;
 mod pod;
 mod runner;
 mod submissions;

@@ -110,6 +110,8 @@ pub struct Options {
     pub timers: bool,
     /// Whether only the leader's replicator executes operations.
     pub execute_on_leader: bool,
+    /// Whether executors park operations.
+    pub parks: bool,
     /// The mean time between occurrences of each fault.
     pub faults: BTreeMap<Fault, Duration>,
     /// A planted bug that the simulation has to find.
@@ -204,6 +206,7 @@ impl Options {
             timers: false,
             // A separate generator, so that the other options of a seed do not change.
             execute_on_leader: ChaCha8Rng::seed_from_u64(seed ^ 0x006c_6561_6465_7200).random_bool(0.3),
+            parks: false,
             faults: BTreeMap::new(),
             planted: Planted::default(),
             prints_messages: false,
@@ -256,6 +259,9 @@ impl Options {
             }
             options.timers = random.random_bool(0.6);
         }
+        let mut random = ChaCha8Rng::seed_from_u64(seed ^ 0x0070_6172_6b73);
+        options.parks =
+            random.random_bool(if options.execute_on_leader { 0.6 } else { 0.3 }) && !options.state_machine;
         options
     }
 
@@ -415,13 +421,14 @@ impl fmt::Display for Options {
             state_machine,
             timers,
             execute_on_leader,
+            parks,
             faults,
             ..
         } = self;
         write!(
             f,
             "{bounds:?} replicator={replicator_bytes_max} executing={executing_max} state-machine={state_machine} timers={timers} \
-             execute-on-leader={execute_on_leader} faults="
+             execute-on-leader={execute_on_leader} parks={parks} faults="
         )?;
         for (at, (fault, mean)) in faults.iter().enumerate() {
             let comma = if at > 0 { "," } else { "" };

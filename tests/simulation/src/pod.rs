@@ -10,6 +10,7 @@ use raftlog_time::Time;
 use replicate_log::{Operation, ToReplicator};
 
 use crate::clock::Clock;
+use crate::cluster::Turn;
 use crate::disk::QueuedDisk;
 use crate::happening::Entry;
 use crate::machine::Machine;
@@ -28,6 +29,8 @@ pub(crate) struct Pod {
     pub(crate) stream: Stream,
     /// Operations that the executor has received but not completed, with the term if only the leader's replicator executes.
     pub(crate) executing: VecDeque<(Operation, Option<Term>)>,
+    /// The executor, in runs in which it parks operations.
+    pub(crate) turn: Option<Turn>,
     /// The operation after which the log of the replicator began at the last observation.
     pub(crate) history_after: OperationIndex,
     /// The state machine, in runs with state machines.
@@ -96,6 +99,7 @@ impl Pod {
             replicator_disk: QueuedDisk::new(volume_bytes),
             stream: Stream::default(),
             executing: VecDeque::new(),
+            turn: None,
             history_after: OperationIndex(0),
             machine: Machine::default(),
             suspended: None,

@@ -73,7 +73,7 @@ impl Cluster {
             ..ExecutorStatus::default()
         };
         if let Some(stream) = pod.stream.id {
-            self.say_to_node(number, stream, FromReplicator::Executor(status));
+            self.say_to_node(number, stream, FromReplicator::Executor(status.into()));
         }
     }
 

@@ -11,6 +11,7 @@ mod members;
 mod nemesis;
 mod node;
 mod observe;
+mod parking;
 mod processes;
 mod replicator;
 mod rot;
@@ -38,6 +39,7 @@ use rand_chacha::ChaCha8Rng;
 use ambush::Ambush;
 use callers::Callers;
 pub use measuring::Commits;
+pub(crate) use parking::Turn;
 pub(crate) use writers::Attempt;
 use writers::Writer;
 
@@ -50,6 +52,7 @@ use crate::happening::{Agenda, Entry, Happening, Target};
 use crate::invariants::{Invariants, Verdict, Violation, bounded};
 use crate::network::Network;
 use crate::options::Options;
+use crate::parking::Books;
 use crate::pod::Pod;
 use crate::wall_clocks::WallClocks;
 
@@ -98,6 +101,7 @@ pub struct Cluster {
     /// The last tick of each pod: its term, and the clock time of the pod.
     last_ticks: BTreeMap<NodeNumber, (Term, Time)>,
     invariants: Invariants,
+    books: Books,
     coverage: Coverage,
     violation: Option<Violation>,
     story: VecDeque<String>,
@@ -159,6 +163,7 @@ impl Cluster {
             known: OperationIndex(0),
             last_ticks: BTreeMap::new(),
             invariants: Invariants::new(options.bounds.sessions_max * KEYS_PER_SESSION),
+            books: Books::new(),
             coverage: Coverage::default(),
             violation: None,
             story: VecDeque::new(),
@@ -333,6 +338,7 @@ impl Cluster {
         let operations = self.invariants.operations();
         let node = pod.node.as_ref().and_then(|process| process.node.raft());
         node.is_some_and(|raft| raft.log().operation_index_at(raft.commit()) == operations)
+            && !pod.turn.as_ref().is_some_and(Turn::has_parked)
             && pod.replicator.as_ref().is_some_and(|replicator| {
                 let progress = replicator.progress();
                 progress.executed_index == operations && progress.durable_executed_index == operations

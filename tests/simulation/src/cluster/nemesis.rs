@@ -363,6 +363,7 @@ impl Cluster {
     pub(super) fn wipe_replicator(&mut self, number: NodeNumber) {
         self.count(Seen::ReplicatorWiped);
         self.pod(number).replicator_disk.wipe();
+        self.books.remove(&number);
     }
 
     /// Requests a transfer of leadership, usually from the leader.

@@ -513,6 +513,7 @@ impl Cluster {
                 }
             }
             ToReplicator::Feed { .. }
+            | ToReplicator::Parking(_)
             | ToReplicator::Query { .. }
             | ToReplicator::ReadAnswer { .. }
             | ToReplicator::ResultsWanted { .. }

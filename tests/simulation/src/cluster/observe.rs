@@ -297,6 +297,9 @@ fn observe_changes(
             Some(Payload::ExecutionProgress { executed_through }) => {
                 seen.marks(member, raft.term(), *executed_through)?;
             }
+            Some(Payload::Parking { executed_through, .. }) if *executed_through > raft.execution_mark() => {
+                seen.marks(member, raft.term(), *executed_through)?;
+            }
             Some(Payload::Submission(submission)) => seen.submissions.appended(submission, times)?,
             _ => {}
         }
@@ -379,7 +382,9 @@ fn seen_entry(log: &Log, index: LogIndex) -> SeenEntry {
         operations,
         submission,
         executed_through: match entry.payload {
-            Payload::ExecutionProgress { executed_through } => Some(executed_through),
+            Payload::ExecutionProgress { executed_through } | Payload::Parking { executed_through, .. } => {
+                Some(executed_through)
+            }
             _ => None,
         },
     }

@@ -228,8 +228,11 @@ impl Cluster {
         };
         let retain_all = self.options.history == History::All;
         let executing_operations_max = self.options.executing_max;
+        let parks = self.options.parks;
         let executor = if self.options.state_machine {
             ExecutorKind::StateMachine
+        } else if parks {
+            ExecutorKind::Http
         } else {
             ExecutorKind::Log
         };
@@ -249,6 +252,9 @@ impl Cluster {
             segment_bytes,
             retain_all,
             executing_operations_max,
+            parks,
+            // So that small files with parked operations are rewritten.
+            write_bytes: if parks { bytes_max.min(1 << 20) } else { 1 << 20 },
             ..ReplicatorConfig::new(number)
         };
         let corrupt = pod.replicator_disk.is_corrupt();

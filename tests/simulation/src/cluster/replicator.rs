@@ -5,13 +5,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_core::ReplicatorEvent;
 use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
-use raftlog_replicator::core::{
-    Effect, Event, FetchId, Notice, ReadIndexId, Refusal, Run, Snapshot, SnapshotState, StreamId,
-};
+use raftlog_replicator::core::{Effect, Event, FetchId, Notice, ReadIndexId, Refusal, Run, StreamId};
+use raftlog_replicator::scheduler::Change;
 use rand::RngExt;
 use replicate_log::{
-    FromReplicator, Leading, Malformed, Operation, OperationPosition, Position, SnapshotChunk, StateSnapshot,
-    ToReplicator,
+    FromReplicator, Leading, Malformed, Operation, OperationPosition, Position, ToReplicator,
 };
 
 use super::processes::Process;
@@ -36,6 +34,7 @@ impl Cluster {
             Happening::Executed(through) => self.execution_done(number, *through),
             Happening::Machine(epoch, step) => self.happen_to_machine(number, *epoch, *step),
             Happening::TakenBack => self.execution_taken_back(number),
+            Happening::AttendToParked(turn) => self.attend_to_parked(number, *turn),
             Happening::Wake => replicator.handle(Event::Wake),
             Happening::Read(id) => replicator.handle(Event::ReadIndex { id: ReadIndexId(*id) }),
             _ => {}
@@ -134,6 +133,7 @@ impl Cluster {
                         .progressed(number, progress.executed_index, durable);
                     self.judge(verdict);
                 }
+                self.judge_parked(number);
                 self.say_to_node(number, stream, FromReplicator::Progress(progress));
             }
             Effect::AskReadIndex(stream, id) => {
@@ -159,6 +159,7 @@ impl Cluster {
                 let what = format!("replicator {number} refuses its node: {refusal}");
                 self.judge(violation("node and replicator belong together", what));
             }
+            Effect::Notice(Notice::ParkedMissing { last, .. }) => self.copies_missing(number, last),
             Effect::Notice(notice) => {
                 if let Notice::ExecutesForAll { .. } = notice {
                     self.count(Seen::ExecutesForAll);
@@ -172,10 +173,16 @@ impl Cluster {
                 if self.options.state_machine {
                     self.say_copy(number, stream, &snapshot);
                 } else {
-                    self.say_to_node(number, stream, FromReplicator::Snapshot(whole(snapshot)));
+                    self.say_snapshot(number, stream, snapshot);
                 }
             }
             Effect::Close(..) | Effect::Story(_) | Effect::Stopped => {}
+            Effect::Parking(..)
+            | Effect::TakeOver { .. }
+            | Effect::MayPark(_)
+            | Effect::Loaded(_)
+            | Effect::Command { .. }
+            | Effect::Answer(..) => self.carry_out_parking(number, effect),
             Effect::Reattach
             | Effect::RefuseExecutor(_)
             | Effect::CopyState
@@ -260,7 +267,9 @@ impl Cluster {
     fn execution_done(&mut self, number: NodeNumber, through: OperationIndex) {
         let executing = &self.pods[&number].executing;
         let done = executing.partition_point(|(operation, _)| operation.index <= through);
-        self.executes(number, done);
+        let mut changes = self.executes(number, done);
+        changes.extend(self.park_ahead(number));
+        self.report_changes(number, changes);
         if let Some(replicator) = &mut self.pod(number).replicator {
             replicator.handle(Event::Executed { through });
         }
@@ -293,9 +302,12 @@ impl Cluster {
         let done = self.random.random_range(0..=under_way);
         self.executes(number, done);
         self.pod(number).executing.clear();
+        self.pod(number).turn = None;
     }
 
-    fn executes(&mut self, number: NodeNumber, count: usize) {
+    /// Returns what it has parked or skipped.
+    fn executes(&mut self, number: NodeNumber, count: usize) -> Vec<Change> {
+        let mut changes = Vec::new();
         let life = self.pods[&number].replicator_life;
         let operations: Vec<_> = self.pod(number).executing.drain(..count).collect();
         for (operation, leader_term) in operations {
@@ -312,7 +324,9 @@ impl Cluster {
             };
             self.judge(verdict);
             self.judge_attributes(&operation);
+            changes.extend(self.decide(number, &operation));
         }
+        changes
     }
 
     /// Answers a query. The client only uses the place in the answer, so the result is checked here.
@@ -391,21 +405,4 @@ impl Cluster {
 pub(super) fn malformed_message(number: NodeNumber, malformed: Malformed) -> Verdict {
     let what = format!("node {number} and its replicator exchange a malformed message: {malformed}");
     violation("messages keep to the protocol", what)
-}
-
-/// The state of `log` is one chunk.
-fn whole(snapshot: Snapshot) -> SnapshotChunk {
-    let SnapshotState::Whole(state) = snapshot.state else {
-        unreachable!("the executor is log")
-    };
-    let of = StateSnapshot {
-        place: snapshot.place,
-        size: state.len() as u64,
-    };
-    SnapshotChunk {
-        id: snapshot.id,
-        snapshot: Some(of),
-        offset: 0,
-        data: state,
-    }
 }

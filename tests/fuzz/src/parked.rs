@@ -1,0 +1,7 @@
+//! Reads arbitrary bytes as the files in which a replicator keeps parked operations, with arbitrary and with valid checksums. Snapshots
+//! have the same frames. A decoded value must survive being encoded and decoded.
+
+/// The target.
+pub fn parked(data: &[u8]) {
+    raftlog_replicator::fuzzing::parked_file(data);
+}

@@ -1,0 +1,326 @@
+//! An executor that parks, retries, drops and skips operations at random. Which operations a real executor parks, and in which order it
+//! retries them, is the subject of the scheduler's own simulation.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_replicator::core::{Effect, Event, Snapshot, SnapshotState, StreamId};
+use raftlog_replicator::scheduler::{
+    Change, Command, CommandId, ParkedState, ParkedStatus, Refused, Report, Selection, Takeover,
+};
+use rand::RngExt as _;
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+use replicate_log::{FromReplicator, Operation, SnapshotChunk, StateSnapshot};
+
+use super::{Cluster, violation};
+use crate::coverage::Seen;
+use crate::happening::{Happening, Target};
+use crate::invariants::demand;
+use crate::parking::Book;
+
+/// An executor parks no more than this many operations.
+const PARKED_MAX: usize = 24;
+/// Maximum size of a chunk of a snapshot.
+const CHUNK_BYTES_MAX: usize = 256 << 10;
+
+/// An executor, from its takeover until it is revoked or killed.
+#[derive(Debug, Default)]
+pub(crate) struct Turn {
+    /// Identifies its timer.
+    number: u64,
+    term: Option<Term>,
+    parked: BTreeSet<OperationIndex>,
+    /// Operations that it passes when a run has them: all that were parked, dropped or skipped.
+    passed: BTreeSet<OperationIndex>,
+    may_park: bool,
+    is_loading: bool,
+    /// The operation that each command has dropped.
+    drops: BTreeMap<CommandId, OperationIndex>,
+}
+
+impl Turn {
+    pub(super) fn has_parked(&self) -> bool {
+        !self.parked.is_empty()
+    }
+}
+
+impl Cluster {
+    fn book(&mut self, number: NodeNumber) -> &mut Book {
+        let owner = if self.options.execute_on_leader { 0 } else { number };
+        self.books.entry(owner).or_default()
+    }
+
+    fn tell_replicator(&mut self, number: NodeNumber, event: Event) {
+        if let Some(replicator) = &mut self.pod(number).replicator {
+            replicator.handle(event);
+        }
+    }
+
+    pub(super) fn report_changes(&mut self, number: NodeNumber, changes: Vec<Change>) {
+        if !changes.is_empty() {
+            let report = Report {
+                changes,
+                ..Report::default()
+            };
+            self.tell_replicator(number, Event::Report(report));
+        }
+    }
+
+    /// Carries out an effect of the replicator that concerns parked operations.
+    pub(super) fn carry_out_parking(&mut self, number: NodeNumber, effect: Effect) {
+        match effect {
+            Effect::Parking(stream, report) => {
+                self.say_to_node(number, stream, FromReplicator::Parking(report));
+            }
+            Effect::TakeOver {
+                takeover,
+                leader_term,
+            } => self.take_over(number, takeover, leader_term),
+            Effect::MayPark(may_park) => {
+                if let Some(turn) = &mut self.pod(number).turn {
+                    turn.may_park = may_park;
+                }
+            }
+            Effect::Loaded(operations) => self.retry(number, operations),
+            Effect::Command { id, command } => self.apply_command(number, id, &command),
+            Effect::Answer(id, result) => {
+                let dropped = self
+                    .pod(number)
+                    .turn
+                    .as_mut()
+                    .and_then(|turn| Some((turn.drops.remove(&id)?, turn.term)));
+                if let (Some((index, term)), Ok(_)) = (dropped, result) {
+                    self.count(Seen::DropConfirmed);
+                    self.book(number).drop_confirmed(index, term);
+                }
+            }
+            other => unreachable!("{other:?} does not concern parked operations"),
+        }
+    }
+
+    fn take_over(&mut self, number: NodeNumber, takeover: Takeover, term: Option<Term>) {
+        let Some(replicator) = &self.pods[&number].replicator else {
+            return;
+        };
+        let executed = replicator.progress().executed_index;
+        let verdict = self.book(number).taken_over(number, &takeover, (term, executed));
+        self.judge(verdict);
+        let parked: BTreeSet<_> = takeover.parked.iter().map(|entry| entry.index).collect();
+        if !parked.is_empty() {
+            self.count(Seen::ParkedTakenOver);
+        }
+        self.pod(number).turn = Some(Turn {
+            number: self.events,
+            term,
+            passed: parked.iter().copied().chain(takeover.settled).collect(),
+            parked,
+            may_park: takeover.may_park,
+            ..Turn::default()
+        });
+        self.attend_to_parked_soon(number, self.events);
+    }
+
+    fn attend_to_parked_soon(&mut self, number: NodeNumber, turn: u64) {
+        let at = self.soon(Duration::from_secs(if self.has_healed() { 1 } else { 8 }));
+        let target = Target::Replicator(number, Some(self.pods[&number].replicator_life));
+        self.agenda.add(at, target, Happening::AttendToParked(turn));
+    }
+
+    /// Retries a few parked operations, or lets an administrator drop one.
+    pub(super) fn attend_to_parked(&mut self, number: NodeNumber, turn_number: u64) {
+        let (drops, id) = (self.one_in(4), CommandId(self.events));
+        let turn = self.pods.get_mut(&number).and_then(|pod| pod.turn.as_mut());
+        let Some(turn) = turn.filter(|turn| turn.number == turn_number) else {
+            return;
+        };
+        let mut chosen = turn
+            .parked
+            .iter()
+            .copied()
+            .sample(&mut self.random, if drops { 1 } else { 4 });
+        chosen.sort_unstable();
+        if drops && !chosen.is_empty() {
+            self.tell_replicator(
+                number,
+                Event::Command(id, Command::Drop(Selection::Indexes(chosen))),
+            );
+        } else if !chosen.is_empty() && !std::mem::replace(&mut turn.is_loading, true) {
+            self.tell_replicator(number, Event::LoadParked(chosen));
+        }
+        self.attend_to_parked_soon(number, turn_number);
+    }
+
+    fn apply_command(&mut self, number: NodeNumber, id: CommandId, command: &Command) {
+        let (Command::Drop(Selection::Indexes(indexes)), Some(turn)) = (command, &mut self.pod(number).turn)
+        else {
+            return;
+        };
+        let (index, mut report) = (indexes[0], Report::default());
+        if turn.parked.remove(&index) {
+            turn.drops.insert(id, index);
+            self.book(number).closed(index);
+            report.changes.push(Change::Dropped(index));
+            report.answers.push((id, Ok(1)));
+        } else {
+            report.answers.push((id, Err(Refused::NotParked(index))));
+        }
+        self.tell_replicator(number, Event::Report(report));
+    }
+
+    fn retry(&mut self, number: NodeNumber, operations: Vec<Operation>) {
+        let mut changes = Vec::new();
+        for operation in operations {
+            let index = operation.index;
+            let verdict = self.invariants.acknowledged(&operation.data, index);
+            self.judge(verdict);
+            self.judge_attributes(&operation);
+            let (succeeds, status) = (self.has_healed() || self.one_in(3), self.any_status());
+            let Some(turn) = self
+                .pod(number)
+                .turn
+                .as_mut()
+                .filter(|turn| turn.parked.contains(&index))
+            else {
+                continue;
+            };
+            if succeeds {
+                turn.parked.remove(&index);
+                self.book(number).delivered(index);
+                self.count(Seen::ParkedDelivered);
+                changes.push(Change::Executed(index));
+            } else {
+                changes.push(Change::Status { index, status });
+            }
+        }
+        if let Some(turn) = &mut self.pod(number).turn {
+            turn.is_loading = false;
+        }
+        self.report_changes(number, changes);
+    }
+
+    fn any_status(&mut self) -> ParkedStatus {
+        let states = [ParkedState::Waiting, ParkedState::Retrying, ParkedState::GivenUp];
+        ParkedStatus {
+            state: states.choose(&mut self.random).copied().unwrap_or_default(),
+            attempts: 1,
+            error: "rejected".to_owned(),
+        }
+    }
+
+    /// Delivers, parks or skips an operation of a run.
+    pub(super) fn decide(&mut self, number: NodeNumber, operation: &Operation) -> Option<Change> {
+        if !self.options.parks
+            || self.pods[&number]
+                .turn
+                .as_ref()?
+                .passed
+                .contains(&operation.index)
+        {
+            return None;
+        }
+        let (index, fails) = (operation.index, !self.has_healed() && self.one_in(6));
+        if fails && self.one_in(20) {
+            self.book(number).closed(index);
+            return Some(Change::Skipped(index));
+        }
+        let parked = if fails { self.park(number, operation) } else { None };
+        if parked.is_none() {
+            self.book(number).delivered(index);
+        }
+        parked
+    }
+
+    /// Sometimes parks an operation that the executed index has not reached.
+    pub(super) fn park_ahead(&mut self, number: NodeNumber) -> Option<Change> {
+        if !self.options.parks || self.has_healed() || !self.one_in(4) {
+            return None;
+        }
+        let (operation, _) = self.pods[&number].executing.back()?.clone();
+        self.park(number, &operation)
+    }
+
+    fn park(&mut self, number: NodeNumber, operation: &Operation) -> Option<Change> {
+        let (index, status) = (operation.index, self.any_status());
+        let turn = self.pod(number).turn.as_mut()?;
+        if !turn.may_park || turn.parked.len() >= PARKED_MAX || !turn.passed.insert(index) {
+            return None;
+        }
+        turn.parked.insert(index);
+        self.count(Seen::Parked);
+        self.book(number).parked(index);
+        if self.options.execute_on_leader {
+            self.book(number).owe(index);
+        }
+        let operation = operation.clone();
+        Some(Change::Parked { operation, status })
+    }
+
+    /// Checks what a replicator would tell clients, after it has reported progress.
+    pub(super) fn judge_parked(&mut self, number: NodeNumber) {
+        let pod = &self.pods[&number];
+        let (Some(replicator), true) = (&pod.replicator, self.options.parks) else {
+            return;
+        };
+        let progress = replicator.progress();
+        let owner = if self.options.execute_on_leader { 0 } else { number };
+        let book = self.books.entry(owner).or_default();
+        // A replicator that executes for itself may lose what is not durable, and skip it with a snapshot.
+        for &index in pod
+            .turn
+            .iter()
+            .flat_map(|turn| turn.parked.range(..=progress.durable_executed_index))
+        {
+            book.owe(index);
+        }
+        let wrong = book
+            .undelivered(progress.executed_index)
+            .find(|&index| replicator.cause(index).is_none());
+        self.judge(demand(wrong.is_none(), "only executed operations are reported as executed", || {
+            format!("replicator {number} reports operation {wrong:?} as executed, but it was parked, dropped or skipped")
+        }));
+    }
+
+    pub(super) fn copies_missing(&mut self, number: NodeNumber, last: OperationIndex) {
+        let what = format!("replicator {number} executes without a copy of the parked operation {last}");
+        self.judge(violation("no parked operation is lost", what));
+    }
+
+    /// Sends a snapshot of an executor without state, in several chunks if it has parked operations.
+    pub(super) fn say_snapshot(&mut self, number: NodeNumber, stream: StreamId, snapshot: Snapshot) {
+        let (mut state, chunk_bytes) = match snapshot.state {
+            SnapshotState::Whole(state) => (state, usize::MAX),
+            SnapshotState::Parked { head, file, bytes } => {
+                self.count(Seen::ParkedInSnapshot);
+                let file = self.pods[&number]
+                    .replicator_disk
+                    .content
+                    .content(file)
+                    .unwrap_or_default();
+                let copies = file.get(..usize::try_from(bytes).expect("the file is in memory"));
+                let state = Bytes::from([&head[..], copies.expect("the file has the copies")].concat());
+                let chunk_bytes = self.random.random_range(state.len() / 4..state.len());
+                (state, chunk_bytes.min(CHUNK_BYTES_MAX))
+            }
+            SnapshotState::Copied { .. } => unreachable!("the executor has no state"),
+        };
+        let mut offset = 0;
+        let mut description = Some(StateSnapshot {
+            place: snapshot.place,
+            size: state.len() as u64,
+        });
+        while !state.is_empty() {
+            let data = state.split_to(chunk_bytes.min(state.len()));
+            let next = offset + data.len() as u64;
+            let chunk = SnapshotChunk {
+                id: snapshot.id,
+                snapshot: description.take(),
+                offset,
+                data,
+            };
+            self.say_to_node(number, stream, FromReplicator::Snapshot(chunk));
+            offset = next;
+        }
+    }
+}

@@ -1,0 +1,89 @@
+//! Invariants of runs in which executors park operations: none is lost, and none is reported as executed before it is.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use raftlog_raft::ids::{NodeNumber, OperationIndex, Term};
+use raftlog_replicator::scheduler::Takeover;
+
+use crate::invariants::{Verdict, demand};
+
+/// What has happened to the operations of the cluster, or of one replicator if every replicator executes.
+#[derive(Debug, Default)]
+pub(crate) struct Book {
+    /// Operations that have reached the endpoint.
+    delivered: BTreeSet<OperationIndex>,
+    /// Operations that were parked or skipped, and have not reached the endpoint.
+    undelivered: BTreeSet<OperationIndex>,
+    /// Those of them that have to stay parked once the executed index has passed them.
+    owed: BTreeSet<OperationIndex>,
+    /// Those of them that an executor has dropped or skipped, durably or not.
+    closed: BTreeSet<OperationIndex>,
+    /// Operations whose drop was confirmed to the administrator, each with the term of the leader.
+    confirmed_drops: BTreeMap<OperationIndex, Option<Term>>,
+}
+
+impl Book {
+    pub(crate) fn delivered(&mut self, index: OperationIndex) {
+        self.delivered.insert(index);
+        self.undelivered.remove(&index);
+        self.owed.remove(&index);
+    }
+
+    pub(crate) fn parked(&mut self, index: OperationIndex) {
+        if !self.delivered.contains(&index) {
+            self.undelivered.insert(index);
+        }
+    }
+
+    /// From now on, a parked operation may only leave the set by a delivery or a drop.
+    pub(crate) fn owe(&mut self, index: OperationIndex) {
+        if self.undelivered.contains(&index) && !self.closed.contains(&index) {
+            self.owed.insert(index);
+        }
+    }
+
+    pub(crate) fn closed(&mut self, index: OperationIndex) {
+        self.parked(index);
+        self.owed.remove(&index);
+        self.closed.insert(index);
+    }
+
+    pub(crate) fn drop_confirmed(&mut self, index: OperationIndex, term: Option<Term>) {
+        self.confirmed_drops.insert(index, term);
+    }
+
+    /// An executor starts after `executed` with these parked operations.
+    pub(crate) fn taken_over(
+        &self,
+        node: NodeNumber,
+        takeover: &Takeover,
+        (term, executed): (Option<Term>, OperationIndex),
+    ) -> Verdict {
+        let parked: BTreeSet<_> = takeover.parked.iter().map(|entry| entry.index).collect();
+        let lost = self.owed.range(..=executed).find(|index| !parked.contains(index));
+        demand(lost.is_none(), "no parked operation is lost", || {
+            format!(
+                "replicator {node} continues after index {executed} without the parked operation {lost:?}"
+            )
+        })?;
+        // A deposed leader may not know of a drop.
+        let mut drops = self
+            .confirmed_drops
+            .iter()
+            .filter(|(_, of)| **of <= term)
+            .map(|(index, _)| index);
+        let again = drops
+            .find(|index| parked.contains(index) || **index > executed && !takeover.settled.contains(index));
+        demand(again.is_none(), "a confirmed drop is durable", || {
+            format!("replicator {node} would deliver operation {again:?}, which was dropped")
+        })
+    }
+
+    /// The last few operations up to `executed` that have not reached the endpoint.
+    pub(crate) fn undelivered(&self, executed: OperationIndex) -> impl Iterator<Item = OperationIndex> {
+        self.undelivered.range(..=executed).rev().take(8).copied()
+    }
+}
+
+/// The books by node; that of the cluster has the number 0.
+pub(crate) type Books = BTreeMap<NodeNumber, Book>;
