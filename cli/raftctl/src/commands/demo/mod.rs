@@ -3,6 +3,7 @@
 mod certificates;
 mod child;
 mod children;
+mod curl;
 mod page;
 mod paint;
 mod plan;
@@ -21,6 +22,7 @@ use std::{
 use anstream::{AutoStream, ColorChoice};
 use clap::Args;
 use raftlog_net::address;
+use raftlog_server::WebOrigin;
 use raftlog_telemetry::lines::{Lines, Problem};
 use raftlog_version::DEBUG_NOTICE;
 use tempfile::TempDir;
@@ -74,6 +76,9 @@ pub(crate) struct DemoArgs {
     /// Keep every operation, as an event store needs
     #[arg(long)]
     retain_all: bool,
+    /// Origin of web pages that may use the HTTP API, such as `http://localhost:3000`; may be repeated
+    #[arg(long = "cors-origin", value_name = "ORIGIN", value_delimiter = ',')]
+    cors_origins: Vec<WebOrigin>,
     /// Require TLS and certificates on all connections
     #[arg(long)]
     tls: bool,
@@ -113,6 +118,7 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
         interval: arguments.interval,
         operations: arguments.operations,
         retain_all: arguments.retain_all,
+        cors_origins: &arguments.cors_origins,
         certificates: certificates.as_ref(),
     };
     let processes = plan::processes(&options);
@@ -287,13 +293,16 @@ impl Demo {
         }
     }
 
-    async fn say(&self, line: &str) {
-        self.printer.print("demo", 0, line).await;
+    async fn say(&self, text: &str) {
+        for line in text.lines() {
+            self.printer.print("demo", 0, line).await;
+        }
     }
 
-    /// Prints log lines until the demo has to end, and a line when it is ready.
+    /// Prints log lines until the demo has to end, and what users can do when it is ready.
     async fn watch(&mut self, options: &plan::Options<'_>, signals: &mut Signals) -> End {
-        let (mut ready, mut is_ready) = (Box::pin(ready::wait(options)), false);
+        let ready = async { ready::wait(options).await + "\n" + &curl::commands(options) };
+        let (mut ready, mut is_ready) = (Box::pin(ready), false);
         let mut executed = None;
         loop {
             if executed.is_none() {

@@ -7,6 +7,8 @@ use std::{
     time::Duration,
 };
 
+use raftlog_server::WebOrigin;
+
 use super::certificates::Certificates;
 use crate::{binary::Binary, user_process::Launch};
 
@@ -82,6 +84,7 @@ pub(super) struct Options<'a> {
     pub(super) interval: Duration,
     pub(super) operations: Option<u64>,
     pub(super) retain_all: bool,
+    pub(super) cors_origins: &'a [WebOrigin],
     /// `None` without TLS.
     pub(super) certificates: Option<&'a Certificates>,
 }
@@ -192,6 +195,9 @@ fn node(options: &Options<'_>, number: u16) -> Process {
         options.data.join(&name).into(),
     ];
     arguments.extend(member_flags(options, number));
+    for origin in options.cors_origins {
+        arguments.extend(["--cors-origin".into(), origin.to_string().into()]);
+    }
     Process {
         name,
         role: Role::Node,
@@ -262,6 +268,7 @@ mod tests {
             interval: Duration::from_millis(1500),
             operations: Some(3),
             retain_all: false,
+            cors_origins: &[],
             certificates: None,
         }
     }
