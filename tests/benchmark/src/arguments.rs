@@ -49,6 +49,10 @@ pub(crate) enum Trial {
     Failover(FailoverArgs),
     /// Measure whether all watchers of a replicator receive every operation at the maximum write rate
     Watch(WatchArgs),
+    /// Compare the HTTP API under wrk with unary gRPC calls, and with the JSON gateway of etcd
+    Http(HttpArgs),
+    /// Compare the delay of many streams of server-sent events with that of a single stream
+    Events(EventsArgs),
     /// Measure the memory of nodes and replicators at the maximum write rate, with snapshots
     Memory(MemoryArgs),
     /// Measure how reads by subject, memory and restarts depend on the length of a log with --retain-all
@@ -148,6 +152,52 @@ pub(crate) struct TimersArgs {
     /// Number of members of the cluster
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=9))]
     pub(crate) members: u16,
+    #[command(flatten)]
+    pub(crate) directories: Directories,
+    #[command(flatten)]
+    pub(crate) own: OwnPrograms,
+}
+
+/// Flags of `http`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct HttpArgs {
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub(crate) rounds: u16,
+    /// The wrk binary
+    #[arg(long, value_name = "BINARY", default_value = "wrk")]
+    pub(crate) wrk: PathBuf,
+    /// The etcd binary
+    #[arg(long, value_name = "BINARY", default_value = "etcd")]
+    pub(crate) etcd: PathBuf,
+    #[command(flatten)]
+    pub(crate) load: FullLoad,
+}
+
+/// Flags of `events`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct EventsArgs {
+    /// Number of streams, each with a separate connection
+    #[arg(long, value_name = "N", default_value_t = 1000, value_parser = clap::value_parser!(u16).range(1..=4096))]
+    pub(crate) streams: u16,
+    /// Operations per second
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    pub(crate) rate: u32,
+    /// Node that serves the streams
+    #[arg(long, value_enum, default_value_t = Watched::Follower)]
+    pub(crate) of: Watched,
+    /// Number of members of the cluster
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=9))]
+    pub(crate) members: u16,
+    /// Size of an operation in bytes
+    #[arg(long, value_name = "BYTES", default_value = "256", value_parser = payload)]
+    pub(crate) payload: usize,
+    /// Duration of each measurement
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
+    pub(crate) duration: Duration,
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    pub(crate) rounds: u16,
     #[command(flatten)]
     pub(crate) directories: Directories,
     #[command(flatten)]

@@ -69,6 +69,10 @@ fn main() -> ExitCode {
             Some(Trial::ServeEcho { address }) => serve_echo(*address).await,
             Some(Trial::Failover(arguments)) => until_interrupted(trial::failover::run(arguments)).await,
             Some(Trial::Watch(arguments)) => until_interrupted(trial::watch::run(arguments)).await,
+            Some(Trial::Http(arguments)) => until_interrupted(Box::pin(trial::http::run(arguments))).await,
+            Some(Trial::Events(arguments)) => {
+                until_interrupted(Box::pin(trial::events::run(arguments))).await
+            }
             Some(Trial::Memory(arguments)) => until_interrupted(trial::memory::run(arguments)).await,
             Some(Trial::History(arguments)) => {
                 until_interrupted(Box::pin(trial::history::run(arguments))).await

@@ -2,7 +2,7 @@
 
 mod conditional;
 pub(crate) mod echo;
-mod etcd;
+pub(crate) mod etcd;
 pub(crate) mod nats;
 pub(crate) mod raftlog;
 mod zookeeper;

@@ -3,9 +3,11 @@
 pub(crate) mod budget;
 pub(crate) mod cores;
 pub(crate) mod delivery;
+pub(crate) mod events;
 pub(crate) mod failover;
 pub(crate) mod go;
 pub(crate) mod history;
+pub(crate) mod http;
 pub(crate) mod idle;
 pub(crate) mod instructions;
 pub(crate) mod memory;

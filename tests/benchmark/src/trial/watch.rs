@@ -118,7 +118,7 @@ async fn measure_with_watchers(running: &mut Running, arguments: &WatchArgs) -> 
     })
 }
 
-async fn watched_member(running: &Running, of: Watched) -> Result<u16, Failure> {
+pub(super) async fn watched_member(running: &Running, of: Watched) -> Result<u16, Failure> {
     match of {
         Watched::Leader => Ok(running.leader().await.map_err(Failure::new)?.member),
         Watched::Follower => running.follower().await,

@@ -29,13 +29,13 @@ const PEERS: u16 = 1;
 /// Large operations exceed the default of 2 GiB.
 const QUOTA_BYTES: u64 = 64 << 30;
 
-pub(super) struct Etcd {
+pub(crate) struct Etcd {
     program: PathBuf,
     description: Description,
 }
 
 impl Etcd {
-    pub(super) fn find(kind: Kind, name: &Path) -> Result<Self, String> {
+    pub(crate) fn find(kind: Kind, name: &Path) -> Result<Self, String> {
         let program = program(name, "--etcd")?;
         let operation = match kind {
             Kind::EtcdConditional => "Txn that compares mod_revision and puts, a key per client, with tonic",
@@ -50,6 +50,35 @@ impl Etcd {
                 executor: "its key-value store, on every member".to_owned(),
             },
             program,
+        })
+    }
+
+    /// Starts a cluster and waits until it has a leader.
+    pub(crate) async fn run(&self, place: &ClusterSetup<'_>) -> Result<Running, Failure> {
+        let cluster: Vec<String> = place
+            .numbers()
+            .map(|member| format!("etcd{member}={}", url(place, PEERS, member)))
+            .collect();
+        let cluster = cluster.join(",");
+        let programs: Vec<Program<'_>> = place
+            .numbers()
+            .map(|member| self.member(place, member, &cluster))
+            .collect();
+        let mut servers = Servers::start(&programs, place.directory)?;
+        let all: Vec<String> = place
+            .numbers()
+            .map(|member| url(place, CLIENTS, member))
+            .collect();
+        let leader = wait::until("etcd to have a leader", &mut servers, async || leader(&all).await).await?;
+        let targets = place
+            .targets(leader)
+            .into_iter()
+            .map(|member| url(place, CLIENTS, member))
+            .collect();
+        Ok(Running {
+            kind: self.description.system,
+            targets,
+            servers,
         })
     }
 
@@ -82,36 +111,7 @@ impl System for Etcd {
     }
 
     fn start<'a>(&'a self, place: ClusterSetup<'a>) -> LocalBoxFuture<'a, Result<Box<dyn Cluster>, Failure>> {
-        async move {
-            let cluster: Vec<String> = place
-                .numbers()
-                .map(|member| format!("etcd{member}={}", url(&place, PEERS, member)))
-                .collect();
-            let cluster = cluster.join(",");
-            let programs: Vec<Program<'_>> = place
-                .numbers()
-                .map(|member| self.member(&place, member, &cluster))
-                .collect();
-            let mut servers = Servers::start(&programs, place.directory)?;
-            let all: Vec<String> = place
-                .numbers()
-                .map(|member| url(&place, CLIENTS, member))
-                .collect();
-            let leader =
-                wait::until("etcd to have a leader", &mut servers, async || leader(&all).await).await?;
-            let targets = place
-                .targets(leader)
-                .into_iter()
-                .map(|member| url(&place, CLIENTS, member))
-                .collect();
-            let running = Running {
-                kind: self.description.system,
-                targets,
-                servers,
-            };
-            Ok(Box::new(running) as Box<dyn Cluster>)
-        }
-        .boxed_local()
+        async move { Ok(Box::new(self.run(&place).await?) as Box<dyn Cluster>) }.boxed_local()
     }
 }
 
@@ -137,9 +137,10 @@ async fn connect(url: &str) -> Result<Channel, String> {
     connected.map_err(|error| format!("{url}: {error}"))
 }
 
-struct Running {
+pub(crate) struct Running {
     kind: Kind,
-    targets: Vec<String>,
+    /// The URLs of the members that clients connect to.
+    pub(crate) targets: Vec<String>,
     servers: Servers,
 }
 
