@@ -5,7 +5,7 @@ PATH+=:$PWD/target/ci/prometheus/usr/bin:$PWD/target/ci/tools/bin
 step_tools() {
   local missing=() tool
   for tool in buildah containerd ctr runc mount ip iptables-restore unshare nsenter g++ mkfs.btrfs mmdebstrap protoc grpc_python_plugin shellcheck dpkg-shlibdeps faketime \
-    chromium openssl valgrind xz; do
+    chromium curl openssl valgrind xz; do
     command -v "$tool" >/dev/null || missing+=("$tool")
   done
   # Debian's Python, even if another comes first on PATH.
@@ -16,7 +16,7 @@ step_tools() {
     DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends \
       buildah containerd runc mount iproute2 iptables util-linux g++ libc6-dev btrfs-progs \
       mmdebstrap python3-grpcio python3-venv python3-pip python3-setuptools python3-wheel protobuf-compiler protobuf-compiler-grpc shellcheck dpkg-dev faketime \
-      chromium openssl valgrind xz-utils >/dev/null
+      chromium curl openssl valgrind xz-utils >/dev/null
   fi
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
@@ -27,6 +27,7 @@ step_tools() {
   go_binary versitygw github.com/versity/versitygw/cmd/versitygw@v1.8.0
   azurite_blob
   webhook_libraries
+  http_clients
   prometheus_tools
   base_image
 }
@@ -73,6 +74,30 @@ webhook_libraries() {
   command -v npm >/dev/null || fail "tests need JavaScript libraries, and there is no npm to install them: install Node.js"
   target/ci/python/bin/pip install --quiet --upgrade --target $directory/python cloudevents==2.2.0 standardwebhooks==1.4.2
   npm install --silent --no-audit --no-fund --ignore-scripts --prefix $directory cloudevents@10.0.0 standardwebhooks@1.4.2
+}
+
+# Clients of the HTTP API. nginx is extracted from the distribution's package: its installation would start a service.
+http_clients() {
+  mkdir -p target/ci/tools/bin
+  if ! command -v schemathesis >/dev/null; then
+    /usr/bin/python3 -m venv target/ci/schemathesis
+    target/ci/schemathesis/bin/pip install --quiet schemathesis==4.32.5
+    ln -sf "$PWD/target/ci/schemathesis/bin/schemathesis" target/ci/tools/bin
+  fi
+  if ! command -v openapi-typescript >/dev/null; then
+    command -v npm >/dev/null || fail "tests need TypeScript, and there is no npm to install it: install Node.js"
+    npm install --silent --no-audit --no-fund --ignore-scripts --prefix target/ci/typescript \
+      openapi-fetch@0.17.0 openapi-typescript@7.13.0 typescript@5.9.3
+    ln -sf "$PWD"/target/ci/typescript/node_modules/.bin/{openapi-typescript,tsc} target/ci/tools/bin
+  fi
+  if ! command -v nginx >/dev/null; then
+    mkdir -p target/ci/nginx
+    apt-get -qq update
+    (cd target/ci/nginx && apt-get -qq -o APT::Sandbox::User=root download nginx)
+    dpkg-deb --extract target/ci/nginx/nginx_*.deb target/ci/nginx
+    rm target/ci/nginx/nginx_*.deb
+    ln -sf "$PWD/target/ci/nginx/usr/sbin/nginx" target/ci/tools/bin
+  fi
 }
 
 # prometheus and promtool, extracted from the distribution's package: its installation would start a service.

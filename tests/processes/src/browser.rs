@@ -106,6 +106,12 @@ impl Browser {
         self.call("Page.navigate", json!({"url": url})).await;
     }
 
+    /// Lets the page connect to servers with certificates of a test.
+    pub async fn accept_any_certificate(&mut self) {
+        self.call("Security.setIgnoreCertificateErrors", json!({"ignore": true}))
+            .await;
+    }
+
     /// Changes how the page is shown.
     pub async fn show_on(&mut self, screen: Screen) {
         let (width, height) = (screen.width, screen.height);
@@ -125,12 +131,12 @@ impl Browser {
             .await;
     }
 
-    /// Returns the value of a JavaScript expression in the page.
+    /// Returns the value of a JavaScript expression in the page. It waits for a promise.
     ///
     /// # Errors
     /// When the expression throws, for example because the page has not been loaded.
     pub async fn evaluate(&mut self, expression: &str) -> Result<Value, String> {
-        let parameters = json!({"expression": expression, "returnByValue": true});
+        let parameters = json!({"expression": expression, "returnByValue": true, "awaitPromise": true});
         let mut answer = self.call("Runtime.evaluate", parameters).await;
         match answer.get("exceptionDetails") {
             Some(exception) => Err(exception.to_string()),

@@ -13,6 +13,7 @@
 //!   [`linearizability`] and [`executed_lines`] are the checkers. They are pure functions with their own tests, because
 //!   a checker that cannot fail proves nothing.
 //! - [`events`] appends and reads with subjects. [`accounts`] has clients that rely on conditions, and their checker.
+//! - [`curl`] has clients of the HTTP API, and [`manual`] runs the examples of the manual.
 //! - [`wait`] polls a condition until a deadline, or checks that it holds for a while. Tests do not sleep instead.
 
 pub mod accounts;
@@ -24,6 +25,7 @@ pub mod certificates;
 pub mod cluster;
 pub mod collector;
 pub mod containers;
+pub mod curl;
 pub mod events;
 pub mod executed_lines;
 pub mod go;
@@ -35,6 +37,7 @@ pub mod linearizability;
 pub mod links;
 pub mod load;
 pub mod machines;
+pub mod manual;
 pub mod namespace;
 pub mod network;
 pub mod ports;

@@ -1,4 +1,4 @@
-//! The commands of the README, the quickstart and the guide to the event store, run as they are pasted, in a separate network.
+//! The commands of the README, the quickstart and the guides, run as they are pasted, in a separate network.
 
 use std::fs::{self, File};
 use std::os::unix::process::CommandExt as _;
@@ -7,6 +7,7 @@ use std::process::{Child, Command, Stdio};
 use documentation::root;
 use processes::namespace::Namespace;
 use processes::reaper::Registration;
+use processes::{manual, network};
 use test_support::{cargo, requirements};
 
 /// The command that keeps the first terminal busy.
@@ -14,6 +15,7 @@ const DEMO: &str = "cargo run -- demo\n";
 
 #[test_support::test]
 fn commands_of_the_readme_pass() {
+    requirements::binary("curl");
     let _network = network();
     let blocks = blocks("README.md");
     assert_eq!(blocks[0], DEMO);
@@ -23,20 +25,22 @@ fn commands_of_the_readme_pass() {
         blocks[2]
     );
     let demo = Demo::start(DEMO);
-    run("README.md", &blocks[1]);
+    network::runtime().block_on(manual::follow(&blocks[1], "hello"));
     demo.stop();
 }
 
 #[test_support::test]
 fn commands_of_the_quickstart_pass() {
+    requirements::binary("curl");
     let _network = network();
     let blocks = blocks("docs/start/quickstart.md");
     assert_eq!(blocks[0], DEMO);
     let demo = Demo::start(DEMO);
-    run("docs/start/quickstart.md", &blocks[1]);
+    network::runtime().block_on(manual::follow(&blocks[1], "hello"));
+    run("docs/start/quickstart.md", &blocks[2]);
     demo.stop();
     // In one shell, as functions and variables are used again.
-    run("docs/start/quickstart.md", &blocks[2..].concat());
+    run("docs/start/quickstart.md", &blocks[3..].concat());
 }
 
 #[test_support::test]
@@ -71,6 +75,34 @@ fn commands_of_the_delivery_guide_pass() {
     assert!(read("sdk/examples/receiver/receiver.py").contains(excerpt.unwrap()));
 }
 
+/// Tests in `tests/processes` run its examples in other languages.
+#[test_support::test]
+fn commands_of_the_http_guide_pass() {
+    requirements::binary("curl");
+    let _network = network();
+    let page = "docs/guides/http.md";
+    let blocks = blocks(page);
+    let demo = Demo::start(&blocks[0]);
+    for block in &blocks[1..] {
+        if block.contains("follow=true") {
+            network::runtime().block_on(manual::follow(block, "hi"));
+        } else {
+            // By default, curl succeeds with any status.
+            let strict =
+                r#"curl() { command curl --no-progress-meter -w '%{stderr}\nstatus %{http_code}\n' "$@"; }"#;
+            let output = run(page, &format!("{strict}\n{block}"));
+            let mut statuses = output.lines().filter_map(|line| line.strip_prefix("status "));
+            let is_expected =
+                |status| status == "200" || (status == "412" && block.contains("CONDITION_FAILED"));
+            assert!(
+                statuses.clone().count() > 0 && statuses.all(is_expected),
+                "{output}"
+            );
+        }
+    }
+    demo.stop();
+}
+
 /// A network for this thread and its child processes, so that the default ports are free.
 pub(crate) fn network() -> Namespace {
     requirements::root("create a network namespace");
@@ -83,11 +115,7 @@ pub(crate) fn network() -> Namespace {
 
 /// The blocks of a page that are marked as `sh`: they can be pasted.
 pub(crate) fn blocks(page: &str) -> Vec<String> {
-    let text = fs::read_to_string(root().join(page)).unwrap();
-    let blocks = text.split("```sh\n").skip(1);
-    blocks
-        .map(|rest| rest.split("```").next().unwrap_or_default().to_owned())
-        .collect()
+    manual::blocks(page, "sh")
 }
 
 fn shell(script: &str) -> Command {
@@ -100,7 +128,8 @@ fn shell(script: &str) -> Command {
     command
 }
 
-pub(crate) fn run(page: &str, script: &str) {
+/// Returns the output.
+pub(crate) fn run(page: &str, script: &str) -> String {
     let output = tempfile::NamedTempFile::new().unwrap();
     let file = |output: &tempfile::NamedTempFile| File::options().append(true).open(output.path()).unwrap();
     let mut child = shell(&format!("set -x\n{script}"))
@@ -114,6 +143,7 @@ pub(crate) fn run(page: &str, script: &str) {
     let status = child.wait().unwrap();
     let text = fs::read_to_string(output.path()).unwrap_or_default();
     assert!(status.success(), "a command of {page} failed ({status}):\n{text}");
+    text
 }
 
 /// The demo in its own terminal.

@@ -1,10 +1,10 @@
 //! `raftctl demo`, which starts ten processes and a client, labels their output, and removes everything at the end.
 
 use crate::console;
-use processes::binaries;
 use processes::ports::Ports;
 use processes::process::{self, Finished, Process};
 use processes::wait::eventually;
+use processes::{binaries, manual};
 use rustix::process::{Pid, Signal};
 use std::fs;
 use std::net::TcpListener;
@@ -145,6 +145,40 @@ async fn the_demo_serves_a_page_that_shows_its_cluster() {
         process.signal(Signal::INT);
         assert_eq!(process.wait().await.code(), Some(0), "{:?}", process.stderr());
     }
+}
+
+#[test_support::test]
+async fn the_demo_prints_commands_that_work_and_admits_listed_origins() {
+    let curl = test_support::requirements::binary("curl");
+    let (demo, origin) = (Demo::prepare(), "http://localhost:3000");
+    for more in [&["--cors-origin", origin][..], &["--tls"]] {
+        let mut process = demo.start(&[&["--nodes", "1"], more].concat());
+        let is_last = |line: &str| line.contains("follow=true");
+        process.wait_for_line_after(0, "the commands", is_last).await;
+        let output = process.stdout();
+        let lines = output.iter().filter_map(|line| line.strip_prefix("demo | "));
+        let commands: Vec<&str> = lines.filter(|line| line.starts_with("curl ")).collect();
+        let commands = commands.join("\n") + "\n";
+        manual::follow(&commands, "hello").await;
+        if more.contains(&origin) {
+            let node = format!("localhost:{}", demo.ports.at(1));
+            assert_eq!(
+                commands.replace(&node, "localhost:5001"),
+                manual::blocks("README.md", "sh")[1]
+            );
+            let flags = [
+                "--fail",
+                "-H",
+                &format!("Origin: {origin}"),
+                &format!("{node}/v1/operations"),
+            ];
+            process::run(&curl, &flags, b"").await.expect(0, &["hello"]);
+        }
+        process.signal(Signal::INT);
+        assert_eq!(process.wait().await.code(), Some(0), "{:?}", process.stderr());
+    }
+    let refused = demo.run(&["--cors-origin", "localhost:3000/"]).await;
+    refused.expect(2, &["--cors-origin"]);
 }
 
 #[test_support::test]

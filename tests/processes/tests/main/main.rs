@@ -75,5 +75,6 @@ mod upgrades;
 mod verify;
 mod version;
 mod watch_ranges;
+mod web;
 
 test_support::main!();

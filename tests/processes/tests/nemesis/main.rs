@@ -27,6 +27,7 @@ const SECONDS: &str = "RAFT_TEST_NEMESIS_SECONDS";
 const SECONDS_DEFAULT: u64 = 45;
 
 /// Next to plain operations, clients increment counters and move amounts between accounts, by reads and conditional appends.
+/// Others use curl.
 #[test_support::test]
 fn the_cluster_is_linearizable_under_faults() {
     run("the_cluster_is_linearizable_under_faults", Executor::Log);

@@ -6,6 +6,7 @@ use processes::accounts::{self, Accounts, Answer, Attempt};
 use processes::api;
 use processes::certificates::Certificates;
 use processes::cluster::{Cluster, Options, Program, kill_together};
+use processes::curl::Curls;
 use processes::events;
 use processes::history::{Logged, Unanswered};
 use processes::key_value::{self, QueryClients, Submitted, Writes};
@@ -50,6 +51,8 @@ pub(crate) struct Run {
     readers: Readers,
     /// Only without stores, which would not understand their operations.
     accounts: Option<Accounts>,
+    /// Also only without stores.
+    curls: Option<Curls>,
     network: Network,
     all: Group,
     /// The replacement of a lost pod.
@@ -172,6 +175,8 @@ impl Run {
         let readers = Readers::start(&pods, READERS, load.began(), seed);
         let accounts =
             (executor == Executor::Log).then(|| Accounts::start(&pods, load.began(), seed, 10 * pause_max));
+        let curls =
+            (executor == Executor::Log).then(|| Curls::start(&nodes, load.began(), seed, 10 * pause_max));
         let nodes: Vec<_> = pods.iter().map(|&(node, at, _)| (node, at)).collect();
         let stores = machines.map(|machines| Stores {
             machines,
@@ -183,6 +188,7 @@ impl Run {
             load,
             readers,
             accounts,
+            curls,
             network,
             all,
             replacement: None,
@@ -214,6 +220,16 @@ impl Run {
         };
         told.unanswered
             .extend(attempts.iter().flatten().flat_map(possibly_appended));
+        if let Some(curls) = self.curls.take() {
+            let of_curl = curls.finish().await;
+            let (acknowledged, unknown) = (of_curl.acknowledged.len(), of_curl.unanswered.len());
+            println!(
+                "curl: {acknowledged} acknowledged, {} refused, {unknown} unknown",
+                of_curl.refused
+            );
+            told.acknowledged.extend(of_curl.acknowledged);
+            told.unanswered.extend(of_curl.unanswered);
+        }
         let seen = self.readers.finish().await;
         let queries = seen.queries.len();
         let history = History {
