@@ -11,6 +11,7 @@ pub(crate) mod append;
 pub(crate) mod callers;
 pub(crate) mod cluster;
 mod deadline;
+mod done_early;
 pub(crate) mod download;
 mod feature_level;
 pub(crate) mod forward;

@@ -15,6 +15,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
+use crate::grpc::done_early::Skipped;
 use crate::grpc::limits::Reservation;
 use crate::grpc::operation;
 use crate::grpc::operations::{OperationsService, Route};
@@ -347,7 +348,7 @@ impl<'a> LocalStream<'a> {
             }
             let (mut response, mut parked) = (self.response(ready.term), None);
             if self.requests.wait_for == v1::WaitFor::Executed {
-                self.executed(&ready, answered, responses).await?;
+                let early = self.executed(&ready, answered, responses).await?;
                 if let Some((index, status)) = self.first_parked(&ready).await {
                     // The operations before it are answered, and the others are only committed.
                     let committed = self.reorder.committed_from(&ready);
@@ -358,7 +359,10 @@ impl<'a> LocalStream<'a> {
                     parked = Some(status);
                 }
                 let outcomes = self.service.results.outcomes();
-                let is_skipped = |index| outcomes.as_ref()?.is_skipped(index);
+                let is_skipped = |index| match &early {
+                    Some(skipped) => *skipped.get(&index)?,
+                    None => outcomes.as_ref()?.is_skipped(index),
+                };
                 response.has_outcomes = true;
                 response.skipped = ready.runs_where(|index| is_skipped(index) == Some(true));
                 response.maybe_skipped = ready.runs_where(|index| is_skipped(index).is_none());
@@ -399,9 +403,9 @@ impl<'a> LocalStream<'a> {
         ready: &Ready,
         answered: &mut mpsc::Receiver<StreamResult>,
         responses: &Responses,
-    ) -> Result<(), Status> {
+    ) -> Result<Option<Skipped>, Status> {
         let service = self.service;
-        let executed = service.executed(ready.highest);
+        let executed = service.done(ready);
         tokio::pin!(executed);
         let mut reported = v1::SubmitStreamResponse::default();
         loop {

@@ -1,6 +1,7 @@
 //! Delivery by the executors `http` and `exec`: in parallel, in batches, signed, and with parking.
 
 mod commands;
+mod early;
 mod failures;
 mod libraries;
 mod lines;

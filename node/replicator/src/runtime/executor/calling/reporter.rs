@@ -87,7 +87,7 @@ impl Reporter {
         self.metrics.show(&now);
         self.show_failure(&now, executed > 0);
         self.show_parking_full(now.is_parking_full);
-        // In log order, the executed index says the same.
+        // In log order, the executed index says the same. The node relies on the 0: it asks for no outcomes ahead of that index.
         if !self.is_serial {
             self.completed += executed + parked;
         }
