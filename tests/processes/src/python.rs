@@ -50,7 +50,8 @@ impl Python {
         vec![
             "env".to_owned(),
             format!("PYTHONPATH={}", sdk.display()),
-            // No files are written into the checkout.
+            // Compiled files are kept, but not next to the sources.
+            "PYTHONDONTWRITEBYTECODE=".to_owned(),
             format!(
                 "PYTHONPYCACHEPREFIX={}",
                 binaries::workspace().join("target/python").display()
