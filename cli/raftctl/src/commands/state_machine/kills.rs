@@ -23,6 +23,7 @@ const CHANGES_MAX: u16 = 6;
 /// Added to the time for which a kill waits for such a change.
 const CHANGE_WAIT: Duration = Duration::from_millis(20);
 const BATCH_MAX: u64 = 3;
+const SINGLE_MAX: u64 = 256;
 
 /// Where a state machine keeps its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,6 +40,9 @@ pub(super) async fn check(
     let after_kill = |error| Broken(Rule::Position, format!("after a kill, {error}"));
     let last = reference.last();
     let mut instance = start(instances).await?;
+    // One by one, because it may store its state only after a number of batches.
+    let applied = reference.follow(&mut instance, last.min(SINGLE_MAX), 1).await;
+    applied.blame(Rule::Determinism)?;
     reference.finish(&mut instance).await.blame(Rule::Determinism)?;
     instance = instance.restart().await.blame(Rule::Position)?;
     if instance.applied == 0 {

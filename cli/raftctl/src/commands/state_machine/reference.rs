@@ -18,6 +18,8 @@ use crate::{attributes, text};
 const LINES_MIN: usize = 64;
 /// The time between two lines.
 const STEP_MICROS: u64 = 100_000;
+/// The distance of the log's time from the clock.
+const OFFSET_MICROS: u64 = 300 * 1_000_000;
 /// The last three digits of the times of operations. A deadline that ends with them was computed from such a time.
 const MARK_MICROS: u64 = 457;
 /// Later deadlines stand for "never".
@@ -55,10 +57,10 @@ pub(super) struct Reference<'a> {
 }
 
 impl<'a> Reference<'a> {
-    /// Applies the input one by one. The log begins now and runs faster than the clock, so a timer that looks at the clock does not fire.
+    /// Applies the input one by one. The first half of the log is behind the clock and the second ahead of it, so a timer that looks at
+    /// the clock fires too early, and then too late.
     pub(super) async fn record(instance: Instance<'a>, input: &'a Input) -> Result<Self, Broken> {
-        let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
-        let time = now.as_secs() * 1_000_000 + MARK_MICROS;
+        let time = now().saturating_sub(OFFSET_MICROS);
         let mut this = Self {
             instance,
             queries: &input.queries,
@@ -72,7 +74,10 @@ impl<'a> Reference<'a> {
         let lines = input.operations.len();
         let total = lines * LINES_MIN.div_ceil(lines).max(2);
         for (line, count) in input.operations.iter().cycle().zip(1..=total) {
-            let next = this.time + STEP_MICROS;
+            let mut next = this.time + STEP_MICROS;
+            if count == total / 2 + 1 {
+                next = next.max(now() + OFFSET_MICROS);
+            }
             match this.deadline() {
                 // After the first pass, ordinary operations have to fire timers too.
                 Some(due) if count > lines && count % 5 == 0 => this.apply(line, next.max(due)).await?,
@@ -342,6 +347,11 @@ pub(super) fn is_alike(one: &[u8], other: &[u8]) -> bool {
         counts
     };
     counts(one) == counts(other)
+}
+
+fn now() -> u64 {
+    let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    now.as_secs() * 1_000_000 + MARK_MICROS
 }
 
 pub(super) fn quote(data: &[u8]) -> String {

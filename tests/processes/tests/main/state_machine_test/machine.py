@@ -51,19 +51,22 @@ class Counters(state_machine_pb2_grpc.StateMachineServicer):
     def wake_at(self):
         return min(self.state["timers"].values(), default=0)
 
+    def fire(self, now):
+        for name, deadline in list(self.state["timers"].items()):
+            if deadline <= now:
+                del self.state["timers"][name]
+                self.state["sums"].pop(name, None)
+
     def apply(self, operation, count):
         sums, timers = self.state["sums"], self.state["timers"]
-        now = time.time() * 1e6 if "timers-by-clock" in HAS else operation.time_micros
-        for name, deadline in list(timers.items()):
-            if deadline <= now and ("timers-by-tick" not in HAS or operation.subject == "$tick"):
-                del timers[name]
-                sums.pop(name, None)
+        if "timers-by-tick" not in HAS or operation.subject == "$tick":
+            self.fire(time.time() * 1e6 if "timers-by-clock" in HAS else operation.time_micros)
         match operation.data.decode().split():
             case ["add", name, number]:
                 sums[name] = sums.get(name, 0) + int(number)
                 if "hidden-random" in HAS:
                     self.state["lucky"] = random.random()
-                extras = {"clock": int(time.time()), "random": random.random(), "batches": count}
+                extras = {"clock": int(time.time()), "batches": count}
                 return " ".join(map(str, [sums[name], *(value for key, value in extras.items() if key in HAS)]))
             case ["reset", name, seconds]:
                 timers[name] = operation.time_micros + int(seconds) * 1_000_000
@@ -124,8 +127,8 @@ class Counters(state_machine_pb2_grpc.StateMachineServicer):
 
     def Query(self, request, context):
         with self.lock:
-            if "query-changes" in HAS:
-                self.state["sums"].clear()
+            if "query-fires" in HAS:
+                self.fire(time.time() * 1e6)
             return messages.StateMachineQueryResponse(result=b"fine", applied_index=self.position[0])
 
 

@@ -63,7 +63,7 @@ async fn mistakes_in_operations_and_timers_are_named() {
         ("clock", "determinism"),
         ("hidden-random", "determinism"),
         ("batches", "batches"),
-        ("query-changes", "queries"),
+        ("query-fires", "queries"),
         ("fails", "apply"),
         ("timers-by-clock", "timers"),
         ("timers-by-tick", "timers"),
