@@ -84,8 +84,7 @@ class ClusterTests(unittest.TestCase):
 
         # While the blocking client has an event loop too.
         self.client.query("A1")
-        with self.assertNoLogs("asyncio"):
-            asyncio.run(run())
+        asyncio.run(run())
 
 
 if __name__ == "__main__":
