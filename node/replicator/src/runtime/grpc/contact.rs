@@ -54,7 +54,11 @@ impl Contact {
     /// operation, which proves contact as well. Returns the status that ends it.
     pub(in crate::runtime) async fn lost(&self, began: Instant, received: Option<Instant>) -> Status {
         loop {
-            let contact = self.last_contact().await;
+            let confirm = || {
+                let handle = self.handle.clone();
+                async move { matches!(handle.read_index().await, Ok(Ok(_))) }
+            };
+            let contact = last_contact(&self.checks, confirm).await;
             let contact = received.map_or(contact, |received| contact.max(received));
             let silence = contact.elapsed();
             if is_lost(silence, began.elapsed()) {
@@ -68,19 +72,28 @@ impl Contact {
             sleep(CHECK_INTERVAL).await;
         }
     }
+}
 
-    /// The time of the last contact. All watches share a check.
-    async fn last_contact(&self) -> Instant {
-        let mut checks = self.checks.lock().await;
-        if checks.last.is_none_or(|last| last.elapsed() >= CHECK_INTERVAL) {
-            // Before the answer, because a watch drops its check as soon as an operation arrives.
-            checks.last = Some(Instant::now());
-            if let Ok(Ok(Ok(_))) = timeout(CHECK_INTERVAL, self.handle.read_index()).await {
-                checks.contact = Instant::now();
-            }
+/// The time of the last contact. All watches share a check, so `confirm` is only called if one is due.
+async fn last_contact<F: Future<Output = bool> + Send + 'static>(
+    checks: &Arc<Mutex<Checks>>,
+    confirm: impl FnOnce() -> F,
+) -> Instant {
+    let mut checks = Arc::clone(checks).lock_owned().await;
+    let before = checks.contact;
+    if checks.last.is_some_and(|last| last.elapsed() < CHECK_INTERVAL) {
+        return before;
+    }
+    checks.last = Some(Instant::now());
+    let confirmed = confirm();
+    // In a task of its own: this watch may end before the answer, and the others would take that for silence.
+    let checking = tokio::spawn(async move {
+        if timeout(CHECK_INTERVAL, confirmed).await == Ok(true) {
+            checks.contact = Instant::now();
         }
         checks.contact
-    }
+    });
+    checking.await.unwrap_or(before)
 }
 
 /// Whether a watch should end that began `age` ago, after this time without contact.
@@ -92,6 +105,25 @@ fn is_lost(silence: Duration, age: Duration) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn check_counts_although_its_watch_has_ended() {
+        let (began, delay) = (Instant::now(), Duration::from_millis(10));
+        let checks = Arc::new(Mutex::new(Checks {
+            last: None,
+            contact: began,
+        }));
+        let confirmed = || async move {
+            sleep(delay).await;
+            true
+        };
+        assert!(
+            timeout(delay / 2, last_contact(&checks, confirmed))
+                .await
+                .is_err()
+        );
+        assert_eq!(last_contact(&checks, || async { false }).await, began + delay);
+    }
 
     #[test]
     fn watch_ends_soon_if_contact_is_lost_and_late_if_there_was_none() {
