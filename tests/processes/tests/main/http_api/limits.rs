@@ -131,7 +131,7 @@ async fn malformed_and_endless_requests(at: Address) {
             "400",
         ),
         ("Name: ", &".".repeat(1_000), "431"),
-        ("", "Name: value\r\n", "431"),
+        ("", &"Name: value\r\n".repeat(100), "431"),
     ] {
         let answer = eventually("room for the request", async || {
             let mut stream = raw(at, format!("{POST}{start}").as_bytes()).await;
