@@ -14,8 +14,9 @@ async fn calls_and_streams_are_answered_while_another_subject_hangs() {
     let flags = "--parallel 2 --on-failure skip --attempt-timeout 1h";
     let cluster = Cluster::start(with_flags(options, flags)).await;
     append(&cluster, [NewOperation::new("hang").subject("slow")]).await;
-    for subject in ["--subject=", "--subject=other"] {
-        let submit = ["submit", "--wait-for", "executed", subject, "good"];
+    // Without a subject, raftctl calls SubmitClientRequest instead of Append.
+    for option in ["--timeout=10m", "--subject=other"] {
+        let submit = ["submit", "--wait-for", "executed", option, "good"];
         cluster.raftctl(&submit).await.expect(0, &["done"]);
     }
 
