@@ -13,7 +13,6 @@ import time
 from collections.abc import Awaitable, Callable
 
 import grpc
-
 import raftlog
 from raftlog.v1 import operations_pb2 as messages
 from raftlog.v1.operations_pb2_grpc import OperationsStub

@@ -84,7 +84,7 @@ class Worker:
                 if not isinstance(error, Exception) or (changes_state and not is_expected):
                     fatal = error
                     self.stop()
-                    result.set_exception(Aborted(f"the state machine stops after {error!r}"))
+                    result.set_exception(Aborted(f"the state machine stops: {error}"))
                 else:
                     result.set_exception(error)
         if fatal is not None:
