@@ -99,6 +99,19 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
         with self.assertRaisesRegex(raftlog.NotAppendedError, "closed"):
             await self.client.append("never")
 
+    async def test_task_that_is_cancelled_just_before_close_ends_as_cancelled(self) -> None:
+        self.node.may_answer.clear()
+        self.node.has_operation.set()
+        watch = self.client.watch()
+        await anext(watch), await anext(watch)
+        tasks = [asyncio.ensure_future(anext(watch)), asyncio.ensure_future(self.client.append(bytes(100_000)))]
+        await self.node.has_request.wait()
+        for task in tasks:
+            task.cancel()
+        await self.client.close()
+        await asyncio.wait(tasks)
+        self.assertEqual([task.cancelled() for task in tasks], [True, True])
+
     async def test_watch_survives_a_cancelled_wait(self) -> None:
         async with self.client.watch() as watch:
             with self.assertRaises(asyncio.TimeoutError):

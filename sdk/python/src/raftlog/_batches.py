@@ -10,7 +10,7 @@ import dataclasses
 from collections import deque
 from collections.abc import Sequence
 
-from ._cluster import Cluster, Connection
+from ._cluster import Cluster, Connection, within
 from ._retry import KINDS, Failure, Kind
 from ._types import Appended
 from .v1 import operations_pb2 as messages
@@ -121,7 +121,7 @@ class Sender:
         try:
             connection = await self.cluster.connect(submission.deadline - loop.time())
             if not has_key and submission.session is None:
-                submission.join(await asyncio.wait_for(self.session(connection), submission.deadline - loop.time()))
+                submission.join(await within(submission.deadline - loop.time(), self.session(connection)))
         except Failure as failure:
             return failure
         except asyncio.TimeoutError:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import re
 import time
-from collections.abc import Callable, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import Any, TypeVar
 
 import grpc
@@ -18,6 +18,7 @@ from ._retry import DENIALS, Failure, Kind, failure_of
 from .v1 import status_pb2
 from .v1.operations_pb2 import GetStatusRequest, GetStatusResponse
 
+Result = TypeVar("Result")
 Response = TypeVar("Response", bound=Message)
 
 ADDRESS = re.compile(r"(https?://)?([\w.-]+|\[[\w:.%]+\]):([0-9]{1,5})(?:\.\.([0-9]{1,5}))?/?", re.ASCII)
@@ -41,6 +42,29 @@ OPTIONS: list[tuple[str, int | str]] = [
     ("grpc.enable_http_proxy", 0),
     ("grpc.service_config_disable_resolution", 1),
 ]
+
+
+class Closed(Exception):
+    """A call was ended from outside, because its client or its watch was closed."""
+
+
+async def within(timeout: float | None, work: Awaitable[Result]) -> Result:
+    """Like `asyncio.wait_for`, but raises `CancelledError` exactly if this task is cancelled.
+
+    gRPC raises that too if a channel is closed, and before Python 3.12, `wait_for` may lose a cancellation.
+    """
+    future = asyncio.ensure_future(work)
+    try:
+        await asyncio.wait([future], timeout=timeout)
+    finally:
+        # Otherwise asyncio would log an exception that nobody needs any more.
+        future.add_done_callback(lambda _: future.cancelled() or future.exception())
+        is_late = future.cancel()
+    if is_late:
+        raise asyncio.TimeoutError
+    if future.cancelled():
+        raise Closed
+    return future.result()
 
 
 def parse_addresses(given: str | Iterable[str]) -> tuple[list[str], bool]:
@@ -103,7 +127,7 @@ class Cluster:
         # Also those that were replaced, and still have calls.
         self._open: set[Connection] = set()
         self._tasks: set[asyncio.Task[None]] = set()
-        self.is_closed = False
+        self._is_closed = False
 
     @property
     def target(self) -> str:
@@ -121,7 +145,7 @@ class Cluster:
         task.add_done_callback(self._tasks.discard)
 
     async def close(self) -> None:
-        self.is_closed = True
+        self._is_closed = True
         self._current.clear()
         while self._open:
             await self._open.pop().channel.close()
@@ -131,7 +155,7 @@ class Cluster:
     async def connect(self, timeout: float, address: str | None = None) -> Connection:
         """A connection that is established. A call that fails without one was certainly not sent."""
         address = address or self.target
-        if self.is_closed:
+        if self._is_closed:
             raise Failure(Kind.REFUSED, address, CLOSED)
         identity = self._identity()
         connection = self._current.get(address)
@@ -146,14 +170,14 @@ class Cluster:
         why = "no answer in time"
         release = self.use(connection)
         try:
-            await asyncio.wait_for(connection.settle(), min(timeout, CONNECT_TIMEOUT))
+            await within(min(timeout, CONNECT_TIMEOUT), connection.settle())
             if connection.is_ready():
                 return connection
             # Only a call tells why.
             await self.status(connection)
         except Failure as failure:
             why = failure.message
-        except (asyncio.TimeoutError, grpc.aio.UsageError):
+        except (asyncio.TimeoutError, Closed, grpc.aio.UsageError):
             pass
         finally:
             release()
@@ -179,18 +203,18 @@ class Cluster:
         send: grpc.aio.UnaryUnaryMultiCallable[Message, Response] = connection.channel.unary_unary(
             f"/raftlog.v1.Operations/{method}", type(request).SerializeToString, response.FromString
         )
+        call = send(request, timeout=timeout, metadata=connection.metadata)
         try:
-            answer = await send(request, timeout=timeout, metadata=connection.metadata)
+            answer = await within(None, call)
         except grpc.aio.AioRpcError as error:
             failure = failure_of(connection.address, error)
             if failure.kind is Kind.NOT_A_NODE and method == "Append":
                 failure = await self._without_append(connection, failure)
             raise self.failed(connection, failure) from None
-        except asyncio.CancelledError:
-            if not self.is_closed:
-                raise
+        except Closed:
             raise Failure(Kind.UNKNOWN, connection.address, CLOSED) from None
         finally:
+            call.cancel()
             release()
         if not isinstance(answer, response):
             raise self.failed(connection, Failure(Kind.REPEAT, connection.address, "its answer cannot be decoded"))

@@ -11,7 +11,7 @@ from typing import Any
 
 import grpc
 
-from ._cluster import CLOSED, Cluster, Connection
+from ._cluster import CLOSED, Closed, Cluster, Connection, within
 from ._errors import Error, NoLongerHeldError, OtherPastError, number
 from ._retry import TIMED_OUT, Attempts, Failure, Kind, failure_of
 from ._types import Operation, to_operation
@@ -95,7 +95,9 @@ class Reader:
             self._stream = connection, self._open(connection)
         connection, call = self._stream
         try:
-            message = await asyncio.wait_for(call.read(), SILENCE_MAX if self._follows else remaining)
+            message = await within(SILENCE_MAX if self._follows else remaining, call.read())
+            if self._is_closed:
+                return
             self._accept(connection.address, message, is_new)
             return
         except grpc.aio.AioRpcError as error:
@@ -104,12 +106,12 @@ class Reader:
             failure = Failure(Kind.RETRY, connection.address, "no answer in time")
         except Failure as error:
             failure = error
-        except asyncio.CancelledError:
-            self._disconnect()
+        except Closed:
             if self._is_closed:
                 return
-            if self._cluster.is_closed:
-                raise Error(f"cannot read: {CLOSED}") from None
+            failure = Failure(Kind.REFUSED, connection.address, CLOSED)
+        except asyncio.CancelledError:
+            self._disconnect()
             raise
         self._disconnect()
         raise self._cluster.failed(connection, failure)
