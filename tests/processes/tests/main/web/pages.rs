@@ -209,4 +209,12 @@ async fn only_a_page_of_a_listed_origin_submits_and_reads() {
         assert_eq!(refused.unwrap(), "Error", "the page can read why it was refused");
     }
     assert_eq!(log(&cluster).await, expected);
+
+    // The attempts above failed only because of their origin.
+    let read = try_everything(&mut browser, &nodes[1]).await;
+    assert!(read.to_string().contains(secret), "{read}");
+    let submitted = log(&cluster).await.split_off(expected.len());
+    for data in ["fetch", "fetch with a preflight", "submission", "by=form"] {
+        assert!(submitted.iter().any(|it| it == data), "{data}: {submitted:?}");
+    }
 }
