@@ -10,7 +10,7 @@ step_tools() {
   done
   # Debian's Python, even if another comes first on PATH.
   /usr/bin/python3 -c 'import grpc' 2>/dev/null || missing+=(python3-grpcio)
-  /usr/bin/python3 -c 'import ensurepip, pip, setuptools, wheel' 2>/dev/null || missing+=(python3-venv)
+  /usr/bin/python3 -c 'import ensurepip, setuptools, wheel, pip' 2>/dev/null || missing+=(python3-venv)
   if ((${#missing[@]})); then
     apt-get -qq update
     DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends \

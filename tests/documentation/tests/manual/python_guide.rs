@@ -18,7 +18,7 @@ fn commands_of_the_python_guide_pass_and_print_what_their_comments_say() {
     let blocks = blocks(PAGE);
     let install = if std::env::var_os("RAFT_TEST_REAL_BUILD").is_some() {
         blocks[1].clone()
-    } else if python.succeeds("import pip, setuptools, wheel") {
+    } else if python.succeeds("import setuptools, wheel, pip") {
         format!(
             r#"'{0}' -m pip install --quiet --no-index --no-deps --no-build-isolation --target site "$RAFTLOG/sdk/python"
             test -f site/raftlog/py.typed && test -f site/raftlog/v1/operations_pb2.pyi || exit 1
