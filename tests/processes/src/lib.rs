@@ -14,6 +14,7 @@
 //!   a checker that cannot fail proves nothing.
 //! - [`events`] appends and reads with subjects. [`accounts`] has clients that rely on conditions, and their checker.
 //! - [`curl`] has clients of the HTTP API, and [`manual`] runs the examples of the manual.
+//! - [`drivers`] calls the SDKs of all languages in the same way.
 //! - [`wait`] polls a condition until a deadline, or checks that it holds for a while. Tests do not sleep instead.
 
 pub mod accounts;
@@ -26,6 +27,7 @@ pub mod cluster;
 pub mod collector;
 pub mod containers;
 pub mod curl;
+pub mod drivers;
 pub mod events;
 pub mod executed_lines;
 pub mod go;

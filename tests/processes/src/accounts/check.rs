@@ -78,7 +78,9 @@ impl Places<'_> {
         let first = logged.first().map(|first| first.index);
         match (answer, first) {
             (Answer::Committed(index), _) if first != Some(*index) => return Err(Violation::Lost(*index)),
-            (Answer::Conflict(..), Some(first)) => return Err(Violation::RefusedButAppended(first)),
+            (Answer::Conflict(..) | Answer::NotAppended, Some(first)) => {
+                return Err(Violation::RefusedButAppended(first));
+            }
             (Answer::Conflict(index, subject), None) => {
                 let mut conditions = submission.conditions.iter();
                 let is_later = conditions
@@ -121,11 +123,11 @@ fn check_values(log: &[LoggedOperation]) -> Result<(), Violation> {
         if operation.subject.starts_with(COUNTER) {
             let count = counters.entry(&operation.subject).or_insert(0);
             *count += 1;
-            if value(operation) != *count {
+            if value(&operation.data) != *count {
                 return Err(Violation::WrongCount(operation.index));
             }
         } else if operation.subject.starts_with(ACCOUNT) {
-            accounts.insert(&operation.subject, value(operation));
+            accounts.insert(&operation.subject, value(&operation.data));
         }
         if !operation.submission_continues && accounts.values().sum::<i64>() != 0 {
             return Err(Violation::WrongSum(operation.index));
@@ -156,6 +158,7 @@ mod tests {
             run.commit(&[("counter/1", "d 2")], 1);
             run.attempts.push(Attempt {
                 submission: submission(&[("counter/1", "e 1")], &[("counter/1", 0)]),
+                sdk: None,
                 submitted_micros: 0,
                 answer: Answer::Conflict(1, "counter/1".to_owned()),
             });
@@ -180,6 +183,7 @@ mod tests {
             self.log.extend(logged);
             self.attempts.push(Attempt {
                 submission,
+                sdk: None,
                 submitted_micros: 0,
                 answer: Answer::Committed(first),
             });

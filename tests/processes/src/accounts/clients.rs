@@ -1,7 +1,9 @@
-//! The clients. Half of them retry in a session, and half with idempotency keys.
+//! The clients. Some use an SDK. Of the others, half retry in a session, and half with idempotency keys.
 
+use super::through_sdk::ThroughSdk;
 use super::{ACCOUNT, Answer, Attempt, COUNTER, value};
 use crate::address::Address;
+use crate::drivers::{Built, Sdk};
 use crate::real_time::micros_since;
 use crate::{api, events, load};
 use raftlog_proto::reason::{self, Retry};
@@ -19,6 +21,8 @@ use tokio::time::{sleep, timeout};
 use tonic::transport::Channel;
 
 const CLIENTS: u64 = 32;
+/// So many of them share the client of each SDK.
+const CLIENTS_OF_AN_SDK: usize = 4;
 const COUNTERS: u32 = 8;
 const ACCOUNTS: u32 = 4;
 
@@ -31,6 +35,7 @@ pub struct Accounts {
 
 struct Client {
     name: String,
+    sdk: Option<(Sdk, ThroughSdk)>,
     has_session: bool,
     nodes: Vec<OperationsClient<Channel>>,
     logs: Vec<OperationLogClient<Channel>>,
@@ -41,13 +46,24 @@ struct Client {
 impl Accounts {
     /// Starts the clients of these nodes and replicators. They pause for up to `pause_max` between submissions. Times are relative to
     /// `began`.
-    pub fn start(pods: &[(u32, Address, Address)], began: Instant, seed: u64, pause_max: Duration) -> Self {
+    pub fn start(
+        pods: &[(u32, Address, Address)],
+        sdks: Vec<(Sdk, Built)>,
+        began: Instant,
+        seed: u64,
+        pause_max: Duration,
+    ) -> Self {
         let nodes: Vec<_> = pods.iter().map(|&(_, node, _)| api::operations(node)).collect();
         let logs: Vec<_> = pods.iter().map(|&(_, _, log)| api::operation_log(log)).collect();
+        let addresses: Vec<String> = pods.iter().map(|(_, node, _)| node.to_string()).collect();
+        let mut sdks = sdks.into_iter().flat_map(|(sdk, built)| {
+            std::iter::repeat_n((sdk, ThroughSdk::new(built.start(&addresses))), CLIENTS_OF_AN_SDK)
+        });
         let (stop, mut clients) = (Arc::new(AtomicBool::new(false)), JoinSet::new());
         for number in 1..=CLIENTS {
             let client = Client {
                 name: format!("accounts-{number}"),
+                sdk: sdks.next(),
                 has_session: number % 2 == 0,
                 nodes: nodes.clone(),
                 logs: logs.clone(),
@@ -79,6 +95,7 @@ impl Client {
                 let answer = self.append(submission.clone(), sequence).await;
                 attempts.push(Attempt {
                     submission,
+                    sdk: self.sdk.as_ref().map(|(sdk, _)| *sdk),
                     submitted_micros,
                     answer,
                 });
@@ -114,6 +131,9 @@ impl Client {
 
     /// The value of a subject, and an index for `unchanged_since`. A stale read is as safe as any other, and makes conflicts more likely.
     async fn read(&mut self, subject: &str) -> Option<(i64, u64)> {
+        if let Some((_, sdk)) = &mut self.sdk {
+            return sdk.read(subject).await;
+        }
         let request = ReadRequest {
             subjects: vec![subject.to_owned()],
             last: 1,
@@ -126,7 +146,9 @@ impl Client {
             .ok()?
             .ok()?;
         let searched_through = searched_through.expect("a filtered read says how far it has searched");
-        let (value, index) = operations.last().map_or((0, 0), |last| (value(last), last.index));
+        let (value, index) = operations
+            .last()
+            .map_or((0, 0), |last| (value(&last.data), last.index));
         // The subject's own last index is older, so that a new leader may have to ask its replicator.
         Some((
             value,
@@ -140,6 +162,9 @@ impl Client {
 
     /// Repeats the submission at random nodes until its outcome is known.
     async fn append(&mut self, mut submission: AppendSubmission, sequence: u64) -> Answer {
+        if let Some((_, sdk)) = &self.sdk {
+            return sdk.append(&submission).await;
+        }
         let mut request = AppendRequest::default();
         if self.has_session {
             (request.client_id, request.acknowledged_through) = (self.name.clone(), sequence - 1);

@@ -5,11 +5,12 @@
 
 mod check;
 mod clients;
+mod through_sdk;
 
 pub use check::{Violation, check};
 pub use clients::Accounts;
 
-use raftlog_proto::v1::{AppendSubmission, LoggedOperation};
+use raftlog_proto::v1::AppendSubmission;
 
 /// The beginning of the subjects of counters.
 const COUNTER: &str = "counter/";
@@ -21,6 +22,8 @@ const ACCOUNT: &str = "account/";
 pub struct Attempt {
     /// Its operations and conditions.
     pub submission: AppendSubmission,
+    /// The SDK that has sent it, if any.
+    pub sdk: Option<crate::drivers::Sdk>,
     /// When it was sent for the first time, in microseconds since the load began.
     pub submitted_micros: u64,
     /// The answer.
@@ -34,13 +37,15 @@ pub enum Answer {
     Committed(u64),
     /// A condition has failed, because the operation with this index has that subject.
     Conflict(u64, String),
-    /// The client was stopped before it got an answer.
+    /// An SDK has said that nothing was appended, for another reason than a condition.
+    NotAppended,
+    /// The client was stopped before it got an answer, or its SDK does not know the outcome.
     Unknown,
 }
 
-/// The value in an operation.
-fn value(operation: &LoggedOperation) -> i64 {
-    let text = String::from_utf8_lossy(&operation.data);
+/// The value in the data of an operation.
+fn value(data: &[u8]) -> i64 {
+    let text = String::from_utf8_lossy(data);
     let value = text.split_once(' ').and_then(|(_, value)| value.parse().ok());
-    value.unwrap_or_else(|| panic!("{operation:?} has no value"))
+    value.unwrap_or_else(|| panic!("{text:?} has no value"))
 }

@@ -56,6 +56,7 @@ mod replicators;
 mod restored_replicators;
 mod retain_all;
 mod reused_sequences;
+mod sdk_scenarios;
 mod secrets;
 mod security;
 mod services;

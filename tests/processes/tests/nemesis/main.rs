@@ -9,6 +9,7 @@ mod fault;
 mod replacement;
 mod run;
 
+use processes::drivers::Sdk;
 use processes::network::{self, Network};
 use processes::{binaries, seed};
 use run::{Executor, Run};
@@ -26,8 +27,8 @@ static TURNS: Mutex<()> = Mutex::new(());
 const SECONDS: &str = "RAFT_TEST_NEMESIS_SECONDS";
 const SECONDS_DEFAULT: u64 = 45;
 
-/// Next to plain operations, clients increment counters and move amounts between accounts, by reads and conditional appends.
-/// Others use curl.
+/// Next to plain operations, clients increment counters and move amounts between accounts, by reads and conditional appends. Some do
+/// so through the SDKs for Rust, Go and Python. Other clients use curl.
 #[test_support::test]
 fn the_cluster_is_linearizable_under_faults() {
     run("the_cluster_is_linearizable_under_faults", Executor::Log);
@@ -47,11 +48,13 @@ fn run(test: &str, executor: Executor) {
     let (seed, random) = seed::announce_in("nemesis", test);
     // Builds the binaries before this thread leaves the host's network.
     binaries::path("raft-node");
+    let sdks = Sdk::ALL.into_iter().filter(|_| executor == Executor::Log);
+    let sdks = sdks.map(|sdk| (sdk, sdk.build())).collect();
     let length = length();
     let network = Network::make(NODES, disk_mebibytes(length));
     let all: BTreeSet<u32> = (1..=NODES).collect();
     network::runtime().block_on(async {
-        let run = Run::start(network, all, executor, seed, pause_max(length)).await;
+        let run = Run::start(network, all, executor, sdks, seed, pause_max(length)).await;
         run.finish(random, length).await;
     });
 }

@@ -7,6 +7,7 @@ use processes::api;
 use processes::certificates::Certificates;
 use processes::cluster::{Cluster, Options, Program, kill_together};
 use processes::curl::Curls;
+use processes::drivers::{Built, Sdk};
 use processes::events;
 use processes::history::{Logged, Unanswered};
 use processes::key_value::{self, QueryClients, Submitted, Writes};
@@ -119,6 +120,7 @@ impl Run {
         mut network: Network,
         all: Group,
         executor: Executor,
+        sdks: Vec<(Sdk, Built)>,
         seed: u64,
         pause_max: Duration,
     ) -> Self {
@@ -173,10 +175,10 @@ impl Run {
             .map(|&node| (node, cluster.address(node), cluster.replicator_address(node)))
             .collect();
         let readers = Readers::start(&pods, READERS, load.began(), seed);
-        let accounts =
-            (executor == Executor::Log).then(|| Accounts::start(&pods, load.began(), seed, 10 * pause_max));
         let curls =
             (executor == Executor::Log).then(|| Curls::start(&nodes, load.began(), seed, 10 * pause_max));
+        let accounts = (executor == Executor::Log)
+            .then(|| Accounts::start(&pods, sdks, load.began(), seed, 10 * pause_max));
         let nodes: Vec<_> = pods.iter().map(|&(node, at, _)| (node, at)).collect();
         let stores = machines.map(|machines| Stores {
             machines,
@@ -484,6 +486,21 @@ async fn check_accounts(cluster: &Cluster, attempts: &[Attempt]) {
         increments.min(transfers).min(conflicts) > 0,
         "the run has shown nothing"
     );
+    for sdk in Sdk::ALL {
+        let answers = attempts
+            .iter()
+            .filter(|it| it.sdk == Some(sdk))
+            .map(|it| &it.answer);
+        let committed = answers
+            .clone()
+            .filter(|it| matches!(it, Answer::Committed(_)))
+            .count();
+        println!(
+            "{sdk:?} SDK: {committed} of {} submissions are committed",
+            answers.count()
+        );
+        assert!(committed > 0, "the run has shown nothing about the {sdk:?} SDK");
+    }
 }
 
 fn wipe(network: &Network, node: u32, program: &mut Program) {

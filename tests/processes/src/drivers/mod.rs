@@ -1,0 +1,100 @@
+//! Calls the SDKs for Rust, Go and Python in the same way, so that one test serves all three.
+//!
+//! A call and its answer are JSON objects. The drivers for Go and Python are processes, which read a call from each line of their
+//! standard input, run the calls concurrently with one client, and print each answer with the `id` of its call.
+//!
+//! | `call` | fields besides `timeout_ms` | answer |
+//! | --- | --- | --- |
+//! | `append` | `operations` (`data`, `subject`, `headers`), `conditions` (`subject`, `unchanged_since`), `wait` | `first_index`, `results` |
+//! | `read` | `subjects`, `prefixes`, `from` | `operations` (`index`, `subject`, `data`), `searched_through` |
+//! | `watch` | the same, and `count` | `operations` |
+//! | `query` | `query` | `result`, `index` |
+//!
+//! A failure has a reason in `error`. That of an append has `appended` (`no`, `unknown` or `yes`), with `yes` also `first_index`, and
+//! after a failed condition `subject` and `index`.
+
+mod process;
+mod rust;
+
+use std::process::Command;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::python::Python;
+
+/// The language of an SDK.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[allow(missing_docs)]
+pub enum Sdk {
+    Rust,
+    Go,
+    Python,
+}
+
+/// A client of an SDK.
+#[derive(Debug)]
+pub struct Driver(Kind);
+
+#[derive(Debug)]
+enum Kind {
+    Rust(rust::Clients),
+    Process(Box<process::Running>),
+}
+
+/// An SDK whose driver is built.
+#[derive(Debug)]
+pub struct Built(Option<Command>);
+
+impl Sdk {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Rust, Self::Go, Self::Python];
+
+    /// Builds the driver, which may need the host's network. Skips the test if the toolchain is missing.
+    pub fn build(self) -> Built {
+        Built(match self {
+            Self::Rust => None,
+            Self::Go => Some(Command::new(crate::go::driver())),
+            Self::Python => {
+                let words = Python::find().command("sdk/python/tests/driver.py");
+                let (program, arguments) = words.split_first().expect("a command has a program");
+                let mut command = Command::new(program);
+                command.args(arguments);
+                Some(command)
+            }
+        })
+    }
+}
+
+impl Built {
+    /// Starts a client of these nodes, each `HOST:PORT`.
+    pub fn start(self, addresses: &[String]) -> Driver {
+        let addresses = addresses.join(",");
+        Driver(match self.0 {
+            None => Kind::Rust(rust::Clients::new(&addresses)),
+            Some(command) => Kind::Process(Box::new(process::Running::start(command, &addresses))),
+        })
+    }
+}
+
+impl Driver {
+    /// Makes a call, which the SDK has to end after `timeout`.
+    ///
+    /// # Panics
+    /// When the driver ends, or does not answer.
+    pub async fn call(&self, mut call: Value, timeout: Duration) -> Value {
+        /// A process may have to start first, on a busy host.
+        const MARGIN: Duration = Duration::from_mins(1);
+        let answer = async {
+            match &self.0 {
+                Kind::Rust(clients) => clients.call(&call, timeout).await,
+                Kind::Process(running) => {
+                    call["timeout_ms"] = json!(timeout.as_millis());
+                    running.call(call.clone()).await
+                }
+            }
+        };
+        let answer = tokio::time::timeout(timeout + MARGIN, answer).await;
+        answer.unwrap_or_else(|_| panic!("no answer to {call}"))
+    }
+}

@@ -1,0 +1,74 @@
+//! A driver that is a process.
+
+use std::collections::BTreeMap;
+use std::process::Stdio;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
+
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
+use tokio::sync::oneshot;
+
+/// The calls without an answer, by `id`; `None` once the process has ended.
+type Waiting = Arc<Mutex<Option<BTreeMap<u64, oneshot::Sender<Value>>>>>;
+
+#[derive(Debug)]
+pub(super) struct Running {
+    input: tokio::sync::Mutex<ChildStdin>,
+    waiting: Waiting,
+    calls: AtomicU64,
+    _process: Child,
+}
+
+impl Running {
+    pub(super) fn start(command: std::process::Command, addresses: &str) -> Self {
+        let mut command = Command::from(command);
+        command
+            .arg(addresses)
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let started = command.kill_on_drop(true).spawn();
+        let mut process = started.unwrap_or_else(|error| panic!("cannot start {command:?}: {error}"));
+        let waiting = Arc::new(Mutex::new(Some(BTreeMap::new())));
+        let output = process.stdout.take().expect("it is piped");
+        tokio::spawn(distribute(output, Arc::clone(&waiting)));
+        Self {
+            input: process.stdin.take().expect("it is piped").into(),
+            waiting,
+            calls: AtomicU64::new(1),
+            _process: process,
+        }
+    }
+
+    pub(super) async fn call(&self, mut call: Value) -> Value {
+        let id = self.calls.fetch_add(1, Ordering::Relaxed);
+        let (sender, answer) = oneshot::channel();
+        if let Some(waiting) = &mut *self.waiting.lock().expect("nothing panics with it") {
+            waiting.insert(id, sender);
+        } else {
+            drop(sender);
+        }
+        call["id"] = json!(id);
+        let line = format!("{call}\n");
+        let written = self.input.lock().await.write_all(line.as_bytes()).await;
+        written.expect("the driver has ended");
+        answer.await.expect("the driver has ended")
+    }
+}
+
+async fn distribute(output: ChildStdout, waiting: Waiting) {
+    let mut lines = BufReader::new(output).lines();
+    while let Ok(Some(line)) = lines.next_line().await {
+        let answer: Value = serde_json::from_str(&line).unwrap_or_default();
+        let mut waiting = waiting.lock().expect("nothing panics with it");
+        let caller = answer["id"].as_u64().and_then(|id| waiting.as_mut()?.remove(&id));
+        let Some(caller) = caller else {
+            eprintln!("the driver printed a line that answers no call: {line}");
+            break;
+        };
+        // The caller may have given up.
+        let _ = caller.send(answer);
+    }
+    *waiting.lock().expect("nothing panics with it") = None;
+}

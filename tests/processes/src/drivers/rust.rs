@@ -1,0 +1,149 @@
+//! The driver of the Rust SDK, which runs in the test's process.
+
+use std::collections::BTreeMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use raftlog_client::{
+    Append, AppendError, Client, Endpoint, Error, LoggedOperation, NewOperation, Options, Selection, WaitFor,
+};
+use raftlog_proto::reason;
+use serde_json::{Value, json};
+
+/// A client for each timeout, which is one of its options.
+#[derive(Debug)]
+pub(super) struct Clients {
+    endpoints: Vec<Endpoint>,
+    by_timeout: Mutex<BTreeMap<Duration, Client>>,
+}
+
+impl Clients {
+    pub(super) fn new(addresses: &str) -> Self {
+        Self {
+            endpoints: Endpoint::parse_list(addresses).expect("valid addresses"),
+            by_timeout: Mutex::default(),
+        }
+    }
+
+    fn client(&self, timeout: Duration) -> Client {
+        let options = Options {
+            timeout,
+            ..Options::default()
+        };
+        let new = || Client::new(self.endpoints.clone(), options).expect("there are endpoints");
+        let mut clients = self.by_timeout.lock().expect("nothing panics with it");
+        clients.entry(timeout).or_insert_with(new).clone()
+    }
+
+    pub(super) async fn call(&self, call: &Value, timeout: Duration) -> Value {
+        let client = self.client(timeout);
+        let answer = match text(&call["call"]).as_str() {
+            "append" => return append(&client, call).await,
+            "read" => read(&client, call).await,
+            "watch" => watch(&client, call).await,
+            "query" => {
+                let answer = client.query(text(&call["query"]), false).await;
+                answer.map(|it| json!({"result": String::from_utf8_lossy(&it.result), "index": it.index}))
+            }
+            other => panic!("there is no call {other}"),
+        };
+        answer.unwrap_or_else(|error| json!({"error": reason_of(&error), "message": error.to_string()}))
+    }
+}
+
+async fn append(client: &Client, call: &Value) -> Value {
+    let operations = items(&call["operations"]).map(|given| {
+        let operation = NewOperation::new(text(&given["data"])).subject(text(&given["subject"]));
+        let headers = given["headers"].as_object().into_iter().flatten();
+        headers.fold(operation, |operation, (name, value)| {
+            operation.header(name, text(value))
+        })
+    });
+    let mut append = items(&call["conditions"]).fold(Append::new(operations), |append, condition| {
+        append.unchanged_since(text(&condition["subject"]), number(&condition["unchanged_since"]))
+    });
+    if call["wait"] == true {
+        append = append.wait_for(WaitFor::Executed);
+    }
+    let error = match client.append(append).await {
+        Ok(appended) => {
+            let results = appended.results.iter();
+            let results: Vec<_> = results
+                .map(|it| it.result.as_deref().map(String::from_utf8_lossy))
+                .collect();
+            return json!({"first_index": appended.first_index, "results": results});
+        }
+        Err(error) => error,
+    };
+    let mut answer = match &error {
+        AppendError::ConditionFailed { subject, index, .. } => json!({"subject": subject, "index": index}),
+        AppendError::NotExecuted { first_index, .. } => json!({"first_index": first_index}),
+        AppendError::GivenUp { appended, .. } => json!({"first_index": appended.first_index}),
+        _ => json!({}),
+    };
+    answer["appended"] = json!(match error.was_appended() {
+        Some(true) => "yes",
+        Some(false) => "no",
+        None => "unknown",
+    });
+    answer["message"] = json!(error.to_string());
+    answer["error"] = json!(match error.into() {
+        Error::Invalid(_) => reason::INVALID_OPERATION.to_owned(),
+        other => reason_of(&other),
+    });
+    answer
+}
+
+async fn read(client: &Client, call: &Value) -> Result<Value, Error> {
+    let history = client.log().read_selected(selection(call)).collect().await?;
+    Ok(json!({"operations": listed(&history.operations), "searched_through": history.searched_through}))
+}
+
+async fn watch(client: &Client, call: &Value) -> Result<Value, Error> {
+    let count = usize::try_from(number(&call["count"])).expect("a small number");
+    let (mut watch, mut operations) = (client.log().watch_selected(selection(call), false), Vec::new());
+    while operations.len() < count {
+        operations.extend(watch.next().await?.expect("a watch has no end").operations);
+    }
+    operations.truncate(count);
+    Ok(json!({"operations": listed(&operations)}))
+}
+
+fn selection(call: &Value) -> Selection {
+    let selection = Selection::new().from_index(number(&call["from"]));
+    let selection = items(&call["subjects"])
+        .map(text)
+        .fold(selection, Selection::subject);
+    items(&call["prefixes"])
+        .map(text)
+        .fold(selection, Selection::prefix)
+}
+
+fn listed(operations: &[LoggedOperation]) -> Vec<Value> {
+    let one = |it: &LoggedOperation| json!({"index": it.index, "subject": it.subject, "data": String::from_utf8_lossy(&it.data)});
+    operations.iter().map(one).collect()
+}
+
+/// Empty for the errors that have no reason in Rust.
+fn reason_of(error: &Error) -> String {
+    match error {
+        Error::Refused { reason, .. } | Error::Unknown { reason, .. } => reason,
+        Error::NoLeader(_) => reason::TIMED_OUT,
+        Error::NoLongerHeld { .. } => reason::OUT_OF_RANGE,
+        Error::OtherPast(_) => reason::OTHER_PAST,
+        Error::Invalid(_) | Error::Failed(_) => "",
+    }
+    .to_owned()
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}
+
+fn number(value: &Value) -> u64 {
+    value.as_u64().unwrap_or_default()
+}

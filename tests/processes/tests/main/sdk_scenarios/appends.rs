@@ -1,0 +1,352 @@
+//! Appends take effect once, and an error tells the truth about whether they have.
+
+use futures::future::join_all;
+use raftlog_proto::v1::ErrorReason;
+use raftlog_proto::{error, reason};
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use super::server::{LARGE_BYTES, Trick};
+use super::{SHORT, Stage, assert_has};
+
+/// Nothing was appended, and another attempt would not help.
+const FINAL: [(&str, Code); 9] = [
+    (reason::DISK_FULL, Code::ResourceExhausted),
+    (reason::INVALID_OPERATION, Code::InvalidArgument),
+    (reason::SEQUENCE_REUSED, Code::FailedPrecondition),
+    (reason::UNAUTHENTICATED, Code::Unauthenticated),
+    (reason::FORBIDDEN, Code::PermissionDenied),
+    (reason::FEATURE_UNAVAILABLE, Code::FailedPrecondition),
+    (reason::CONDITION_FAILED, Code::FailedPrecondition),
+    (reason::CONDITION_TOO_OLD, Code::OutOfRange),
+    (reason::IDEMPOTENCY_KEY_REUSED, Code::FailedPrecondition),
+];
+
+pub(super) async fn play(stage: &Stage) {
+    fields_arrive(stage).await;
+    final_refusals(stage).await;
+    other_reasons(stage).await;
+    lost_responses(stage).await;
+    sessions(stage).await;
+    leader_changes(stage).await;
+    executions(stage).await;
+    shared_requests(stage).await;
+    callers_that_give_up(stage).await;
+}
+
+fn append(data: &str) -> Value {
+    json!({"call": "append", "operations": [{"data": data}]})
+}
+
+fn append_and_wait(data: &str) -> Value {
+    json!({"call": "append", "operations": [{"data": data}], "wait": true})
+}
+
+fn failure(code: Code, reason: &str) -> Status {
+    error::status(code, reason, format!("the scenario says {reason}"))
+}
+
+fn lost() -> Trick {
+    Trick::AppendAndFail(Status::unavailable("the connection broke"))
+}
+
+async fn is_appended_once(stage: &Stage) {
+    assert_has(
+        &stage.call(append("a")).await,
+        &json!({"first_index": 1, "error": null}),
+    );
+    assert_eq!(stage.log(), ["a"]);
+}
+
+async fn fields_arrive(stage: &Stage) {
+    drop(stage.begin("subjects, headers, conditions and results arrive"));
+    let call = json!({
+        "call": "append", "wait": true, "conditions": [{"subject": "größe/1", "unchanged_since": 0}],
+        "operations": [{"data": "a", "subject": "größe/1", "headers": {"k": "v"}}, {"data": "silent"}],
+    });
+    assert_has(
+        &stage.call(call.clone()).await,
+        &json!({"first_index": 1, "results": ["did a", null]}),
+    );
+    let first = stage.cluster.state().log[0].clone();
+    assert_eq!((&*first.subject, &*first.headers["k"]), ("größe/1", "v"));
+    let conflict = json!({"error": "CONDITION_FAILED", "appended": "no", "subject": "größe/1", "index": 1});
+    assert_has(&stage.call(call).await, &conflict);
+    assert_eq!(stage.log(), ["a", "silent"]);
+}
+
+async fn final_refusals(stage: &Stage) {
+    for (reason, code) in FINAL {
+        for trick in [Trick::Refuse(reason), Trick::Fail(failure(code, reason))] {
+            let is_of_submissions =
+                [reason::CONDITION_FAILED, reason::IDEMPOTENCY_KEY_REUSED].contains(&reason);
+            if is_of_submissions && matches!(trick, Trick::Fail(_)) {
+                continue;
+            }
+            stage.begin(&format!("{trick:?} is final")).appends.always = Some(trick.clone());
+            assert_has(
+                &stage.call(append("a")).await,
+                &json!({"error": reason, "appended": "no"}),
+            );
+            // A client whose identity has changed may try a new session.
+            assert!(stage.cluster.state().requests.len() <= 2);
+
+            // The leader finds a duplicate before it checks conditions and keys. Other refusals say nothing about an earlier attempt.
+            {
+                let mut state = stage.begin(&format!("{trick:?} after a lost response"));
+                state
+                    .appends
+                    .next
+                    .push_back(Trick::Fail(Status::unavailable("the connection broke")));
+                state.appends.always = Some(trick);
+            }
+            let appended = if is_of_submissions { "no" } else { "unknown" };
+            assert_has(&stage.call(append("a")).await, &json!({"appended": appended}));
+        }
+    }
+    stage.begin("a node of version 0.1.0").appends.always = Some(Trick::Fail(Status::unimplemented("")));
+    assert_has(
+        &stage.call(append("a")).await,
+        &json!({"error": "FEATURE_UNAVAILABLE", "appended": "no"}),
+    );
+
+    stage
+        .begin("a forgotten sequence")
+        .appends
+        .next
+        .push_back(Trick::Refuse(reason::SEQUENCE_FORGOTTEN));
+    assert_has(
+        &stage.call(append("a")).await,
+        &json!({"error": "SEQUENCE_FORGOTTEN", "appended": "unknown"}),
+    );
+    assert_eq!(stage.cluster.state().requests.len(), 1);
+}
+
+/// Every other reason, also one of a later version, ends in a success or an error, with one copy at most.
+async fn other_reasons(stage: &Stage) {
+    const RETRIED: [&str; 8] = [
+        reason::NO_LEADER,
+        reason::NOT_APPENDED,
+        reason::BACKPRESSURE,
+        reason::LEADERSHIP_LOST,
+        reason::FORWARD_BROKEN,
+        reason::STOPPING,
+        reason::TIMED_OUT,
+        "OF_A_LATER_VERSION",
+    ];
+    for reason in RETRIED {
+        let status = failure(Code::Unavailable, reason);
+        let mut tricks = vec![Trick::Refuse(reason), Trick::Fail(status.clone())];
+        if !reason::NOTHING_APPENDED.contains(&reason) {
+            tricks.push(Trick::AppendAndFail(status));
+        }
+        for trick in tricks {
+            stage
+                .begin(&format!("{trick:?} is retried"))
+                .appends
+                .next
+                .push_back(trick);
+            is_appended_once(stage).await;
+        }
+    }
+    let all = (1..).map_while(|number| ErrorReason::try_from(number).ok());
+    for reason in all.map(|reason| reason.as_str_name()) {
+        if RETRIED.contains(&reason) || reason::NOTHING_APPENDED.contains(&reason) {
+            continue;
+        }
+        stage
+            .begin(&format!("{reason} is unexpected"))
+            .appends
+            .next
+            .push_back(Trick::Refuse(reason));
+        let answer = stage.call(append("a")).await;
+        let copies = usize::from(answer["error"].is_null());
+        assert_eq!(stage.log().len(), copies, "{answer}");
+        assert_ne!(answer["appended"], "yes", "{answer}");
+    }
+}
+
+async fn lost_responses(stage: &Stage) {
+    stage
+        .begin("responses are lost")
+        .appends
+        .next
+        .extend([lost(), Trick::Refuse(reason::NO_LEADER), lost()]);
+    is_appended_once(stage).await;
+
+    stage
+        .begin("a retry does not conflict with its own first attempt")
+        .appends
+        .next
+        .push_back(lost());
+    let call = json!({
+        "call": "append", "operations": [{"data": "a", "subject": "s"}], "conditions": [{"subject": "s", "unchanged_since": 0}],
+    });
+    assert_has(&stage.call(call).await, &json!({"first_index": 1, "error": null}));
+
+    for trick in [lost(), Trick::AppendAndHang] {
+        {
+            let mut state = stage.begin(&format!("the time ends after {trick:?}"));
+            state.appends.next.push_back(trick);
+            state.appends.always = Some(Trick::Refuse(reason::NO_LEADER));
+        }
+        // On a busy host, the time can end before the first attempt.
+        while stage.log().is_empty() {
+            let answer = stage.driver.call(append("a"), SHORT).await;
+            assert!(
+                stage.log().is_empty() || answer["appended"] == "unknown",
+                "{answer}"
+            );
+        }
+    }
+}
+
+async fn sessions(stage: &Stage) {
+    drop(stage.begin("a session is open"));
+    is_appended_once(stage).await;
+    stage.begin("the session has expired").sessions.clear();
+    is_appended_once(stage).await;
+
+    let tricks = [lost(), Trick::Refuse(reason::SESSION_EXPIRED)];
+    stage
+        .begin("the session expires after a lost response")
+        .appends
+        .next
+        .extend(tricks);
+    assert_has(&stage.call(append("a")).await, &json!({"appended": "unknown"}));
+    stage.cluster.state().sessions.clear();
+    assert_has(&stage.call(append("b")).await, &json!({"first_index": 2}));
+    assert_eq!(stage.log(), ["a", "b"]);
+}
+
+async fn leader_changes(stage: &Stage) {
+    for _ in 0..2 {
+        let previous = stage.cluster.state().last_node;
+        stage
+            .begin(&format!("node {previous} is cut off"))
+            .isolated
+            .insert(previous);
+        is_appended_once(stage).await;
+    }
+}
+
+async fn executions(stage: &Stage) {
+    stage
+        .begin("the execution is late")
+        .appends
+        .next
+        .push_back(Trick::NotExecuted(None));
+    assert_has(
+        &stage.call(append_and_wait("a")).await,
+        &json!({"first_index": 1, "results": ["did a"]}),
+    );
+
+    let committed = json!({"error": "NOT_EXECUTED", "appended": "yes", "first_index": 1});
+    for cause in ["skipped", "parked", "dropped"] {
+        stage.begin(&format!("the operation is {cause}")).appends.always =
+            Some(Trick::NotExecuted(Some(cause)));
+        assert_has(&stage.call(append_and_wait("a")).await, &committed);
+        assert_eq!(stage.cluster.state().requests.len(), 1);
+    }
+
+    let tricks = [
+        Trick::NotExecuted(None),
+        Trick::Refuse(reason::SEQUENCE_FORGOTTEN),
+    ];
+    stage
+        .begin("a later failure does not undo a commit")
+        .appends
+        .next
+        .extend(tricks);
+    assert_has(
+        &stage.call(append_and_wait("a")).await,
+        &json!({"appended": "yes", "first_index": 1}),
+    );
+}
+
+/// Makes the calls while the server holds its answers back, until the client has had time to queue them.
+async fn together(stage: &Stage, calls: Vec<Value>) -> Vec<Value> {
+    stage.cluster.held.send_replace(true);
+    let answers = join_all(calls.into_iter().map(|call| stage.call(call)));
+    let release = async {
+        // A driver takes calls in their order.
+        stage.call(json!({"call": "query", "query": "q"})).await;
+        stage.cluster.held.send_replace(false);
+    };
+    futures::join!(answers, release).0
+}
+
+async fn shared_requests(stage: &Stage) {
+    const CALLS: usize = 300;
+    let tricks = [lost(), Trick::Refuse(reason::BACKPRESSURE), lost()];
+    for (waits, tricks) in [(false, &[][..]), (true, &[]), (false, &tricks), (true, &tricks)] {
+        stage
+            .begin(&format!("concurrent calls, wait {waits}, {tricks:?}"))
+            .appends
+            .next
+            .extend(tricks.to_vec());
+        let data: Vec<String> = (0..CALLS).map(|number| format!("n{number}")).collect();
+        let calls = data.iter().map(|data| {
+            if waits {
+                append_and_wait(data)
+            } else {
+                append(data)
+            }
+        });
+        let answers = together(stage, calls.collect()).await;
+        let log = stage.log();
+        assert_eq!(log.len(), CALLS);
+        for (data, answer) in data.iter().zip(answers) {
+            let index = log.iter().position(|logged| logged == data).unwrap() + 1;
+            assert_has(&answer, &json!({"first_index": index}));
+            assert!(
+                !waits || answer["results"] == json!([format!("did {data}")]),
+                "{answer}"
+            );
+        }
+        let shared = stage
+            .cluster
+            .state()
+            .requests
+            .iter()
+            .map(|it| it.submissions.len())
+            .max();
+        assert!(
+            shared > Some(10),
+            "the largest request has {shared:?} submissions"
+        );
+    }
+
+    drop(stage.begin("the results of concurrent calls exceed a response"));
+    let calls = (0..150).map(|number| append_and_wait(&format!("large-{number}")));
+    for answer in together(stage, calls.collect()).await {
+        assert_eq!(
+            answer["results"][0].as_str().map(str::len),
+            Some(LARGE_BYTES),
+            "{}",
+            answer["first_index"]
+        );
+    }
+    assert_eq!(stage.log().len(), 150);
+}
+
+async fn callers_that_give_up(stage: &Stage) {
+    drop(stage.begin("an operation is not sent after its caller has given up"));
+    stage.cluster.held.send_replace(true);
+    let calls = (0..50).map(|number| async move {
+        let data = format!("late-{number}");
+        (stage.driver.call(append(&data), SHORT).await, data)
+    });
+    let answers = join_all(calls).await;
+    stage.cluster.held.send_replace(false);
+    for _ in 0..3 {
+        assert_has(&stage.call(append("next")).await, &json!({"error": null}));
+    }
+    let state = stage.cluster.state();
+    for (answer, data) in answers {
+        let submissions = state.requests.iter().flat_map(|request| &request.submissions);
+        let sent = submissions.filter(|it| it.operations[0].data == data).count();
+        let is_truthful = answer["appended"] == "unknown" || (answer["appended"] == "no" && sent == 0);
+        assert!(is_truthful, "{data} was sent {sent} times: {answer}");
+    }
+}

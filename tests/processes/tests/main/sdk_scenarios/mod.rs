@@ -1,0 +1,82 @@
+//! How a client must behave. A misbehaving server plays the same scenarios to the SDKs for Rust, Go and Python.
+
+mod appends;
+mod reads;
+mod server;
+
+use std::sync::MutexGuard;
+use std::time::Duration;
+
+use processes::drivers::{Driver, Sdk};
+use serde_json::Value;
+use server::{Cluster, State};
+
+/// For calls that have to end for another reason than their timeout.
+const LONG: Duration = Duration::from_mins(1);
+/// For calls that can only end by their timeout.
+const SHORT: Duration = Duration::from_millis(700);
+
+#[test_support::test]
+async fn the_rust_sdk_follows_the_scenarios() {
+    play(Sdk::Rust).await;
+}
+
+#[test_support::test]
+async fn the_go_sdk_follows_the_scenarios() {
+    play(Sdk::Go).await;
+}
+
+#[test_support::test]
+async fn the_python_sdk_follows_the_scenarios() {
+    play(Sdk::Python).await;
+}
+
+/// One client lives through all scenarios, so none may leave it unusable. Its first address is dead.
+async fn play(sdk: Sdk) {
+    let built = sdk.build();
+    let (cluster, mut addresses) = Cluster::start().await;
+    addresses.insert(0, cluster.unreachable.clone());
+    let stage = Stage {
+        driver: built.start(&addresses),
+        cluster,
+    };
+    appends::play(&stage).await;
+    reads::play(&stage).await;
+}
+
+struct Stage {
+    driver: Driver,
+    cluster: Cluster,
+}
+
+impl Stage {
+    /// Begins a scenario with an empty log. The output of a failed test ends with its name.
+    fn begin(&self, name: &str) -> MutexGuard<'_, State> {
+        println!("{name}");
+        let mut state = self.cluster.state();
+        state.reset();
+        state
+    }
+
+    async fn call(&self, call: Value) -> Value {
+        self.driver.call(call, LONG).await
+    }
+
+    /// The data of all operations.
+    fn log(&self) -> Vec<String> {
+        let state = self.cluster.state();
+        state
+            .log
+            .iter()
+            .map(|it| String::from_utf8_lossy(&it.data).into_owned())
+            .collect()
+    }
+}
+
+/// Checks that the answer has these fields. It may have others.
+#[track_caller]
+fn assert_has(answer: &Value, expected: &Value) {
+    for (name, value) in expected.as_object().unwrap() {
+        assert_eq!(&answer[name], value, "{name} in {answer}");
+    }
+}

@@ -1,0 +1,148 @@
+//! Reads and watches continue by themselves, and never pass off a part of the log as all of it.
+
+use raftlog_proto::v1::NewOperation;
+use raftlog_proto::{error, reason};
+use serde_json::{Value, json};
+use tonic::{Code, Status};
+
+use super::server::Break;
+use super::{Stage, assert_has};
+
+pub(super) async fn play(stage: &Stage) {
+    broken_streams(stage).await;
+    final_failures(stage).await;
+    queries(stage).await;
+}
+
+/// Begins a scenario with ten operations, whose subjects are `odd/1` and `even/1` in turn.
+fn begin(stage: &Stage, name: &str, next: &[Break], always: Option<Break>) {
+    let mut state = stage.begin(&format!("{name}: {next:?}, then {always:?}"));
+    for subject in ["odd/1", "even/1"].repeat(5) {
+        state.push(NewOperation {
+            data: "a".into(),
+            subject: subject.into(),
+            ..Default::default()
+        });
+    }
+    state.streams.next.extend(next.to_vec());
+    state.streams.always = always;
+}
+
+fn indexes(answer: &Value) -> Vec<u64> {
+    let operations = answer["operations"]
+        .as_array()
+        .unwrap_or_else(|| panic!("{answer}"));
+    operations
+        .iter()
+        .map(|it| it["index"].as_u64().unwrap())
+        .collect()
+}
+
+async fn broken_streams(stage: &Stage) {
+    let fails =
+        |count, code, reason| Break::FailAfter(count, error::status(code, reason, "the scenario says so"));
+    let breaks = [
+        Break::FailAfter(1, Status::unavailable("the connection broke")),
+        fails(0, Code::ResourceExhausted, reason::BACKPRESSURE),
+        fails(1, Code::Unavailable, reason::STOPPING),
+        fails(0, Code::Unavailable, reason::NO_REPLICATOR),
+        fails(1, Code::Unavailable, reason::NO_LEADER),
+        Break::EndAfter(1),
+    ];
+    for (filter, expected) in [
+        (json!({"from": 4}), &[4, 5, 6, 7, 8, 9, 10][..]),
+        (json!({"subjects": ["odd/1"]}), &[1, 3, 5, 7, 9]),
+        (
+            json!({"prefixes": ["ev"], "subjects": ["none"]}),
+            &[2, 4, 6, 8, 10],
+        ),
+    ] {
+        let (mut read, mut watch) = (filter.clone(), filter);
+        read["call"] = json!("read");
+        // A read that ends without an error is complete.
+        begin(stage, &read.to_string(), &breaks[..5], None);
+        let answer = stage.call(read).await;
+        assert_eq!(indexes(&answer), expected);
+        assert_has(&answer, &json!({"searched_through": 10}));
+
+        (watch["call"], watch["count"]) = (json!("watch"), json!(expected.len()));
+        begin(stage, &watch.to_string(), &breaks, None);
+        assert_eq!(indexes(&stage.call(watch).await), expected);
+    }
+    for node in 1..=2 {
+        begin(stage, &format!("node {node} is cut off"), &[], None);
+        stage.cluster.state().isolated.insert(node);
+        let answer = stage.call(json!({"call": "read", "subjects": ["none"]})).await;
+        assert_has(&answer, &json!({"operations": [], "searched_through": 10}));
+    }
+}
+
+async fn final_failures(stage: &Stage) {
+    let fails = |code, reason| Break::FailAfter(0, error::status(code, reason, "the scenario says so"));
+    let dropped = Break::FailAfter(0, error::no_longer_held(5, "the scenario says so"));
+    for call in ["read", "watch"] {
+        let filtered = json!({"call": call, "subjects": ["odd/1"], "count": 5});
+        begin(
+            stage,
+            "one node has dropped operations",
+            std::slice::from_ref(&dropped),
+            None,
+        );
+        assert_eq!(indexes(&stage.call(filtered.clone()).await), [1, 3, 5, 7, 9]);
+
+        for (always, reason) in [
+            (dropped.clone(), reason::OUT_OF_RANGE),
+            (
+                fails(Code::FailedPrecondition, reason::OTHER_PAST),
+                reason::OTHER_PAST,
+            ),
+            (
+                fails(Code::PermissionDenied, reason::FORBIDDEN),
+                reason::FORBIDDEN,
+            ),
+            (
+                fails(Code::Unauthenticated, reason::UNAUTHENTICATED),
+                reason::UNAUTHENTICATED,
+            ),
+        ] {
+            begin(stage, call, &[], Some(always));
+            assert_has(&stage.call(filtered.clone()).await, &json!({"error": reason}));
+        }
+        for (wrong, call) in [
+            (Break::Released, filtered),
+            (Break::Gap, json!({"call": call, "count": 9})),
+        ] {
+            begin(stage, &call.to_string(), &[], Some(wrong));
+            let answer = stage.driver.call(call, super::SHORT).await;
+            assert!(answer["error"].is_string(), "{answer}");
+        }
+    }
+}
+
+async fn queries(stage: &Stage) {
+    let query = || stage.call(json!({"call": "query", "query": "q"}));
+    let failures = [
+        error::status(Code::Unavailable, reason::NO_REPLICATOR, "the scenario says so"),
+        error::status(
+            Code::ResourceExhausted,
+            reason::BACKPRESSURE,
+            "the scenario says so",
+        ),
+        Status::unavailable("the connection broke"),
+    ];
+    stage.begin("a query is retried").queries.next.extend(failures);
+    assert_has(&query().await, &json!({"result": "answer to q"}));
+
+    let invalid = error::status(
+        Code::InvalidArgument,
+        reason::INVALID_QUERY,
+        "the scenario says so",
+    );
+    stage
+        .begin("an invalid query is not retried")
+        .queries
+        .next
+        .push_back(invalid);
+    let answer = query().await;
+    assert!(answer["error"].is_string(), "{answer}");
+}

@@ -1,0 +1,453 @@
+//! Nodes that share a log in memory. They keep the contract of sessions, conditions and resume tokens, and misbehave as they are told.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use bytes::Bytes;
+use futures::StreamExt as _;
+use raftlog_proto::v1::operation_log_server::{OperationLog, OperationLogServer};
+use raftlog_proto::v1::operations_server::{Operations, OperationsServer};
+use raftlog_proto::v1::{self, AppendRequest, LoggedOperation, SubmissionOutcome};
+use raftlog_proto::{error, reason};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+use tokio_stream::wrappers::TcpListenerStream;
+use tonic::codegen::BoxStream;
+use tonic::transport::Server;
+use tonic::{Code, Request, Response, Status};
+
+/// The size of the result of an operation whose data begins with `large`.
+pub(super) const LARGE_BYTES: usize = 60_000;
+/// As in a real node.
+const RESULT_BYTES_MAX: usize = 3 << 20;
+
+/// What a node does with an `Append` request.
+#[derive(Debug, Clone)]
+pub(super) enum Trick {
+    /// The call fails, and nothing is appended.
+    Fail(Status),
+    /// Each submission is refused in its outcome, for this reason.
+    Refuse(&'static str),
+    /// The submissions are appended, and the call fails.
+    AppendAndFail(Status),
+    /// The submissions are appended, and are `NOT_EXECUTED`, with this cause if any.
+    NotExecuted(Option<&'static str>),
+    /// The submissions are appended, and the answer never comes.
+    AppendAndHang,
+}
+
+/// What a node does with a read or a watch.
+#[derive(Debug, Clone)]
+pub(super) enum Break {
+    /// It fails after this many operations.
+    FailAfter(usize, Status),
+    /// It ends without an error after this many operations.
+    EndAfter(usize),
+    /// It leaves out the second operation.
+    Gap,
+    /// It ignores the filter, as version 0.1.0 does.
+    Released,
+}
+
+/// Tricks for the next calls, and for all calls after them.
+#[derive(Debug)]
+pub(super) struct Script<T> {
+    pub(super) next: VecDeque<T>,
+    pub(super) always: Option<T>,
+}
+
+impl<T> Default for Script<T> {
+    fn default() -> Self {
+        Self {
+            next: VecDeque::new(),
+            always: None,
+        }
+    }
+}
+
+impl<T: Clone> Script<T> {
+    fn take(&mut self) -> Option<T> {
+        self.next.pop_front().or_else(|| self.always.clone())
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct State {
+    pub(super) log: Vec<LoggedOperation>,
+    pub(super) requests: Vec<AppendRequest>,
+    pub(super) appends: Script<Trick>,
+    pub(super) streams: Script<Break>,
+    pub(super) queries: Script<Status>,
+    /// The nodes that have lost contact with the others.
+    pub(super) isolated: BTreeSet<u32>,
+    /// The node that has answered the last append.
+    pub(super) last_node: u32,
+    /// For each open session, the index of each sequence.
+    pub(super) sessions: BTreeMap<String, BTreeMap<u64, u64>>,
+    pub(super) opened: u64,
+}
+
+#[derive(Debug, Clone)]
+pub(super) struct Cluster {
+    state: Arc<Mutex<State>>,
+    /// While this is true, appends are neither made nor answered.
+    pub(super) held: watch::Sender<bool>,
+    /// An address at which nothing listens, as that of a leader behind a port-forward.
+    pub(super) unreachable: String,
+}
+
+#[derive(Clone)]
+struct Node(u32, Cluster);
+
+impl Cluster {
+    /// Starts two nodes, and returns their addresses too.
+    pub(super) async fn start() -> (Self, Vec<String>) {
+        let cluster = Self {
+            state: Arc::default(),
+            held: watch::Sender::new(false),
+            unreachable: format!("127.0.0.1:{}", test_support::port::reserve()),
+        };
+        let mut addresses = Vec::new();
+        for number in 1..=2 {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            addresses.push(listener.local_addr().unwrap().to_string());
+            let node = Node(number, cluster.clone());
+            let server = Server::builder()
+                .add_service(OperationsServer::new(node.clone()))
+                .add_service(OperationLogServer::new(node));
+            tokio::spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
+        }
+        (cluster, addresses)
+    }
+
+    pub(super) fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap()
+    }
+}
+
+fn refused(reason: &str, metadata: &[(&str, String)]) -> SubmissionOutcome {
+    let metadata = metadata
+        .iter()
+        .map(|(key, value)| ((*key).to_owned(), value.clone()));
+    SubmissionOutcome {
+        error_reason: reason.to_owned(),
+        error_message: format!("the scenario says {reason}"),
+        error_metadata: metadata.collect(),
+        ..Default::default()
+    }
+}
+
+impl State {
+    /// Forgets everything but the sessions.
+    pub(super) fn reset(&mut self) {
+        *self = Self {
+            sessions: std::mem::take(&mut self.sessions),
+            opened: self.opened,
+            ..Self::default()
+        };
+    }
+
+    pub(super) fn push(&mut self, operation: v1::NewOperation) {
+        self.log.push(LoggedOperation {
+            index: self.log.len() as u64 + 1,
+            term: 1,
+            data: operation.data,
+            subject: operation.subject,
+            headers: operation.headers,
+            time_micros: 1,
+            ..Default::default()
+        });
+    }
+
+    fn append(&mut self, request: &AppendRequest, submission: &v1::AppendSubmission) -> SubmissionOutcome {
+        let committed = |first_index| SubmissionOutcome {
+            first_index,
+            term: 1,
+            time_micros: 1,
+            ..Default::default()
+        };
+        let Some(session) = self.sessions.get_mut(&request.client_id) else {
+            return refused(reason::SESSION_EXPIRED, &[]);
+        };
+        if submission.sequence <= request.acknowledged_through {
+            return refused(reason::SEQUENCE_FORGOTTEN, &[]);
+        }
+        if let Some(&first_index) = session.get(&submission.sequence) {
+            return committed(first_index);
+        }
+        for condition in &submission.conditions {
+            let last = self.log.iter().rfind(|it| it.subject == condition.subject);
+            if let Some(last) = last.filter(|last| last.index > condition.unchanged_since) {
+                let metadata = [
+                    ("subject", last.subject.clone()),
+                    ("index", last.index.to_string()),
+                ];
+                return refused(reason::CONDITION_FAILED, &metadata);
+            }
+        }
+        let first_index = self.log.len() as u64 + 1;
+        session.insert(submission.sequence, first_index);
+        for operation in &submission.operations {
+            self.push(operation.clone());
+        }
+        committed(first_index)
+    }
+
+    fn outcomes(&mut self, request: &AppendRequest, trick: Option<&Trick>) -> Vec<SubmissionOutcome> {
+        let mut room = RESULT_BYTES_MAX;
+        let outcome = |submission: &v1::AppendSubmission| {
+            if let Some(Trick::Refuse(reason)) = trick {
+                let metadata = [
+                    ("subject", "s".to_owned()),
+                    ("index", "1".into()),
+                    ("first_index", "1".into()),
+                ];
+                return refused(reason, &metadata);
+            }
+            let mut outcome = self.append(request, submission);
+            if outcome.first_index == 0 || request.wait_for() != v1::WaitFor::Executed {
+                return outcome;
+            }
+            if let Some(Trick::NotExecuted(cause)) = trick {
+                let mut metadata = vec![("index", outcome.first_index.to_string())];
+                metadata.extend(cause.map(|cause| ("cause", cause.to_owned())));
+                return SubmissionOutcome {
+                    first_index: outcome.first_index,
+                    ..refused(reason::NOT_EXECUTED, &metadata)
+                };
+            }
+            let results = submission
+                .operations
+                .iter()
+                .map(|it| result_of(&it.data, &mut room));
+            outcome.results = results.collect();
+            outcome
+        };
+        request.submissions.iter().map(outcome).collect()
+    }
+}
+
+fn result_of(data: &Bytes, room: &mut usize) -> v1::ExecutionResult {
+    let result = if data.starts_with(b"large") {
+        vec![b'x'; LARGE_BYTES]
+    } else {
+        [b"did ", &data[..]].concat()
+    };
+    let result_available = data != "silent" && result.len() <= *room;
+    *room -= if result_available { result.len() } else { 0 };
+    v1::ExecutionResult {
+        result: if result_available {
+            result.into()
+        } else {
+            Bytes::new()
+        },
+        result_available,
+        skipped: Some(false),
+    }
+}
+
+/// An operation, if any, and how far the log was searched, if the node says so.
+type Message = (Option<LoggedOperation>, u64, Option<u64>);
+
+impl Node {
+    fn state(&self) -> Result<MutexGuard<'_, State>, Status> {
+        let state = self.1.state();
+        if state.isolated.contains(&self.0) {
+            return Err(error::status(
+                Code::Unavailable,
+                reason::NO_LEADER,
+                "this node is cut off",
+            ));
+        }
+        Ok(state)
+    }
+
+    /// A message for each operation, with its position; then one without operations. A watch stays open after that.
+    fn messages(
+        &self,
+        from: u64,
+        filter: (&[String], &[String]),
+        follows: bool,
+    ) -> Result<BoxStream<Message>, Status> {
+        let mut state = self.state()?;
+        let broken = state.streams.take();
+        let is_released = matches!(broken, Some(Break::Released));
+        let (subjects, prefixes) = filter;
+        let matches = |subject: &String| {
+            let is_all = is_released || (subjects.is_empty() && prefixes.is_empty());
+            is_all || subjects.contains(subject) || prefixes.iter().any(|prefix| subject.starts_with(prefix))
+        };
+        let message = |operation, through| Ok((operation, through, (!is_released).then_some(through)));
+        let found = state
+            .log
+            .iter()
+            .filter(|it| it.index >= from && matches(&it.subject));
+        let mut messages: Vec<_> = found.map(|it| message(Some(it.clone()), it.index)).collect();
+        messages.push(message(None, state.log.len() as u64));
+        let stays_open = follows && !matches!(broken, Some(Break::EndAfter(_)));
+        match broken {
+            Some(Break::FailAfter(0, status)) => return Err(status),
+            Some(Break::FailAfter(count, status)) => {
+                messages.truncate(count);
+                messages.push(Err(status));
+            }
+            Some(Break::EndAfter(count)) => messages.truncate(count),
+            Some(Break::Gap) => drop(messages.remove(1)),
+            Some(Break::Released) | None => {}
+        }
+        let messages = futures::stream::iter(messages);
+        Ok(if stays_open {
+            messages.chain(futures::stream::pending()).boxed()
+        } else {
+            messages.boxed()
+        })
+    }
+}
+
+#[tonic::async_trait]
+impl Operations for Node {
+    type SubmitStreamStream = BoxStream<v1::SubmitStreamResponse>;
+
+    async fn append(&self, request: Request<AppendRequest>) -> Result<Response<v1::AppendResponse>, Status> {
+        let request = request.into_inner();
+        self.state()?.requests.push(request.clone());
+        self.1
+            .held
+            .subscribe()
+            .wait_for(|is_held| !is_held)
+            .await
+            .unwrap();
+        let (trick, outcomes) = {
+            let mut state = self.state()?;
+            state.last_node = self.0;
+            let trick = state.appends.take();
+            if let Some(Trick::Fail(status)) = trick {
+                return Err(status);
+            }
+            let outcomes = state.outcomes(&request, trick.as_ref());
+            (trick, outcomes)
+        };
+        match trick {
+            Some(Trick::AppendAndFail(status)) => Err(status),
+            Some(Trick::AppendAndHang) => std::future::pending().await,
+            _ => Ok(Response::new(v1::AppendResponse {
+                outcomes,
+                leader_node: 3,
+                leader_address: self.1.unreachable.clone(),
+            })),
+        }
+    }
+
+    async fn open_session(
+        &self,
+        _: Request<v1::OpenSessionRequest>,
+    ) -> Result<Response<v1::OpenSessionResponse>, Status> {
+        let mut state = self.state()?;
+        state.opened += 1;
+        let client_id = format!("~{}", state.opened);
+        state.sessions.insert(client_id.clone(), BTreeMap::new());
+        Ok(Response::new(v1::OpenSessionResponse { client_id }))
+    }
+
+    async fn query(&self, request: Request<v1::QueryRequest>) -> Result<Response<v1::QueryResponse>, Status> {
+        let mut state = self.state()?;
+        state.queries.take().map_or(Ok(()), Err)?;
+        let result = [b"answer to ", &request.get_ref().query[..]].concat().into();
+        Ok(Response::new(v1::QueryResponse {
+            result,
+            index: state.log.len() as u64,
+            term: 1,
+        }))
+    }
+
+    async fn get_status(
+        &self,
+        _: Request<v1::GetStatusRequest>,
+    ) -> Result<Response<v1::GetStatusResponse>, Status> {
+        let status = v1::NodeStatus {
+            node: self.0,
+            cluster_id: 7,
+            ..Default::default()
+        };
+        Ok(Response::new(v1::GetStatusResponse { status: Some(status) }))
+    }
+
+    async fn submit_client_request(
+        &self,
+        _: Request<v1::SubmitClientRequestRequest>,
+    ) -> Result<Response<v1::SubmitClientRequestResponse>, Status> {
+        Err(Status::unimplemented("the scenarios use Append"))
+    }
+
+    async fn submit_stream(
+        &self,
+        _: Request<tonic::Streaming<v1::SubmitStreamRequest>>,
+    ) -> Result<Response<Self::SubmitStreamStream>, Status> {
+        Err(Status::unimplemented("the scenarios use Append"))
+    }
+}
+
+#[tonic::async_trait]
+impl OperationLog for Node {
+    type WatchStream = BoxStream<v1::WatchResponse>;
+    type ReadStream = BoxStream<v1::ReadResponse>;
+
+    async fn watch(&self, request: Request<v1::WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
+        let request = request.into_inner();
+        let from = match request.resume_token.strip_prefix("after-") {
+            Some(index) if request.from_index == 0 => index.parse::<u64>().unwrap() + 1,
+            None if request.resume_token.is_empty() => request.from_index,
+            _ => {
+                return Err(error::status(
+                    Code::InvalidArgument,
+                    reason::INVALID_REQUEST,
+                    "a wrong token",
+                ));
+            }
+        };
+        let messages = self.messages(
+            from,
+            (&request.subjects, &request.subject_prefixes),
+            !request.until_current,
+        )?;
+        let response = |(operation, through, searched_through): Message| v1::WatchResponse {
+            operations: operation.into_iter().collect(),
+            commit_index: through,
+            resume_token: format!("after-{through}"),
+            searched_through,
+        };
+        Ok(Response::new(
+            messages.map(move |message| message.map(response)).boxed(),
+        ))
+    }
+
+    async fn read(&self, request: Request<v1::ReadRequest>) -> Result<Response<Self::ReadStream>, Status> {
+        let request = request.into_inner();
+        let messages = self.messages(
+            request.from_index,
+            (&request.subjects, &request.subject_prefixes),
+            false,
+        )?;
+        let response = |(operation, commit_index, searched_through): Message| v1::ReadResponse {
+            operations: operation.into_iter().collect(),
+            commit_index,
+            searched_through,
+        };
+        Ok(Response::new(
+            messages.map(move |message| message.map(response)).boxed(),
+        ))
+    }
+
+    async fn get_log_status(
+        &self,
+        _: Request<v1::GetLogStatusRequest>,
+    ) -> Result<Response<v1::GetLogStatusResponse>, Status> {
+        let commit_index = self.1.state().log.len() as u64;
+        Ok(Response::new(v1::GetLogStatusResponse {
+            cluster_id: 7,
+            node: self.0,
+            commit_index,
+            ..Default::default()
+        }))
+    }
+}
