@@ -6,11 +6,10 @@ use processes::process::{self, Finished};
 use processes::seed;
 use std::fs;
 use std::path::Path;
-use test_support::{requirements, variables};
+use test_support::requirements;
 
-/// Sets how many random requests schemathesis sends for each operation of the API.
-const EXAMPLES: &str = "RAFT_TEST_HTTP_EXAMPLES";
-const EXAMPLES_DEFAULT: u32 = 20;
+/// The number of random requests for each operation of the API, next to the boundary cases. Each run has another seed.
+const EXAMPLES: &str = "20";
 
 /// Runs a tool in a directory, and checks that it succeeds.
 async fn run_in(directory: &Path, tool: &Path, arguments: &[&str]) -> Finished {
@@ -39,16 +38,13 @@ async fn schemathesis_finds_no_departure_from_the_document() {
     )
     .unwrap();
     let document = format!("http://{}/openapi.json", cluster.address(1));
-    let examples = variables::number(EXAMPLES)
-        .unwrap_or(EXAMPLES_DEFAULT)
-        .to_string();
     let arguments = [
         "run",
         &document,
         "--seed",
         &seed.to_string(),
         "--max-examples",
-        &examples,
+        EXAMPLES,
     ];
     run_in(directory.path(), &schemathesis, &arguments).await;
     assert!(!log(&cluster).await.is_empty(), "no request was valid");
