@@ -189,13 +189,16 @@ impl Arguments {
 
     /// Whether the command runs in a pod of the cluster.
     pub(super) fn runs_in_a_pod(&self) -> bool {
-        IN_A_POD.contains(&self.command.as_str())
-            && (self.command != "feature-level" || self.has_flag("raise"))
+        match self.command.as_str() {
+            "feature-level" => self.has_flag("raise"),
+            "parked" => self.has_flag("retry") || self.has_flag("drop"),
+            command => IN_A_POD.contains(&command),
+        }
     }
 
     /// Whether the command connects to replicators.
     pub(super) fn uses_replicators(&self) -> bool {
-        !["status", "health", "feature-level", "submit", "query"].contains(&self.command.as_str())
+        !["status", "health", "feature-level", "parked", "submit", "query"].contains(&self.command.as_str())
     }
 
     /// The permission that the command needs, by its name in access rules.
@@ -333,11 +336,13 @@ mod tests {
     }
 
     #[test]
-    fn only_the_raise_of_the_feature_level_runs_in_a_pod() {
+    fn only_subcommands_that_change_something_run_in_a_pod() {
         for (line, in_a_pod) in [
             ("feature-level demo", false),
             ("feature-level demo raise", true),
             ("feature-level raise demo", true),
+            ("parked list demo", false),
+            ("parked demo drop 7", true),
         ] {
             let parsed = Arguments::parse(line.split(' ').map(OsString::from))
                 .unwrap()

@@ -158,7 +158,7 @@ async fn two_bad_subjects_of_a_thousand_are_parked_and_survive_kills_and_replace
     assert!(endpoint.wait_for(id, count(&good)).await == good, "not in order");
     wait_until_parked(&cluster, &bad).await;
 
-    // New members then get the operations from a snapshot only.
+    // New members then get the first parked operations from a snapshot only.
     cluster.wait_until_ready().await;
     eventually("snapshots after the parked operations", async || {
         for node in cluster.numbers() {

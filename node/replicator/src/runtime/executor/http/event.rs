@@ -188,7 +188,7 @@ mod tests {
         let headers = single(operation(
             7,
             "Euro € \"100%\"/a+b",
-            &[("host", " x"), ("ce-id", "")],
+            &[("ce-id", ""), ("host", " x")],
         ));
         for (name, value) in [
             ("ce-subject", "Euro%20%E2%82%AC%20%22100%25%22/a+b"),
