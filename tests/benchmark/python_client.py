@@ -17,12 +17,12 @@ import raftlog
 from raftlog.v1 import operations_pb2 as messages
 from raftlog.v1.operations_pb2_grpc import OperationsStub
 
-OPERATION = bytes(128)
+OPERATION = b"x" * 128
 
 
-async def rate(call: Callable[[], Awaitable[object]], tasks: int, seconds: float) -> float:
-    """Operations per second, while each task waits for its own answer."""
-    began = time.monotonic()
+async def rate(call: Callable[[], Awaitable[object]], tasks: int, seconds: float) -> dict[str, float]:
+    """The operations per second and their CPU time in this process, while each task waits for its own answer."""
+    began, cpu = time.monotonic(), time.process_time()
 
     async def work() -> int:
         count = 0
@@ -31,7 +31,9 @@ async def rate(call: Callable[[], Awaitable[object]], tasks: int, seconds: float
             count += 1
         return count
 
-    return sum(await asyncio.gather(*(work() for _ in range(tasks)))) / (time.monotonic() - began)
+    count = sum(await asyncio.gather(*(work() for _ in range(tasks))))
+    elapsed, cpu = time.monotonic() - began, time.process_time() - cpu
+    return {"per_second": round(count / elapsed, 1), "cpu_microseconds": round(1e6 * cpu / count, 1)}
 
 
 async def measure(address: str, arguments: argparse.Namespace) -> None:
@@ -46,8 +48,8 @@ async def measure(address: str, arguments: argparse.Namespace) -> None:
             for _ in range(arguments.rounds):
                 unary = await rate(lambda: submit(request), arguments.tasks, arguments.seconds)
                 sdk = await rate(lambda: client.append(OPERATION), arguments.tasks, arguments.seconds)
-                ratios.append(sdk / unary)
-                print(json.dumps({"unary_per_second": round(unary), "sdk_per_second": round(sdk)}), flush=True)
+                ratios.append(sdk["per_second"] / unary["per_second"])
+                print(json.dumps({"unary": unary, "sdk": sdk}), flush=True)
     print(json.dumps({"tasks": arguments.tasks, "grpcio": grpc.__version__, "ratio": statistics.median(ratios)}))
 
 

@@ -86,6 +86,16 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
         await self.client.append("sent")
         self.assertEqual(self.node.sent(), [b"sent"])
 
+    async def test_each_caller_of_a_shared_request_has_its_own_timeout(self) -> None:
+        await self.client.append("opens the session")
+        self.node.may_answer.clear()
+        patient, *others = (asyncio.create_task(self.client.append("x", timeout=limit)) for limit in (60, 0.3, 0.2))
+        for hasty in others:
+            with self.assertRaises(raftlog.AppendError):
+                await hasty
+        self.node.may_answer.set()
+        self.assertEqual((await patient).first_index, 2)
+
     async def test_close_ends_calls_with_errors(self) -> None:
         self.node.may_answer.clear()
         append = asyncio.create_task(self.client.append("sent"))

@@ -7,8 +7,10 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import itertools
+import math
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 
 from ._cluster import Cluster, Connection, within
 from ._retry import KINDS, Failure, Kind
@@ -35,8 +37,11 @@ CROWDED_BYTES = 2 << 20
 OPEN_TIMEOUT = 3.0
 GATHERING_TURNS_MAX = 16
 CLEAN_AT_MIN = 1_024
+# A queue looks for callers whose time has run out at most this often.
+EXPIRY_INTERVAL = 0.01
 
 Outcome = Appended | Failure
+Entry = tuple["Submission", "asyncio.Future[Outcome]"]
 
 
 class Session:
@@ -98,26 +103,15 @@ class Sender:
         # A request waits for results or not, and has a session or idempotency keys.
         self._queues = {(wait, keys): Queue(self, wait, keys) for wait in (False, True) for keys in (False, True)}
 
-    async def attempt(self, submission: Submission) -> Outcome:
-        """Returns by the deadline of the submission."""
+    def attempt(self, submission: Submission) -> Awaitable[Outcome]:
+        """Ends by the deadline of the submission."""
         has_key = bool(submission.message.idempotency_key)
-        loop = asyncio.get_running_loop()
         if submission.is_sent or submission.size > SHARED_BYTES_MAX:
-            return await self._alone(submission, has_key, loop)
-        answer: asyncio.Future[Outcome] = loop.create_future()
-        self._queues[submission.wait, has_key].add(submission, answer)
-        timer = loop.call_at(submission.deadline, self._time_out, submission, answer)
-        try:
-            return await answer
-        finally:
-            timer.cancel()
+            return self._alone(submission, has_key)
+        return self._queues[submission.wait, has_key].add(submission)
 
-    def _time_out(self, submission: Submission, answer: asyncio.Future[Outcome]) -> None:
-        if not answer.done():
-            kind = Kind.REPEAT if submission.is_sent else Kind.UNSENT
-            answer.set_result(Failure(kind, self.cluster.target, "no answer in time"))
-
-    async def _alone(self, submission: Submission, has_key: bool, loop: asyncio.AbstractEventLoop) -> Outcome:
+    async def _alone(self, submission: Submission, has_key: bool) -> Outcome:
+        loop = asyncio.get_running_loop()
         try:
             connection = await self.cluster.connect(submission.deadline - loop.time())
             if not has_key and submission.session is None:
@@ -190,18 +184,43 @@ class Queue:
         self._sender = sender
         self._wait = wait
         self._has_keys = has_keys
-        self._waiting: deque[tuple[Submission, asyncio.Future[Outcome]]] = deque()
+        self._waiting: deque[Entry] = deque()
         self._clean_at = CLEAN_AT_MIN
         self._is_gathering = False
+        self._sent: dict[object, list[Entry]] = {}
+        # One for all callers: asyncio's timers are costly.
+        self._expiry: asyncio.TimerHandle | None = None
+        self._expiry_at = math.inf
         # The requests in progress that count towards the limits, and whether each is slow.
         self._requests: dict[object, bool] = {}
 
-    def add(self, submission: Submission, answer: asyncio.Future[Outcome]) -> None:
+    def add(self, submission: Submission) -> asyncio.Future[Outcome]:
+        answer: asyncio.Future[Outcome] = asyncio.Future()
         if len(self._waiting) >= self._clean_at:
             self._waiting = deque(entry for entry in self._waiting if not entry[1].done())
             self._clean_at = max(CLEAN_AT_MIN, 2 * len(self._waiting))
         self._waiting.append((submission, answer))
+        if submission.deadline < self._expiry_at:
+            self._expire_at(submission.deadline)
         self._start_if_needed()
+        return answer
+
+    def _expire_at(self, time: float) -> None:
+        if self._expiry is not None:
+            self._expiry.cancel()
+        self._expiry, self._expiry_at = asyncio.get_running_loop().call_at(time, self._expire), time
+
+    def _expire(self) -> None:
+        now, self._expiry_at = asyncio.get_running_loop().time(), math.inf
+        earliest = math.inf
+        for submission, answer in itertools.chain(self._waiting, *self._sent.values()):
+            if submission.deadline <= now:
+                kind = Kind.REPEAT if submission.is_sent else Kind.UNSENT
+                _answer(answer, Failure(kind, self._sender.cluster.target, "no answer in time"))
+            elif not answer.done():
+                earliest = min(earliest, submission.deadline)
+        if earliest < math.inf:
+            self._expire_at(max(earliest, now + EXPIRY_INTERVAL))
 
     def _start_if_needed(self) -> None:
         if self._is_gathering or not self._waiting or len(self._requests) >= REQUESTS_MAX:
@@ -223,7 +242,7 @@ class Queue:
             return
         finally:
             self._is_gathering = False
-        self._requests[request] = False
+        self._requests[request], self._sent[request] = False, taken
         timer = loop.call_later(SLOW, self._is_slow, request)
         self._start_if_needed()
         try:
@@ -234,6 +253,7 @@ class Queue:
                     _answer(answer, outcome)
         finally:
             timer.cancel()
+            del self._sent[request]
             self._requests.pop(request, None)
         self._start_if_needed()
 
@@ -245,12 +265,14 @@ class Queue:
             if len(self._waiting) == before:
                 return
 
-    def _take(self, session: Session | None, now: float) -> list[tuple[Submission, asyncio.Future[Outcome]]]:
-        taken: list[tuple[Submission, asyncio.Future[Outcome]]] = []
+    def _take(self, session: Session | None, now: float) -> list[Entry]:
+        taken: list[Entry] = []
         room, size = SUBMISSIONS_MAX if session is None else min(SUBMISSIONS_MAX, session.room()), 0
         while self._waiting and len(taken) < room and size < REQUEST_BYTES_MAX:
             submission, answer = entry = self._waiting.popleft()
-            if not answer.done() and submission.deadline > now:
+            if submission.deadline <= now:
+                _answer(answer, Failure(Kind.UNSENT, self._sender.cluster.target, "no answer in time"))
+            elif not answer.done():
                 submission.join(session)
                 submission.is_sent = True
                 size += submission.size
