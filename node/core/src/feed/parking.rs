@@ -21,11 +21,12 @@ pub(super) struct ParkingFeed {
     recorded: u64,
     /// The version of the last report of this turn that is committed.
     confirmed: u64,
-    sent: Option<Sent>,
+    /// The replicator assumes the default until it gets a message.
+    sent: Sent,
 }
 
 /// Identifies a [`CommittedParking`].
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default)]
 struct Sent {
     /// `None` below feature level 3.
     revision: Option<u64>,
@@ -80,10 +81,9 @@ impl ParkingFeed {
 
     /// Whether the replicator lacks anything that [`ParkingFeed::next_message`] would tell it.
     pub(super) fn has_news(&self, log: &Log, known: OperationIndex) -> bool {
-        self.sent.is_none_or(|sent| {
-            (sent.revision, sent.turn, sent.confirmed) != (revision(log), self.turn, self.confirmed)
-                || sent.truncated_at.is_some_and(|at| at < known)
-        })
+        let sent = self.sent;
+        (sent.revision, sent.turn, sent.confirmed) != (revision(log), self.turn, self.confirmed)
+            || sent.truncated_at.is_some_and(|at| at < known)
     }
 
     pub(super) fn next_message(&mut self, log: &Log, known: OperationIndex) -> CommittedParking {
@@ -95,12 +95,12 @@ impl ParkingFeed {
             known
         });
         let (turn, confirmed) = (self.turn, self.confirmed);
-        self.sent = Some(Sent {
+        self.sent = Sent {
             revision,
             turn,
             confirmed,
             truncated_at,
-        });
+        };
         CommittedParking { set, turn, confirmed }
     }
 }

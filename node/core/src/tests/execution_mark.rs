@@ -23,14 +23,16 @@ fn execute(node: &mut TestNode, through: u64, leading_term: Option<u64>) {
     node.replicator_message(FromReplicator::Progress(progress));
 }
 
-/// The term and the mark of each [`ToReplicator::Leading`] since the last call.
+/// The term and the mark of each [`ToReplicator::Leading`] since the last call, without those that only follow a new parked set.
 fn leading_messages(node: &mut TestNode) -> Vec<(Option<u64>, u64)> {
     let leading = |message: ToReplicator| match message {
         ToReplicator::Leading(leading) => Some((leading.leads.map(u64::from), leading.execute_after.0)),
         _ => None,
     };
     let messages = std::mem::take(&mut node.to_replicator);
-    messages.into_iter().filter_map(leading).collect()
+    let mut messages: Vec<_> = messages.into_iter().filter_map(leading).collect();
+    messages.dedup();
+    messages
 }
 
 fn mark(node: &TestNode) -> u64 {

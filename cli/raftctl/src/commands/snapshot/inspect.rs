@@ -135,7 +135,7 @@ impl SnapshotView {
         }
         lines.push(("feature level", self.feature_level.to_string()));
         let content = if self.has_executor_state {
-            "the executor's state after these operations, not the operations"
+            "the executor's state after these operations, not the operations; for http and exec, those that are parked"
         } else {
             "no operations, and no state, as the executor has none; to copy operations, use `raftctl archive`"
         };

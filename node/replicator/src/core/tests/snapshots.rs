@@ -335,8 +335,8 @@ fn invalid_snapshots_are_refused_and_change_nothing() {
     let cases: [(&str, StartAction, Chunks); 13] = [
         ("it is committed", at(OperationIndex(3)), &[]),
         ("it is below", at(OperationIndex(0)), &[]),
-        ("it is too large", size(3), &[]),
-        ("it is far too large", size(u64::MAX), &[]),
+        ("it is too large", size(3), &[(0, STATE)]),
+        ("it is far too large", size(u64::MAX), &[(0, STATE)]),
         (
             "it was not announced",
             StartAction::ResumeFrom(OperationIndex(6)),
