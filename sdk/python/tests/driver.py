@@ -7,7 +7,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import sys
+from collections.abc import AsyncIterator
 from typing import Any
 
 import raftlog
@@ -85,10 +87,20 @@ async def answer(client: raftlog.AsyncClient, call: Json) -> None:
     print(json.dumps({"id": call.get("id", 0), **outcome}), flush=True)
 
 
+async def lines() -> AsyncIterator[bytes]:
+    """All lines that have arrived come at once, so that their calls are concurrent."""
+    rest = b""
+    while data := await asyncio.to_thread(os.read, sys.stdin.fileno(), 1 << 20):
+        *complete, rest = (rest + data).split(b"\n")
+        for line in complete:
+            yield line
+    yield rest
+
+
 async def main(addresses: str) -> None:
     async with raftlog.AsyncClient(addresses) as client:
         calls: set[asyncio.Task[None]] = set()
-        while line := await asyncio.to_thread(sys.stdin.buffer.readline):
+        async for line in lines():
             if line.strip():
                 task = asyncio.create_task(answer(client, json.loads(line)))
                 calls.add(task)
