@@ -316,7 +316,11 @@ impl SnapshotReceiver {
         else {
             return None;
         };
-        let manifest = &incoming.manifest;
+        // An own snapshot of the same entry may have been saved first. Its replicator's state can have another length.
+        let saved = snapshots
+            .manifests()
+            .find(|saved| saved.index == incoming.manifest.index);
+        let manifest = &saved.unwrap_or(&incoming.manifest).clone();
         let start = match Contents::of(manifest) {
             Ok(contents) => contents.state_bytes,
             Err(why) => return Some(unusable(snapshots, manifest, &why)),

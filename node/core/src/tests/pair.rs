@@ -71,7 +71,7 @@ pub(super) fn raft(node: &TestNode) -> &Raft {
     node.node.raft().expect("the node is a member")
 }
 
-fn parts(node: &mut TestNode) -> (&mut ClusterMember, &mut Store) {
+pub(super) fn parts(node: &mut TestNode) -> (&mut ClusterMember, &mut Store) {
     match &mut node.node.state {
         State::Member(member) => (member, &mut node.node.store),
         State::Joining(_) => panic!("the node is not a member"),

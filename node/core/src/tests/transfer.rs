@@ -6,11 +6,12 @@ use raftlog_raft::ids::{LogIndex, OperationIndex, Term};
 use raftlog_raft::message::LogPosition;
 use raftlog_storage::simulated::MemoryDisk;
 use raftlog_storage::snapshots::{Manifest, Whole};
+use raftlog_storage::{Disk as _, Op};
 use rand::RngExt as _;
 
 use super::node::{TestNode, empty_disk, executed_through, proposal};
 use super::pair::{
-    Pair, STATE_BYTES, committed, compact, manifest, open, origin, pair_config, raft, take_snapshot,
+    Pair, STATE_BYTES, committed, compact, manifest, open, origin, pair_config, parts, raft, take_snapshot,
 };
 use crate::snapshot::contents::Contents;
 use crate::{
@@ -33,6 +34,47 @@ fn new_learner_starts_from_the_leaders_snapshot() {
     pair.submit(3);
     pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
     assert!(pair.learner.status().is_member);
+}
+
+#[test]
+fn own_snapshot_that_is_saved_during_the_transfer_of_the_same_entry_is_installed() {
+    let mut pair = Pair::new(1);
+    let (last, replicated_state) = committed(&pair.leader);
+    assert_eq!(take_snapshot(&mut pair.leader, 1), last);
+    compact(&mut pair.leader);
+    pair.add_learner();
+    // Its replicator's state is shorter than the leader's.
+    let mut own = manifest(&pair.learner, last, &replicated_state, Whole::default());
+    own.metadata = Contents {
+        state_bytes: 2,
+        ..Contents::of(&own).unwrap()
+    }
+    .encode();
+    let mut data = vec![9; 2];
+    replicated_state.encode(&mut data);
+    let snapshots = &mut parts(&mut pair.learner).1.snapshots;
+    snapshots.begin(own, false).unwrap();
+    snapshots.receive(0, &data).unwrap();
+    snapshots.finish().unwrap();
+    let learner = &mut pair.learner;
+    let (id, rename) = loop {
+        match learner
+            .node
+            .outputs(learner.now)
+            .pop()
+            .expect("the snapshot is written")
+        {
+            Output::Disk(id, op @ Op::Rename { .. }) => break (id, op),
+            Output::Disk(id, op) => learner
+                .node
+                .handle(learner.now, Input::Disk(id, learner.disk.execute(&op))),
+            _ => {}
+        }
+    };
+    pair.run_until(Duration::from_secs(5), |pair| pair.sent > 0);
+    let renamed = pair.learner.disk.execute(&rename);
+    pair.learner.handle(Input::Disk(id, renamed));
+    pair.run_until(Duration::from_mins(1), Pair::is_caught_up);
 }
 
 #[test]
