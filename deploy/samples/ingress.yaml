@@ -1,6 +1,7 @@
-# The HTTP API behind an Ingress, for curl and for the pages of one web application.
-#   curl --user NAME --data hello 'https://events.example.org/v1/operations?subject=greetings/1'
+# The HTTP API behind an Ingress, for curl and for the pages of a web application on the same host.
+#   curl --user NAME --data hello 'https://shop.example.org/v1/operations?subject=greetings/1'
 # This cluster has no access rules, so the Ingress has to decide who gets in. Here it asks for a password from the Secret events-users.
+# While no pod answers, the Ingress sends 502 or 503 itself. That ends an EventSource: docs/guides/http.md says what to do.
 apiVersion: raftlog.io/v1alpha1
 kind: RaftCluster
 metadata:
@@ -9,7 +10,8 @@ spec:
   replicas: 3
   httpApi:
     # The Ingress passes its host name on, and nodes refuse names that they do not know.
-    hosts: [events.example.org]
+    hosts: [shop.example.org]
+    # Browsers send an Origin with every POST, also to the host of the page.
     corsOrigins: [https://shop.example.org]
 ---
 apiVersion: networking.k8s.io/v1
@@ -26,9 +28,9 @@ metadata:
     nginx.ingress.kubernetes.io/proxy-body-size: 8m
 spec:
   ingressClassName: nginx
-  tls: [{hosts: [events.example.org], secretName: events-example-org}]
+  tls: [{hosts: [shop.example.org], secretName: shop-example-org}]
   rules:
-    - host: events.example.org
+    - host: shop.example.org
       http:
         paths:
           - {path: /v1, pathType: Prefix, backend: {service: {name: events, port: {name: client}}}}

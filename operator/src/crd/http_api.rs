@@ -24,7 +24,7 @@ pub struct HttpApiSpec {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(max = 16), inner(length(min = 1, max = 270)))]
     #[x_kube(validation = Rule::new(
-        r"self.all(origin, origin.matches('^https?://([a-z0-9]([-a-z0-9.]*[a-z0-9])?|\\[[0-9a-f:]+\\])(:[1-9][0-9]{0,4})?$') && !origin.matches('^http:.*:80$|^https:.*:443$'))"
+        r"self.all(origin, origin.matches('^https?://([a-z0-9]([-a-z0-9.]*[a-z0-9])?|\\[::1\\])(:([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?$') && !origin.matches('^http:.*:80$|^https:.*:443$'))"
     ).message(
         "httpApi.corsOrigins must be origins as browsers send them, in lower case and without path, wildcard and default port, such as \
          https://shop.example.org"

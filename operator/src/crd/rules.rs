@@ -109,6 +109,10 @@ fn invalid_specs_are_refused_with_advice() {
         ),
         ("raft: {heartbeatInterval: 5ms}", "at least 10ms"),
         (
+            "httpApi: {corsOrigins: ['https://a.example:65536']}",
+            "as browsers send them",
+        ),
+        (
             "httpApi: {hosts: ['*.example']}",
             "without scheme, port and wildcard",
         ),
