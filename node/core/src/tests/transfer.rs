@@ -47,7 +47,7 @@ fn own_snapshot_that_is_saved_during_the_transfer_of_the_same_entry_is_installed
     let mut own = manifest(&pair.learner, last, &replicated_state, Whole::default());
     own.metadata = Contents {
         state_bytes: 2,
-        ..Contents::of(&own).unwrap()
+        ..Contents::of(parts(&mut pair.leader).1.snapshots.newest().unwrap()).unwrap()
     }
     .encode();
     let mut data = vec![9; 2];
