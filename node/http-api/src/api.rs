@@ -8,7 +8,7 @@ use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{ALLOW, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
 use axum::http::request::Parts;
-use axum::http::{HeaderValue, Method, StatusCode};
+use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Version};
 use axum::response::Response;
 use axum::routing::{get, post};
 use raftlog_access::{Guard, Pass};
@@ -27,6 +27,9 @@ use crate::{body, json, pages, query, read, submit};
 const OPERATIONS: &str = "/v1/operations";
 const SUBMISSIONS: &str = "/v1/submissions";
 const GET_STATUS: &str = "/raftlog.v1.Operations/GetStatus";
+
+/// When this timeout has passed, the gRPC server answers any request of HTTP/2 with an empty 200, which looks like success.
+pub(crate) static GRPC_TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
 
 const OPENAPI: &str = include_str!("openapi.json");
 const INDEX: &str = "\
@@ -157,6 +160,11 @@ impl Api {
                 StatusCode::TOO_MANY_REQUESTS,
                 reason::BACKPRESSURE,
                 "this node has too many connections; ask another node, or close connections that are not needed",
+            ));
+        }
+        if request.version() == Version::HTTP_2 && request.headers().contains_key(&GRPC_TIMEOUT) {
+            return Err(Problem::invalid(
+                "the header grpc-timeout is only for gRPC: use the parameter timeout",
             ));
         }
         // The most frequent request passes by the router, as it does for gRPC.

@@ -9,6 +9,7 @@ use tonic::body::Body;
 use tower::{Layer, Service};
 
 use crate::api::Api;
+use crate::http2;
 
 /// The outermost layer of a gRPC server. Without an API, it passes everything on.
 #[derive(Clone)]
@@ -51,9 +52,7 @@ where
             return Dispatched::Grpc(self.grpc.call(request));
         };
         Dispatched::Api(Box::pin(async move {
-            api.answer(request.map(axum::body::Body::new))
-                .await
-                .map(Body::new)
+            http2::answer(api, request).await.map(Body::new)
         }))
     }
 }

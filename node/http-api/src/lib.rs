@@ -2,6 +2,7 @@
 //! those of the gRPC services, and decides nothing about the log.
 //!
 //! - `port` serves the connections of HTTP/1, and `layer` takes requests from the gRPC server, which has those of HTTP/2.
+//!   `http2` guards their bodies.
 //! - `api` has the steps of every request, and the routes. `pages` keeps other web pages out, by the `settings`.
 //! - `submit`, `read` and `query` are the requests. They share `parameters`, `body`, `json` and `problem`.
 //! - `budget` bounds the memory that slow clients hold.
@@ -10,6 +11,9 @@ mod api;
 mod backend;
 mod body;
 mod budget;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod fuzzing;
+mod http2;
 mod json;
 mod layer;
 mod metrics;

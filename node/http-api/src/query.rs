@@ -9,7 +9,7 @@ use raftlog_proto::{QUERY_BYTES_MAX, v1};
 use crate::api::Shared;
 use crate::parameters::Parameters;
 use crate::problem::Problem;
-use crate::{body, json};
+use crate::{body, json, read};
 
 const RPC: &str = "/raftlog.v1.Operations/Query";
 pub(crate) const PARAMETERS: &[&str] = &["stale", "timeout"];
@@ -25,7 +25,9 @@ pub(crate) async fn query(State(shared): State<Arc<Shared>>, request: Request) -
         Ok::<_, Problem>(shared.backend.query(query, timeout).await?)
     };
     let answer = pass.while_valid(answering).await??;
-    let mut response = json::typed("application/octet-stream", answer.result);
+    let bytes = answer.result.len();
+    let encode = || json::typed("application/octet-stream", answer.result);
+    let mut response = read::held(&shared.budgets, bytes, encode).await;
     response
         .headers_mut()
         .insert("raftlog-index", answer.index.into());

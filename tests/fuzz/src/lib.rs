@@ -6,6 +6,7 @@
 pub mod archive;
 pub mod checkpoint;
 pub mod entry;
+pub mod http;
 pub mod identity;
 pub mod node;
 pub mod parked;

@@ -57,7 +57,7 @@ pub(super) async fn start(
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let own = Upstream::watch(&*reader, &selection.view.watch(position), format, &shared.budgets).await?;
-    let (mut outlet, response) = Outlet::open(format, Arc::clone(&reader));
+    let (mut outlet, response) = Outlet::open(format, Some(Arc::clone(&reader)));
     let follower = Follower {
         reader,
         budgets: shared.budgets.clone(),
@@ -127,6 +127,12 @@ impl Follower {
             let writing = outlet.write_held(idle.as_ref().map_or(text, String::as_bytes), &batch.share);
             leave_if_late(&mut self.subscription, batch.encoded_at, writing).await?;
             if is_done {
+                // A browser reconnects with the last ID, and only gets its 204 if that has reached `to`.
+                let lacks_id = self.limit > 0 && batch.part(self.to - 1, self.to, 1).1 == 0;
+                if lacks_id && self.group.view.format == Format::Events {
+                    let last = format!("id: {}\n\n", id::of_idle(&batch.token, self.to));
+                    outlet.write_held(last.as_bytes(), &batch.share).await?;
+                }
                 return Ok(());
             }
             self.choose_source(&batch);

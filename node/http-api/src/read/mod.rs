@@ -2,11 +2,12 @@
 //!
 //! A response is a task that takes messages from the replicator (`upstream`), encodes each as a `batch`, and writes it to the client
 //! (`outlet`). `selection` is what the client asks for. `follow` goes on at the end of the log, where responses with the same filter share
-//! the batches of a `feed`. `id` has the positions from which event streams resume.
+//! the batches of a `feed`. `id` has the positions from which event streams resume. `held` sends results like operations.
 
 mod batch;
 mod feed;
 mod follow;
+mod held;
 mod id;
 mod outlet;
 mod selection;
@@ -28,6 +29,7 @@ use crate::parameters::{self, Parameters};
 use crate::problem::Problem;
 use batch::{Batch, Format};
 pub(crate) use feed::Groups;
+pub(crate) use held::held;
 use outlet::{Outlet, Stop};
 use selection::Selection;
 pub(crate) use upstream::Budgets;
@@ -138,7 +140,7 @@ fn respond(
     reader: Arc<dyn Reader>,
     pass: Pass,
 ) -> Response {
-    let (mut outlet, response) = Outlet::open(upstream.format(), reader);
+    let (mut outlet, response) = Outlet::open(upstream.format(), Some(reader));
     tokio::spawn(async move {
         let interruption = outlet.interruption(&pass);
         let sending = async {
@@ -165,4 +167,10 @@ fn respond(
         outlet.end(ended, &pass).await;
     });
     response
+}
+
+/// Whether the request is a valid selection.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn fuzz(request: &Parts) -> bool {
+    Selection::of(request).is_ok()
 }

@@ -23,7 +23,7 @@ use crate::budget::Share;
 use crate::json;
 use crate::problem::Problem;
 
-const PIECE_BYTES_MAX: usize = 16 << 10;
+pub(super) const PIECE_BYTES_MAX: usize = 16 << 10;
 /// While a budget is used up, a response that takes longer than this for one message makes room for others.
 const PATIENCE: Duration = Duration::from_secs(2);
 
@@ -54,7 +54,7 @@ pub(super) struct Outlet {
     is_torn: bool,
     format: Format,
     /// The response keeps its place for as long as it uses memory.
-    _place: Arc<dyn Reader>,
+    _place: Option<Arc<dyn Reader>>,
 }
 
 struct Piece {
@@ -97,7 +97,7 @@ impl http_body::Body for Pieces {
 }
 
 impl Outlet {
-    pub(super) fn open(format: Format, place: Arc<dyn Reader>) -> (Self, Response) {
+    pub(super) fn open(format: Format, place: Option<Arc<dyn Reader>>) -> (Self, Response) {
         let (queue, pieces) = mpsc::unbounded_channel();
         let pieces = Pieces {
             queue: pieces,
@@ -167,6 +167,12 @@ impl Outlet {
         }
     }
 
+    /// Ends the response after what was written.
+    pub(super) fn complete(&mut self) {
+        self.flush();
+        let _ = self.queue.send(None);
+    }
+
     /// Waits until the connection has written everything.
     pub(super) async fn ready(&mut self) {
         self.flush();
@@ -192,9 +198,8 @@ impl Outlet {
                 }
                 Err(_) => false,
             };
-            self.flush();
             if is_complete {
-                let _ = self.queue.send(None);
+                self.complete();
             }
             self.ready().await;
         };

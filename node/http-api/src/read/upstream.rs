@@ -20,7 +20,7 @@ const SHORT_BYTES_MAX: usize = 8 << 10;
 const SHORT_BUDGET_BYTES: usize = 16 << 20;
 const LONG_BUDGET_BYTES: usize = 48 << 20;
 /// Until it is encoded, a message counts this many times its length: in JSON, a byte takes up to six.
-const GROWTH: usize = 8;
+pub(super) const GROWTH: usize = 8;
 /// A gRPC message begins with a byte that is 0 unless it is compressed, and with its length.
 const PREFIX_BYTES: usize = 5;
 
@@ -28,7 +28,7 @@ const PREFIX_BYTES: usize = 5;
 #[derive(Debug, Clone)]
 pub(crate) struct Budgets {
     short: Arc<Budget>,
-    long: Arc<Budget>,
+    pub(super) long: Arc<Budget>,
 }
 
 impl Budgets {

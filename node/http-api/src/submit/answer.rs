@@ -9,6 +9,7 @@ use serde::{Serialize, Serializer};
 use super::Form;
 use crate::json::{self, Time};
 use crate::problem::Problem;
+use crate::read::{Budgets, held};
 
 const RESULT: [&str; 2] = ["result", "result_base64"];
 
@@ -30,7 +31,8 @@ enum Execution<'a> {
 /// The result of an operation, as an element of `results`.
 struct Element<'a>(&'a [u8]);
 
-pub(super) fn response(
+pub(super) async fn response(
+    budgets: &Budgets,
     outcome: v1::SubmissionOutcome,
     form: Form,
     count: usize,
@@ -58,7 +60,8 @@ pub(super) fn response(
         count,
         execution,
     };
-    Ok(json::response(status, &committed))
+    let bytes = outcome.results.iter().map(|it| it.result.len()).sum();
+    Ok(held(budgets, bytes, || json::response(status, &committed)).await)
 }
 
 fn execution(outcome: &v1::SubmissionOutcome) -> Execution<'_> {
@@ -131,6 +134,27 @@ impl Serialize for Element<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::metrics::Metrics;
+
+    #[tokio::test]
+    async fn long_results_count_in_the_budget_until_they_are_sent() {
+        for (bytes, is_counted) in [(16 << 10, false), (64 << 10, true)] {
+            let outcome = v1::SubmissionOutcome {
+                first_index: 1,
+                results: vec![v1::ExecutionResult {
+                    result_available: true,
+                    result: vec![0; bytes].into(),
+                    ..Default::default()
+                }],
+                ..Default::default()
+            };
+            let metrics = Metrics::default();
+            let budgets = Budgets::new(&metrics);
+            let unread = response(&budgets, outcome, Form::Document, 1, v1::WaitFor::Executed).await;
+            assert_eq!(unread.as_ref().unwrap().status(), StatusCode::OK);
+            assert_eq!(metrics.buffered.get() > 6 * (64 << 10), is_counted);
+        }
+    }
 
     #[test]
     fn operation_that_may_have_been_given_up_is_not_reported_as_executed() {

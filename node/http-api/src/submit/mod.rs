@@ -97,9 +97,10 @@ async fn submit(shared: &Shared, request: Request, form: Form) -> Result<Respons
             .backend
             .append(client, submission, wait_for, timeout)
             .await?;
-        answer::response(outcome, form, count, wait_for)
+        Ok::<_, Problem>((outcome, count))
     };
-    pass.while_valid(pin!(appending)).await?
+    let (outcome, count) = pass.while_valid(pin!(appending)).await??;
+    answer::response(&shared.budgets, outcome, form, count, wait_for).await
 }
 
 fn wait_for(parameters: &Parameters<'_>) -> Result<v1::WaitFor, Problem> {
@@ -140,4 +141,20 @@ fn check_size(operations: &[v1::NewOperation]) -> Result<(), Problem> {
             "the submission has {bytes} bytes of data, subjects and headers; the maximum is {OPERATION_BYTES_MAX}"
         ),
     ))
+}
+
+/// Whether the parameters, the key, the headers and the document are valid.
+#[cfg(any(test, feature = "fuzzing"))]
+pub(crate) fn fuzz(request: &axum::http::request::Parts, body: bytes::Bytes) -> [bool; 4] {
+    let parameters = Parameters::of(&request.uri, OPERATION_PARAMETERS).and_then(|parameters| {
+        wait_for(&parameters)?;
+        parameters.timeout()?;
+        condition(&parameters, parameters.text("subject")?.unwrap_or_default())
+    });
+    [
+        parameters.is_ok(),
+        headers::idempotency_key(&request.headers).is_ok(),
+        headers::of_operation(&request.headers).is_ok(),
+        document::parse(body).is_ok_and(|(operations, _)| check_size(&operations).is_ok()),
+    ]
 }

@@ -47,6 +47,18 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
         );
     }
     assert_eq!(there.events("to=3", Some(&ids[3])).await.status, 204);
+    // Operation 2 does not match, and a browser that reconnects is told to stop all the same.
+    let mut bounded = there.events("subject=a&to=2", None).await;
+    assert_eq!(bounded.operation().await.1, 1);
+    let last = bounded.message().await;
+    assert_eq!(bounded.until("\n").await.unwrap(), None);
+    assert_eq!(
+        there
+            .events("subject=a&to=2", last.strip_prefix("id: "))
+            .await
+            .status,
+        204
+    );
     let other_past = |id: &str| format!("{}{}", &id[..34], "0".repeat(16));
     for (id, status, reason) in [
         (&*other_past(&ids[2]), 410, "OTHER_PAST"),

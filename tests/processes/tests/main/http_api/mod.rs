@@ -1,7 +1,8 @@
-//! The HTTP API of nodes: its requests and errors here, and `events`, `pages` and `limits`.
+//! The HTTP API of nodes: its requests and errors here, and `events`, `http2`, `pages` and `limits`.
 
 pub(crate) mod client;
 mod events;
+mod http2;
 mod limits;
 mod pages;
 

@@ -1,0 +1,72 @@
+//! The body of a request of HTTP/2, where `RST_STREAM(NO_ERROR)` is a trap in both directions. hyper takes that frame from a client for the
+//! end of the body. And it sends the frame after a response that precedes the end of the body, for which curl 7 drops the response.
+
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use axum::http::Request;
+use axum::response::Response;
+use bytes::Bytes;
+use http_body::{Body as _, Frame, SizeHint};
+use http_body_util::BodyExt as _;
+use tokio::sync::oneshot;
+use tonic::Status;
+use tonic::body::Body;
+
+use crate::api::{Api, GRPC_TIMEOUT};
+
+/// A refusal waits at most this long for the end of the body, which is discarded.
+const DISCARD_MAX: Duration = Duration::from_secs(2);
+
+/// A body that fails unless the client has ended it.
+struct Whole {
+    body: Body,
+    /// Gets the body if it is dropped before its end.
+    unread: Option<oneshot::Sender<Body>>,
+}
+
+impl http_body::Body for Whole {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        Poll::Ready(match ready!(Pin::new(&mut self.body).poll_frame(context)) {
+            None if !self.body.is_end_stream() => Some(Err(Status::cancelled("the stream was reset"))),
+            frame => frame,
+        })
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Drop for Whole {
+    fn drop(&mut self) {
+        if let Some(unread) = self.unread.take().filter(|_| !self.body.is_end_stream()) {
+            // This fails if the request was cancelled.
+            let _ = unread.send(std::mem::replace(&mut self.body, Body::empty()));
+        }
+    }
+}
+
+pub(crate) async fn answer(api: Api, request: Request<Body>) -> Response {
+    let (sender, mut receiver) = oneshot::channel();
+    // The gRPC server would replace a refusal that waits beyond this timeout.
+    let unread = (!request.headers().contains_key(&GRPC_TIMEOUT)).then_some(sender);
+    let request = request.map(|body| axum::body::Body::new(Whole { body, unread }));
+    let response = api.answer(request).await;
+    if let Ok(mut body) = receiver.try_recv() {
+        let discarding = async { while let Some(Ok(_)) = body.frame().await {} };
+        let _ = tokio::time::timeout(DISCARD_MAX, discarding).await;
+    }
+    response
+}
