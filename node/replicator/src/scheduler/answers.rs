@@ -147,8 +147,8 @@ impl Scheduler {
         self.config.parks() && failing.last.failed.kind.is_counted() && (is_often || holds_back)
     }
 
-    /// Whether the last attempt has failed although the endpoint works. A success shows that only if it was known when the attempt began: an
-    /// outage may have ended in between.
+    /// Whether the last attempt has failed although the endpoint works. Only a success between the last two attempts shows that: an
+    /// outage may have begun after an earlier success, or ended before a later one.
     fn fails_alone(&self, delivery: &Delivery) -> bool {
         let planted = self.config.planted;
         let succeeded = if planted.has(Bug::ParkedAfterOutage) {
@@ -158,11 +158,7 @@ impl Scheduler {
         };
         let before = delivery.failing.as_ref();
         let is_between_failures = before.is_some_and(|before| before.next_turn <= succeeded);
-        // If nothing else is left to try, an older success has to do. After the beginning of an outage, the newest failing delivery has none.
-        let newest = self.deliveries.failing().next_back().map(|(turn, _)| turn);
-        let all_are_overtaken = newest.unwrap_or_default().max(delivery.first_turn()) < succeeded;
-        let is_all_tried = self.deliveries.all_fail() && self.backlog.first_ready().is_none();
-        is_between_failures || is_all_tried && (all_are_overtaken || planted.has(Bug::ParkedInOutage))
+        is_between_failures || planted.has(Bug::ParkedInOutage) && delivery.first_turn() < succeeded
     }
 
     fn batch_failed(&mut self, now: Time, mut delivery: Delivery, failed: Failed, random: f64) {
@@ -268,7 +264,7 @@ impl Scheduler {
 fn part_of(batch: &Delivery, claims: Vec<Claim>) -> Delivery {
     Delivery {
         is_halving: batch.is_halving,
-        // The success of other parts shows that the endpoint works.
+        // Its operations have been failing since then.
         first: batch.first.filter(|_| batch.is_halving),
         ..Delivery::new(claims, Role::Ordinary)
     }

@@ -11,8 +11,8 @@
 //! - At most `parallel` attempts run at a time. With the default settings, operations are attempted in log order.
 //! - Every operation up to the executed index is executed, parked, dropped or skipped.
 //! - Attempts stay within the window after the executed index, apart from the few operations of `lookahead`.
-//! - An operation is parked only if it is given up, if it follows a parked operation of its subject, or if it has failed after the success of
-//!   another subject.
+//! - An operation is parked only if it is given up, if it follows a parked operation of its subject, or if it has failed before and after the
+//!   success of another subject.
 //!
 //! The work for an operation is logarithmic in the size of the backlog. Commands take linear time.
 

@@ -108,7 +108,7 @@ impl Rig {
                     log.filter(|it| indexes.contains(&it.index)).collect(),
                 )),
                 Effect::LookAhead(from) => {
-                    self.handle(Event::LookedAhead(log.filter(|it| it.index >= from).collect()))
+                    self.handle(Event::LookedAhead(log.filter(|it| it.index >= from).collect()));
                 }
                 Effect::Record { operation, .. } => {
                     let (index, result) = (operation.index, Ok(()));
@@ -224,14 +224,19 @@ fn a_failing_subject_is_parked_after_another_has_succeeded() {
 }
 
 #[test]
-fn failing_subjects_are_parked_although_all_others_have_finished_before() {
+fn an_outage_that_begins_after_a_later_operation_has_succeeded_parks_nothing() {
     let config = Config {
         parallel: 4,
         ..config(OnFailure::Park)
     };
     let mut rig = Rig::new(config, "abc");
-    rig.answer(11, failing(&[1, 2], Failed::later("500")));
-    assert_eq!((rig.executed, &rig.parked[..]), (3, &[1, 2][..]));
+    rig.running.rotate_right(1);
+    assert_eq!(rig.answer(1, works()), "3");
+    rig.answer(100, failing(&[1, 2], Failed::unreached("down")));
+    assert_eq!((rig.executed, &rig.parked[..]), (0, &[][..]));
+    assert!(rig.scheduler.status().failure.is_some());
+    rig.answer(9, works());
+    assert_eq!((rig.executed, &rig.parked[..]), (3, &[][..]));
 }
 
 #[test]

@@ -34,6 +34,45 @@ struct Tenure<'a> {
     /// Operations without a subject that it has set aside.
     alone: BTreeSet<OperationIndex>,
     is_stopped: bool,
+    evidence: Evidence,
+}
+
+/// Tells the failures of an operation from an outage. Attempts are numbered in the order in which they begin.
+#[derive(Debug, Default)]
+struct Evidence {
+    attempts: u64,
+    /// The latest attempt that has executed something.
+    succeeded: u64,
+    /// The number of each running attempt, and `succeeded` at its beginning.
+    running: BTreeMap<AttemptId, (u64, u64)>,
+    /// `attempts` at the last failure of each operation.
+    failed: BTreeMap<OperationIndex, u64>,
+    /// Operations between whose last two failed attempts another attempt has begun and succeeded.
+    fail_alone: BTreeSet<OperationIndex>,
+}
+
+impl Evidence {
+    fn attempt(&mut self, id: AttemptId) {
+        self.attempts += 1;
+        self.running.insert(id, (self.attempts, self.succeeded));
+    }
+
+    fn answered(&mut self, id: AttemptId, indexes: &[OperationIndex], answer: &Answer) {
+        let (number, succeeded_before) = self.running.remove(&id).expect("the attempt runs");
+        for (position, &index) in indexes.iter().enumerate() {
+            self.fail_alone.remove(&index);
+            match answer.of(position) {
+                Some(Ok(_)) => self.succeeded = self.succeeded.max(number),
+                Some(Err(_)) => {
+                    let before = self.failed.insert(index, self.attempts);
+                    if before.is_some_and(|before| before < succeeded_before) {
+                        self.fail_alone.insert(index);
+                    }
+                }
+                None => {}
+            }
+        }
+    }
 }
 
 impl<'a> Rules<'a> {
@@ -140,11 +179,13 @@ impl<'a> Rules<'a> {
             demand(is_inside || is_exempt, "execution stays within the window", what)?;
         }
         self.tenure.running.insert(id, indexes);
+        self.tenure.evidence.attempt(id);
         Ok(())
     }
 
     pub(super) fn answered(&mut self, now: Time, id: AttemptId, answer: &Answer) {
         let indexes = self.tenure.running.remove(&id).expect("the attempt runs");
+        self.tenure.evidence.answered(id, &indexes, answer);
         for (position, index) in indexes.iter().enumerate() {
             if let Some(Ok(_)) = answer.of(position) {
                 self.execution_count += 1;
@@ -177,7 +218,16 @@ impl<'a> Rules<'a> {
         )?;
         self.tenure.is_stopped |= matches!(notice, Notice::Stopped(_));
         if let Notice::Parks(_) = notice {
-            demand(!self.scenario.has_only_outages(), "an outage parks nothing", what)?;
+            let attempts_max = self.scenario.config.policy.attempts_max;
+            let is_given_up = failure.failed.kind == Kind::Never
+                || attempts_max.is_some_and(|attempts_max| failure.attempts >= attempts_max);
+            // Otherwise an outage would have looked the same to the scheduler.
+            let is_justified = is_given_up || self.tenure.evidence.fail_alone.contains(&failure.index);
+            demand(
+                is_justified && !self.scenario.has_only_outages(),
+                "an outage parks nothing",
+                what,
+            )?;
             if self.subject(failure.index) == Some("") {
                 self.tenure.alone.insert(failure.index);
             }
