@@ -133,6 +133,11 @@ impl Parking {
             // These operations may have come in a snapshot.
             None => Arc::make_mut(&mut settled).forget_through(state.base.index),
         }
+        if !on_leader && !config.parks {
+            // Below feature level 3, a version may have run here that keeps no record of what it skips.
+            let last_below = state.attributes_from.0.checked_sub(1).unwrap_or(u64::MAX);
+            Arc::make_mut(&mut settled).forget_through(state.executed.index.min(OperationIndex(last_below)));
+        }
         let through = state.mark.unwrap_or(state.executed).index;
         let mut parking = Self {
             config: config.clone(),
@@ -395,6 +400,7 @@ impl Parking {
             }
         }
         if has_changed {
+            self.store.limit_load_to(&turn.set);
             self.changes += 1;
             if execution.held().is_none() && !self.config.planted.has(Bug::ParkedNotSynced) {
                 execution.hold_at(Some(execution.executed()));

@@ -180,6 +180,13 @@ impl Store {
         self.load = indexes.map(|indexes| (indexes, Vec::new()));
     }
 
+    /// The executor no longer waits for operations that have left `set`: they may never get a copy.
+    pub(super) fn limit_load_to(&mut self, set: &ParkedSet) {
+        if let Some((unread, _)) = &mut self.load {
+            unread.retain(|&index| set.is_parked(index));
+        }
+    }
+
     /// Takes the next steps. Returns whether a save is complete.
     pub(super) fn advance(&mut self, log: &mut Reader<'_>, effects: &mut Vec<Effect>) -> bool {
         if let Some((_, operations)) = self.load.take_if(|(unread, _)| unread.is_empty()) {

@@ -262,3 +262,41 @@ fn a_replicator_without_park_copies_parked_operations_and_does_not_execute() {
     assert_eq!(rig.core.parking_status().1, Some(Obstacle::FlagMissing));
     assert!(copy_bytes(&rig) > 0);
 }
+
+#[test]
+fn a_load_is_answered_although_its_operation_is_dropped_before_it_has_a_copy() {
+    let operations = log(&[1; 2]);
+    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    // A save of the first operation keeps the store busy.
+    report(&mut rig, [parked(&operations[0])]);
+    rig.handle(Event::Command(CommandId(1), Command::Retry(Selection::All)));
+    report(&mut rig, [parked(&operations[1])]);
+    rig.handle(Event::LoadParked(vec![OperationIndex(2)]));
+    report(&mut rig, [Change::Dropped(OperationIndex(2))]);
+    rig.settle();
+    let is_answer = |effect: &Effect| matches!(effect, Effect::Loaded(operations) if operations.is_empty());
+    assert!(rig.take_others().iter().any(is_answer));
+}
+
+#[test]
+fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_start() {
+    let config = Config {
+        parks: false,
+        ..config(ExecuteOn::EveryNode)
+    };
+    for (skips, first) in [(vec![], Cause::Unknown), (vec![1], Cause::Skipped)] {
+        let (mut rig, _) = fed(config.clone(), &log(&[1; 2]));
+        report(
+            &mut rig,
+            skips.into_iter().map(OperationIndex).map(Change::Skipped),
+        );
+        rig.settle();
+        assert_eq!(rig.core.cause(OperationIndex(2)), None);
+        rig.restart(false);
+        rig.started(StartAction::ResumeFrom(OperationIndex(3)), 2);
+        assert_eq!(
+            [1, 2].map(|index| rig.core.cause(OperationIndex(index))),
+            [Some(first), Some(Cause::Unknown)]
+        );
+    }
+}

@@ -6,6 +6,8 @@ mod endpoint;
 mod link;
 mod metrics;
 mod reporter;
+#[cfg(test)]
+mod tests;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -273,6 +275,10 @@ impl<E: Endpoint> CallingExecutor<E> {
                 .filter(|tenure| !tenure.abort.is_cancelled())?;
             let (effects, report) = (tenure.scheduler.effects(now), tenure.scheduler.report());
             let wake_at = tenure.scheduler.wake_at(now);
+            // A load may ask for an operation that only this report parks.
+            let (loads, effects): (Vec<_>, Vec<_>) = effects
+                .into_iter()
+                .partition(|effect| matches!(effect, Effect::Load(_)));
             let mut has_recorded = false;
             for effect in effects {
                 has_recorded |= matches!(effect, Effect::Record { .. });
@@ -283,6 +289,9 @@ impl<E: Endpoint> CallingExecutor<E> {
                 .show(self.tenure.as_ref()?.scheduler.status(), report.as_ref());
             if let Some(report) = report {
                 self.send(FromCalling::Report(report)).await;
+            }
+            for load in loads {
+                self.act(load).await;
             }
             if !has_recorded {
                 return wake_at.map(|time| self.started + (time - Time::default()));
