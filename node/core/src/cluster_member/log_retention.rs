@@ -2,6 +2,8 @@
 //! if the replicator does not execute, and refuses submissions when nothing more can be compacted. With `retain_all`, compacted
 //! entries stay on disk, and no longer count.
 
+use std::time::Duration;
+
 use raftlog_raft::ids::{LogIndex, MemberId, OperationIndex};
 use raftlog_raft::log::Log;
 use raftlog_raft::planted::Bug;
@@ -17,11 +19,16 @@ use crate::snapshot::contents;
 use crate::store::Store;
 use raftlog_time::Time;
 
+/// How long a node that starts with operations waits for its replicator to say whether it may skip them.
+const REPLICATOR_GRACE: Duration = Duration::from_secs(30);
+
 #[derive(Debug)]
 pub(super) struct LogRetention {
     pub(super) budget: LogBudget,
     pub(super) size: LogSize,
     pub(super) snapshot_check: SnapshotCheck,
+    /// The end of [`REPLICATOR_GRACE`]; `None` until the log is first looked at.
+    grace_ends: Option<Time>,
 }
 
 impl LogRetention {
@@ -30,6 +37,7 @@ impl LogRetention {
             budget,
             size,
             snapshot_check: SnapshotCheck::default(),
+            grace_ends: None,
         }
     }
 
@@ -97,7 +105,7 @@ impl ClusterMember {
         self.catching_up
             .check(now, &self.raft, &mut self.transfers.sender);
         self.compact(now, store, outputs);
-        self.request_leaders_snapshot(store);
+        self.request_leaders_snapshot(now, store);
         self.limit_log(now, outputs);
     }
 
@@ -180,15 +188,25 @@ impl ClusterMember {
     /// restored from it later. The same helps a replicator that waits for a newer snapshot than this node has.
     ///
     /// A replicator that must execute every operation would skip some. Its log fills up instead, and the leader then refuses submissions.
-    fn request_leaders_snapshot(&mut self, store: &Store) {
+    fn request_leaders_snapshot(&mut self, now: Time, store: &Store) {
         let newest = store
             .snapshots
             .newest()
             .map_or(LogIndex(0), |newest| newest.index);
-        let executes_all = self.replicator.feed.executes_all() && !self.raft.config().retain_all;
-        self.raft.set_executes_all(executes_all);
-        let is_needed =
-            self.log_retention.is_nearly_full() && !executes_all || self.replicator.feed.waits_for_snapshot();
+        let has_operations = self.raft.log().replicated_state().operation_index > OperationIndex(0);
+        let grace = if has_operations {
+            REPLICATOR_GRACE
+        } else {
+            Duration::ZERO
+        };
+        let is_in_grace = now < *self.log_retention.grace_ends.get_or_insert(now + grace);
+        let (executes_all, retains_all) =
+            (self.replicator.feed.executes_all(), self.raft.config().retain_all);
+        self.raft
+            .set_executes_all(executes_all == Some(true) && !retains_all);
+        let takes_snapshot = !executes_all.unwrap_or(is_in_grace) || retains_all;
+        let is_needed = self.log_retention.is_nearly_full() && takes_snapshot
+            || self.replicator.feed.waits_for_snapshot();
         self.raft.request_snapshot(is_needed.then_some(newest));
     }
 

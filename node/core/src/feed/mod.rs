@@ -49,8 +49,8 @@ pub(super) struct Feed {
     /// The highest feature level that the replicator supported on the last stream.
     level: Option<FeatureLevel>,
     retain_all: bool,
-    /// The last replicator must not skip operations.
-    executes_all: bool,
+    /// The last replicator must not skip operations; `None` until one has connected.
+    executes_all: Option<bool>,
     /// The executor needs a snapshot, which the replicator gets once its log has reached this operation.
     restores_at: Option<OperationIndex>,
     /// Why the last replicator, which keeps all operations, cannot be fed.
@@ -134,7 +134,7 @@ impl Feed {
             client_port: 0,
             level: None,
             retain_all: false,
-            executes_all: false,
+            executes_all: None,
             restores_at: None,
             gap: None,
             leading: None,
@@ -172,7 +172,7 @@ impl Feed {
             self.client_port = position.client_port;
             (self.level, self.retain_all) = (Some(position.feature_level), position.retain_all);
             self.leading = position.on_leader.then(Leading::default);
-            (self.executes_all, self.parking) = (position.executes_all, ParkingFeed::default());
+            (self.executes_all, self.parking) = (Some(position.executes_all), ParkingFeed::default());
             self.state = State::Comparing {
                 position,
                 was_told_to_wait: false,
@@ -242,8 +242,8 @@ impl Feed {
         self.retain_all && self.progress.disk_full && self.is_connected()
     }
 
-    /// Whether the last replicator must not skip operations by restoring another member's snapshot.
-    pub(super) fn executes_all(&self) -> bool {
+    /// Whether the last replicator must not skip operations by restoring another member's snapshot; `None` until one has connected.
+    pub(super) fn executes_all(&self) -> Option<bool> {
         self.executes_all
     }
 

@@ -295,6 +295,24 @@ fn leaders_snapshot_replaces_a_log_that_the_replicator_does_not_execute() {
     assert_eq!(printed.count(), 1, "{notices:?}");
 }
 
+/// The replicator may be one that must execute every operation.
+#[test]
+fn restarted_node_waits_for_its_replicator_before_a_snapshot_replaces_its_log() {
+    let mut pair = nearly_full_learner();
+    let config = pair.learner.node.config.clone();
+    let disk = std::mem::replace(&mut pair.learner.disk, MemoryDisk::new(1));
+    pair.learner = TestNode::open_at(config, disk, pair.learner.now).unwrap();
+    pair.network.clear();
+    pair.leader.handle(Input::PeerStreamBroken(pair.learner.id()));
+    let last = take_snapshot(&mut pair.leader, 1);
+    compact(&mut pair.leader);
+    pair.run(Duration::from_secs(25));
+    assert_eq!(pair.sent, 0);
+    pair.run_until(Duration::from_secs(15), |pair| {
+        raft(&pair.learner).log().base().position == last
+    });
+}
+
 /// The snapshot's last entry has left the learner's memory, so it is compared with the entry on disk.
 #[test]
 fn node_stops_if_a_snapshot_contradicts_its_log() {
