@@ -1,10 +1,14 @@
 package statemachine
 
 import (
+	"bytes"
 	"encoding"
 	"encoding/json"
 	"fmt"
 	"reflect"
+	"slices"
+	"strings"
+	"unicode/utf8"
 )
 
 // checkState finds states that JSON would lose a part of. That would only show at the first restore, as a member that has diverged.
@@ -18,12 +22,65 @@ func checkState(t reflect.Type, initial reflect.Value) error {
 	if err := checkType(t, t.String(), map[reflect.Type]bool{}); err != nil {
 		return fmt.Errorf("a snapshot would not restore the state: %w", err)
 	}
+	// This also finds cycles, which checkValue would follow for ever.
+	if _, err := json.Marshal(initial.Interface()); err != nil {
+		return fmt.Errorf("cannot convert the state to JSON: %w", err)
+	}
+	if err := checkValue(initial, t.String(), true); err != nil {
+		return fmt.Errorf("a snapshot would not restore the state: %w", err)
+	}
 	return nil
+}
+
+// checkStrings finds strings of a state that are changed in its JSON, which has U+FFFD for each byte that is not UTF-8.
+func checkStrings(state reflect.Value, encoded []byte) error {
+	if !bytes.Contains(encoded, []byte(`\ufffd`)) && !bytes.Contains(encoded, []byte("\ufffd")) {
+		return nil
+	}
+	return checkValue(state, state.Type().String(), false)
+}
+
+// checkValue checks a value that the state has at path. Errors show no data.
+func checkValue(v reflect.Value, path string, isInitial bool) error {
+	t := v.Type()
+	if convertsItself(t) {
+		return nil
+	}
+	var err error
+	switch t.Kind() {
+	case reflect.String:
+		if !utf8.ValidString(v.String()) {
+			err = fmt.Errorf("%s has a string that is not UTF-8: check the data of clients with utf8.Valid, or keep it as []byte", path)
+		}
+	case reflect.Pointer:
+		if !v.IsNil() {
+			err = checkValue(v.Elem(), path, isInitial)
+		}
+	case reflect.Slice, reflect.Array:
+		for at := 0; err == nil && at < v.Len() && t.Elem().Kind() != reflect.Uint8; at++ {
+			err = checkValue(v.Index(at), path, isInitial)
+		}
+	case reflect.Map:
+		for entry := v.MapRange(); err == nil && entry.Next(); {
+			if err = checkValue(entry.Key(), path, isInitial); err == nil {
+				err = checkValue(entry.Value(), path, isInitial)
+			}
+		}
+	case reflect.Struct:
+		for at := 0; err == nil && at < t.NumField(); at++ {
+			if field := t.Field(at); field.Tag.Get("json") != "-" {
+				err = checkValue(v.Field(at), path+"."+field.Name, isInitial)
+			} else if isInitial && !v.Field(at).IsZero() {
+				err = fmt.Errorf("%s.%s is not saved, so a restore makes it zero: let it begin as zero, or remove `json:\"-\"`", path, field.Name)
+			}
+		}
+	}
+	return err
 }
 
 // checkType checks a type that the state has at path.
 func checkType(t reflect.Type, path string, seen map[reflect.Type]bool) error {
-	if seen[t] || converts[json.Marshaler, json.Unmarshaler](t) || converts[encoding.TextMarshaler, encoding.TextUnmarshaler](t) {
+	if seen[t] || convertsItself(t) {
 		return nil
 	}
 	seen[t] = true
@@ -46,6 +103,9 @@ func checkType(t reflect.Type, path string, seen map[reflect.Type]bool) error {
 			if !field.IsExported() && !(field.Anonymous && field.Type.Kind() == reflect.Struct) {
 				return fmt.Errorf("%s.%s is not exported: export it, or tag it `json:\"-\"` if it is no part of the state", path, field.Name)
 			}
+			if options := strings.Split(field.Tag.Get("json"), ",")[1:]; field.Type.Kind() == reflect.Map && slices.Contains(options, "omitempty") {
+				return fmt.Errorf("%s.%s is a map with omitempty, which comes back as nil if it is empty: remove that option", path, field.Name)
+			}
 			if err := checkType(field.Type, path+"."+field.Name, seen); err != nil {
 				return err
 			}
@@ -54,7 +114,11 @@ func checkType(t reflect.Type, path string, seen map[reflect.Type]bool) error {
 	return nil
 }
 
-// converts reports whether a type has its own conversion in both directions.
+// convertsItself reports whether a type has its own conversion in both directions.
+func convertsItself(t reflect.Type) bool {
+	return converts[json.Marshaler, json.Unmarshaler](t) || converts[encoding.TextMarshaler, encoding.TextUnmarshaler](t)
+}
+
 func converts[To, From any](t reflect.Type) bool {
 	pointer := reflect.PointerTo(t)
 	return pointer.Implements(reflect.TypeFor[To]()) && pointer.Implements(reflect.TypeFor[From]())

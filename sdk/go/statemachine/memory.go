@@ -31,8 +31,9 @@ type Firer interface {
 // replicator rebuilds it from a snapshot and the log.
 //
 // Snapshots use [encoding/json], and are restored into the zero value of S. So all of the state has to survive that:
-//   - S is a map or a pointer, and its fields are exported and have concrete types. Otherwise the machine refuses to start.
-//   - Strings are valid UTF-8. Check the data of clients with [unicode/utf8.Valid], or keep it as []byte.
+//   - S is a map or a pointer, and its fields are exported and have concrete types. No map has the option omitempty, and fields with
+//     the tag `json:"-"` begin as zero. Otherwise the machine refuses to start.
+//   - Strings are valid UTF-8, or snapshots fail. Check the data of clients with [unicode/utf8.Valid], or keep it as []byte.
 //   - Numbers are not NaN or infinite, and no two pointers, maps or slices share their target.
 func InMemory[S State](initial S) Machine {
 	_, canFire := any(initial).(Firer)
@@ -91,6 +92,9 @@ func (m *memory[S]) Snapshot() (func(io.Writer) error, error) {
 	state, err := json.Marshal(m.state)
 	if err != nil {
 		return nil, fmt.Errorf("cannot convert the state to JSON: %w", err)
+	}
+	if err := checkStrings(reflect.ValueOf(m.state), state); err != nil {
+		return nil, fmt.Errorf("a snapshot would not restore the state: %w", err)
 	}
 	timers := make([]*timer, len(m.timers.queue))
 	for at, original := range m.timers.queue {

@@ -118,7 +118,16 @@ func (holder[T]) Query([]byte) ([]byte, error)    { return nil, nil }
 
 func TestStateThatASnapshotWouldLoseIsRefused(t *testing.T) {
 	type hidden struct{ count int }
+	type omitted struct {
+		Seats map[string]int `json:"seats,omitempty"`
+	}
+	type configured struct {
+		TTL time.Duration `json:"-"`
+	}
 	type fit struct {
+		Named map[int]int `json:"omitempty,omitzero"`
+		Count int         `json:",omitempty"`
+		Unset configured
 		When  time.Time
 		Big   *big.Int
 		Raw   json.RawMessage
@@ -127,14 +136,36 @@ func TestStateThatASnapshotWouldLoseIsRefused(t *testing.T) {
 	}
 	must(InMemory(&holder[fit]{fit{cache: nil}}).Position())
 	for want, machine := range map[string]Machine{
-		"Value.count is not exported": InMemory(&holder[[]hidden]{[]hidden{{count: 1}}}),
-		"use a concrete type":         InMemory(&holder[map[string]any]{}),
-		"use strings or integers":     InMemory(&holder[map[bool]int]{}),
-		"pass a map or a pointer":     InMemory(holder[int]{}),
-		"pass an empty value":         InMemory((*alarms)(nil)),
+		"Value.count is not exported":         InMemory(&holder[[]hidden]{[]hidden{{count: 1}}}),
+		"Value.Seats is a map with omitempty": InMemory(&holder[omitted]{}),
+		"Value.TTL is not saved":              InMemory(&holder[[]*configured]{[]*configured{nil, {TTL: time.Second}}}),
+		"use a concrete type":                 InMemory(&holder[map[string]any]{}),
+		"use strings or integers":             InMemory(&holder[map[bool]int]{}),
+		"pass a map or a pointer":             InMemory(holder[int]{}),
+		"pass an empty value":                 InMemory((*alarms)(nil)),
 	} {
 		if _, err := machine.Position(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("expected %q: %v", want, err)
+		}
+	}
+}
+
+func TestSnapshotFailsRatherThanChangeAString(t *testing.T) {
+	type texts struct {
+		Map   map[string][]string
+		Raw   json.RawMessage
+		Bytes []byte
+		Cache string `json:"-"`
+	}
+	state := &holder[texts]{}
+	machine := InMemory(state)
+	state.Value = texts{map[string][]string{`\ufffd`: {"\ufffd"}}, json.RawMessage(`"\ufffd"`), []byte("\xff"), "\xff"}
+	must(machine.Snapshot())
+	for _, invalid := range []map[string][]string{{"private\xff": nil}, {"private": {"a", "private\xff"}}} {
+		state.Value = texts{Map: invalid}
+		_, err := machine.Snapshot()
+		if err == nil || !strings.Contains(err.Error(), "Value.Map has a string that is not UTF-8") || strings.Contains(err.Error(), "private") {
+			t.Errorf("%q: %v", invalid, err)
 		}
 	}
 }
