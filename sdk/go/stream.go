@@ -166,10 +166,6 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 		err = errors.New("no answer in time")
 	}
 	f = l.failure(ctx, err)
-	if !r.isWatch && r.searchedThrough != 0 && asked.To == 0 && f.reason == ReasonOutOfRange && f.number("first_index") == 0 {
-		// The previous stream broke after its last operation: the next is not committed.
-		return nil
-	}
 	// A watch outlasts the time without a leader, in which there is nothing to send.
 	wasIdle := f.reason == "" && f.class == lost && l.socket.failed.Load() == nil && time.Since(began) >= watchIdleMin
 	if r.isWatch && (f.reason == ReasonNoLeader || wasIdle) {
