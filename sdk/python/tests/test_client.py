@@ -2,14 +2,18 @@
 
 import asyncio
 import pickle
+import traceback
 import unittest
 from collections.abc import AsyncIterator
 from typing import Any
+from unittest import mock
 
 import grpc
 
 import raftlog
-from raftlog._cluster import parse_addresses
+from raftlog import _append
+from raftlog._cluster import Cluster, parse_addresses
+from raftlog._retry import Failure, Kind
 from raftlog.v1 import operation_log_pb2 as log
 from raftlog.v1 import operations_pb2 as messages
 
@@ -149,7 +153,66 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
         self.assertEqual(self.node.requests, [])
 
 
+class FailoverTests(unittest.IsolatedAsyncioTestCase):
+    async def start(self, service: str, methods: dict[str, Any]) -> str:
+        server = grpc.aio.server(handlers=[grpc.method_handlers_generic_handler(f"raftlog.v1.{service}", methods)])
+        port = server.add_insecure_port("127.0.0.1:0")
+        await server.start()
+        self.addAsyncCleanup(server.stop, None)
+        return f"127.0.0.1:{port}"
+
+    async def test_read_leaves_a_member_that_hangs(self) -> None:
+        async def hang(request: bytes, context: object) -> None:
+            await asyncio.Event().wait()
+
+        async def answer(request: bytes, context: object) -> AsyncIterator[bytes]:
+            yield log.ReadResponse(operations=[log.LoggedOperation(index=1, data=b"x")]).SerializeToString()
+
+        handlers: list[Any] = [hang, answer]
+        addresses = [
+            await self.start("OperationLog", {"Read": grpc.unary_stream_rpc_method_handler(read)}) for read in handlers
+        ]
+        async with raftlog.AsyncClient(addresses, timeout=3) as client:
+            self.assertEqual([operation.data for operation in (await client.read()).operations], [b"x"])
+
+    async def test_status_is_requested_without_the_token(self) -> None:
+        tokens = []
+
+        async def record(request: bytes, context: Any) -> bytes:
+            tokens.append(dict(context.invocation_metadata()).get("authorization"))
+            return b""
+
+        handler: Any = grpc.unary_unary_rpc_method_handler(record)
+        cluster = Cluster(await self.start("Operations", {"GetStatus": handler, "Query": handler}), None)
+        self.addAsyncCleanup(cluster.close)
+        connection = await cluster.connect(60)
+        connection.metadata = (("authorization", "Bearer token"),)
+        await cluster.status(connection)
+        await cluster.call(connection, "Query", messages.QueryRequest(), messages.QueryResponse, 60)
+        self.assertEqual(tokens, [None, "Bearer token"])
+
+    async def test_no_attempt_begins_too_late_for_its_answer(self) -> None:
+        sender, submission = mock.Mock(), mock.Mock(deadline=asyncio.get_running_loop().time() + 0.02)
+        sender.cluster.count = 2
+        failures = [Failure(Kind.UNSENT, "a:1", "cannot connect"), Failure(Kind.UNKNOWN, "b:1", "no answer in time")]
+        sender.attempt = mock.AsyncMock(side_effect=lambda _: failures.pop(0))
+        with self.assertRaisesRegex(raftlog.NotAppendedError, "in time"):
+            await _append.append(sender, submission)
+
+
 class ValueTests(unittest.TestCase):
+    def test_secret_in_place_of_a_file_name_is_not_shown(self) -> None:
+        token, key = "eyJhbGci.private.c2ln", "-----BEGIN PRIVATE KEY-----\n" + "private" * 99
+        for credentials in [
+            raftlog.Credentials(token_file=token),
+            raftlog.Credentials(cert_file=__file__, key_file=key),
+        ]:
+            with self.assertRaisesRegex(OSError, "in place of a file name") as raised:
+                raftlog.Client("127.0.0.1:1", credentials=credentials)
+            self.assertNotIn("private", "".join(traceback.format_exception(raised.exception)))
+        with self.assertRaisesRegex(FileNotFoundError, "missing-token"):
+            raftlog.Client("127.0.0.1:1", credentials=raftlog.Credentials(token_file="missing-token"))
+
     def test_addresses(self) -> None:
         self.assertEqual(parse_addresses("a:1..2, [::1]:3,a:1"), (["a:1", "a:2", "[::1]:3"], False))
         self.assertEqual(parse_addresses(["https://a:1/"]), (["a:1"], True))

@@ -26,6 +26,8 @@ CONDITIONS_MAX = 64
 TEXT_BYTES_MAX = 256
 # Added to the size of a submission for each header, so that a request is full before it has too many of them.
 HEADER_BYTES = 16
+# With fewer seconds left, a further attempt would likely only turn "not appended" into "unknown".
+ATTEMPT_MIN = 0.025
 
 REFUSALS: dict[str, type[NotAppendedError]] = {
     "CONDITION_FAILED": ConditionFailedError,
@@ -109,7 +111,7 @@ async def _retry(sender: Sender, submission: Submission, failure: Failure) -> Ap
         if delay is None:
             raise _error(failure, failure.reason, may_have_appended, committed)
         await asyncio.sleep(min(delay, submission.deadline - loop.time()))
-        if loop.time() >= submission.deadline:
+        if loop.time() + ATTEMPT_MIN >= submission.deadline:
             raise _error(telling, TIMED_OUT, may_have_appended, committed)
         outcome = await sender.attempt(submission)
         if isinstance(outcome, Appended):

@@ -203,7 +203,8 @@ class Cluster:
         send: grpc.aio.UnaryUnaryMultiCallable[Message, Response] = connection.channel.unary_unary(
             f"/raftlog.v1.Operations/{method}", type(request).SerializeToString, response.FromString
         )
-        call = send(request, timeout=timeout, metadata=connection.metadata)
+        # The status needs no token, and is also requested from hosts that may not belong to this cluster.
+        call = send(request, timeout=timeout, metadata=() if method == "GetStatus" else connection.metadata)
         try:
             answer = await within(None, call)
         except grpc.aio.AioRpcError as error:

@@ -71,9 +71,7 @@ class Files:
         return [(file.st_ino, file.st_size, file.st_ctime_ns) for file in found]
 
     def _read(self) -> Identity:
-        ca, cert, key, token = (
-            path.read_bytes().removeprefix(codecs.BOM_UTF8) if path else None for path in self._paths
-        )
+        ca, cert, key, token = (_content(path) if path else None for path in self._paths)
         ca_file, cert_file, key_file, token_file = self._paths
         # gRPC would only fail to connect, without saying why.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -95,3 +93,15 @@ class Files:
         if not token or not all(0x20 < byte < 0x7F for byte in token):
             raise ValueError(f"{token_file} has no token: it must have one line of ASCII without spaces")
         return Identity(ca, cert, key, token.decode())
+
+
+def _content(path: Path) -> bytes:
+    try:
+        return path.read_bytes().removeprefix(codecs.BOM_UTF8)
+    except OSError as error:
+        # A JWT begins with eyJ, and has no slash.
+        if "-----BEGIN" not in str(path) and not path.name.startswith("eyJ"):
+            raise
+        number = error.errno
+    # Outside of the handler, so that the error with the secret is not even its context.
+    raise OSError(number, "a key, certificate or token was given in place of a file name: save it in a file")

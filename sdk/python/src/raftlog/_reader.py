@@ -94,8 +94,10 @@ class Reader:
                 return
             self._stream = connection, self._open(connection)
         connection, call = self._stream
+        # If this member hangs, a read has time left for another.
+        silence_max = SILENCE_MAX if self._follows else min(remaining, self._timeout / 2)
         try:
-            message = await within(SILENCE_MAX if self._follows else remaining, call.read())
+            message = await within(silence_max, call.read())
             if self._is_closed:
                 return
             self._accept(connection.address, message, is_new)

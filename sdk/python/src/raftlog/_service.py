@@ -194,8 +194,15 @@ class Service(StateMachineServicer):
 
             def restore() -> None:
                 self._check_current(context)
-                snapshot = io.BufferedReader(_SnapshotFile(request_iterator, header.size), PIECE_BYTES_MAX)
-                self._machine.restore(snapshot, Position(header.applied_index, header.cluster_id))
+                file = _SnapshotFile(request_iterator, header.size)
+                position = Position(header.applied_index, header.cluster_id)
+                self._machine.restore(io.BufferedReader(file, PIECE_BYTES_MAX), position)
+                # The machine may have stopped reading before the end.
+                rest = bytearray(PIECE_BYTES_MAX)
+                while file.readinto(rest):
+                    pass
+                if (found := self._machine.position()) != position:
+                    raise ValueError(f"after a restore to {position}, it is at {found}: store the position in restore")
 
             self._worker.call(restore)
         logger.info("restored a snapshot of operation %d", header.applied_index)

@@ -1,0 +1,37 @@
+"""What the server checks in a state machine that keeps its state itself."""
+
+import threading
+import unittest
+from unittest import mock
+
+import grpc
+
+import raftlog
+from raftlog._service import Service, Worker
+from raftlog.v1.state_machine_pb2 import RestoreRequest
+
+
+class RestoreTests(unittest.TestCase):
+    def restore(self, position_after: raftlog.Position, data: bytes) -> None:
+        """Restores 4 bytes to index 5 of cluster 7, in a machine that reads none of them."""
+        machine, context, worker = mock.Mock(), mock.Mock(), Worker()
+        machine.position.return_value = position_after
+        context.abort.side_effect = self.refuse
+        thread = threading.Thread(target=worker.run)
+        thread.start()
+        self.addCleanup(thread.join)
+        self.addCleanup(worker.stop)
+        first = RestoreRequest()
+        first.header.applied_index, first.header.cluster_id, first.header.size = 5, 7, 4
+        Service(machine, worker).Restore(iter([first, RestoreRequest(data=data)]), context)
+
+    def refuse(self, code: grpc.StatusCode, message: str) -> None:
+        raise ConnectionError(f"{code.name}: {message}")
+
+    def test_restore_needs_the_whole_snapshot_and_the_position(self) -> None:
+        self.restore(raftlog.Position(5, 7), b"full")
+        with self.assertRaisesRegex(ConnectionError, "INVALID_ARGUMENT: the snapshot ended 1 bytes before"):
+            self.restore(raftlog.Position(5, 7), b"cut")
+        for wrong in [raftlog.Position(0, 7), raftlog.Position(5, 0)]:
+            with self.assertLogs("raftlog"), self.assertRaisesRegex(ConnectionError, "INTERNAL.*store the position"):
+                self.restore(wrong, b"full")
