@@ -11,7 +11,8 @@ use crate::{AppliedOperation, Batch, Failed, Position, QueryError, Snapshot, Sta
 /// A state that fits into memory. [`InMemory`] makes a [`StateMachine`] of it.
 ///
 /// It begins as [`Default`], and is saved as JSON, from which it has to come back unchanged. So the keys of its maps
-/// are strings or integers. Floats have to be finite, and need the feature `float_roundtrip` of `serde_json`.
+/// are strings or integers, floats are finite, and values are nested less than 127 deep. A snapshot that could not be
+/// read again fails.
 ///
 /// Effects and results must depend on the state and the operations alone: not on clocks, random numbers or the order
 /// of a hash map. A panic ends the process.
@@ -87,7 +88,15 @@ impl<S: State> StateMachine for InMemory<S> {
         };
         let json = serde_json::to_vec(&contents)
             .map_err(|error| Failed::new(format!("the state cannot be written as JSON: {error}")))?;
-        Ok(Box::new(move |out| Ok(out.write_all(&json)?)))
+        Ok(Box::new(move |out| {
+            // serde_json writes what it cannot read, and the log is dropped behind a snapshot.
+            serde_json::from_slice::<Contents<S, String>>(&json).map_err(|error| {
+                Failed::new(format!(
+                    "the state cannot be restored from its JSON: {error}; keep floats finite, and nest less deeply"
+                ))
+            })?;
+            Ok(out.write_all(&json)?)
+        }))
     }
 
     fn restore(&mut self, position: Position, snapshot: &mut dyn Read) -> Result<(), Failed> {
@@ -182,13 +191,49 @@ mod tests {
                 "again@7 again@8",
                 Some(9),
             ),
-            (&[("a=18446744073709551615", 10), ("", 99)], "", Some(u64::MAX)),
+            (
+                &[("a=18446744073709551615", 10), ("", 99)],
+                "",
+                Some((1 << 63) - 1),
+            ),
         ];
         for (operations, diary, wake_at) in cases {
             let mut machine = InMemory::default();
             apply(&mut machine, operations);
             let found = (machine.query(b"").unwrap(), machine.wake_at_micros());
             assert_eq!(found, (diary.into(), wake_at), "{operations:?}");
+        }
+    }
+
+    #[derive(Default, Serialize, Deserialize)]
+    struct Measured(f64, serde_json::Value);
+
+    impl State for Measured {
+        fn apply(&mut self, _: &AppliedOperation, _: &mut Timers) -> Vec<u8> {
+            Vec::new()
+        }
+
+        fn query(&self, _: &[u8]) -> Result<Vec<u8>, QueryError> {
+            Ok(Vec::new())
+        }
+    }
+
+    #[test]
+    fn snapshot_that_cannot_be_restored_fails() {
+        // The state itself is one level.
+        for (float, depth, is_fit) in [(0.5, 125, true), (f64::NAN, 0, false), (0.5, 126, false)] {
+            let nested = (0..depth).fold(serde_json::Value::Null, |inner, _| vec![inner].into());
+            let mut machine = InMemory {
+                state: Measured(float, nested),
+                ..InMemory::default()
+            };
+            let mut json = Vec::new();
+            let written = machine.snapshot().unwrap()(&mut json);
+            assert_eq!(
+                (written.is_ok(), !json.is_empty()),
+                (is_fit, is_fit),
+                "{float} {depth}"
+            );
         }
     }
 

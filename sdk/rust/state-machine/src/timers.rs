@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+/// The latest deadline, as in the SDKs for Go and Python, which read the same snapshots.
+const DEADLINE_MAX: u64 = i64::MAX.unsigned_abs();
+
 /// The timers of a [`State`](crate::State). Each has a key and a deadline, and fires once: before the first operation
 /// whose time has reached the deadline. Timers fire in the order of their deadlines, and then of their keys.
 #[derive(Clone, Debug, Default)]
@@ -41,7 +44,8 @@ impl Timers {
     /// A deadline that is not in the future becomes the next microsecond, so a timer that sets itself again does not
     /// hold up the operation.
     pub fn set_at(&mut self, key: impl Into<String>, at_micros: u64) {
-        self.insert(key.into(), at_micros.max(self.now_micros.saturating_add(1)));
+        let earliest = self.now_micros.saturating_add(1);
+        self.insert(key.into(), at_micros.min(DEADLINE_MAX).max(earliest));
     }
 
     /// Removes a timer, if there is one with this key.
