@@ -1006,8 +1006,9 @@ fn cluster_of(channel: Connection) -> Pin<Box<dyn Future<Output = Option<u64>> +
     })
 }
 
+/// Sends no token: the status needs none, and is also requested from hosts that may not belong to this cluster.
 pub(crate) async fn status_through(channel: Connection) -> Result<NodeStatus, Status> {
-    let response = operations(channel)
+    let response = operations(channel.without_token())
         .get_status(GetStatusRequest {})
         .await?
         .into_inner();

@@ -14,12 +14,23 @@ use crate::security::Identity;
 pub(crate) struct Connection {
     channel: Channel,
     identity: Identity,
+    sends_token: bool,
 }
 
 impl Connection {
     /// `identity` has a token only on a channel with TLS.
     pub(crate) fn new(channel: Channel, identity: Identity) -> Self {
-        Self { channel, identity }
+        Self {
+            channel,
+            identity,
+            sends_token: true,
+        }
+    }
+
+    /// The same connection, for a call that needs no token.
+    pub(crate) fn without_token(mut self) -> Self {
+        self.sends_token = false;
+        self
     }
 
     pub(crate) fn identity(&self) -> &Identity {
@@ -43,7 +54,9 @@ impl Service<Request<Body>> for Connection {
     }
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
-        if let Some(token) = self.identity.token() {
+        if self.sends_token
+            && let Some(token) = self.identity.token()
+        {
             request.headers_mut().insert(AUTHORIZATION, token.clone());
         }
         if let Some(context) = TraceContext::current() {

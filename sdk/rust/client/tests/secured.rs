@@ -138,7 +138,14 @@ impl Operations for Node {
         Err(Status::unimplemented("not used in these tests"))
     }
 
-    async fn get_status(&self, _: Request<GetStatusRequest>) -> Result<Response<GetStatusResponse>, Status> {
+    async fn get_status(
+        &self,
+        request: Request<GetStatusRequest>,
+    ) -> Result<Response<GetStatusResponse>, Status> {
+        assert!(
+            !request.metadata().contains_key("authorization"),
+            "a host that is not confirmed got the token"
+        );
         let is_leader = self.state.lock().unwrap().is_leader;
         let status = NodeStatus {
             cluster_id: 7,
