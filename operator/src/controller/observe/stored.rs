@@ -138,14 +138,14 @@ mod tests {
     #[test]
     fn fields_of_a_later_version_are_refused_by_name() {
         for (spec, field) in [
-            (json!({"httpApi": {"enabled": false}}), "spec.httpApi,"),
+            (json!({"later": {"enabled": false}}), "spec.later,"),
             (
                 json!({"tls": {"clients": "Require", "later": 1}}),
                 "spec.tls.later,",
             ),
             (
-                json!({"replicator": {"executor": {"http": {"url": "http://a", "parallel": 8}}}}),
-                "spec.replicator.executor.http.parallel,",
+                json!({"replicator": {"executor": {"http": {"url": "http://a", "later": 8}}}}),
+                "spec.replicator.executor.http.later,",
             ),
             (
                 json!({"tolerations": [{}, {"later": true}]}),

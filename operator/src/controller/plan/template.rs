@@ -43,13 +43,13 @@ pub(super) fn wanted(desired: &Desired<'_>, images: &Images, observed: &Observed
     pod::template_with(desired.cluster, images, tls::kept(desired, observed))
 }
 
-/// Whether the spec with these properties gives the template of the StatefulSet, or the last that worked.
+/// Whether the spec with these properties gives the template of the StatefulSet, of its pods if it was deleted, or the last that worked.
 pub(super) fn is_in_use(desired: &Desired<'_>, observed: &Observed, kept: pod::PinnedSettings) -> bool {
     let template = pod::template_with(desired.cluster, &desired.images(observed), kept);
-    let set = observed
-        .stateful_set
-        .as_ref()
-        .and_then(|set| set.revision.as_deref());
+    let set = match &observed.stateful_set {
+        Some(set) => set.revision.as_deref(),
+        None => observed.pods.values().find_map(|pod| pod.revision.as_deref()),
+    };
     let good = observed.record.good_template.as_ref().and_then(revision);
     [set, good].contains(&revision(&template))
 }

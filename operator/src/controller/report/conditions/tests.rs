@@ -900,6 +900,7 @@ fn parked_operations_are_reported_with_the_worst_state() {
         (Some((3, 1, true)), Some(true), "ParkingFull"),
     ] {
         let mut world = ready_world(3);
+        world.retain_from(2, 1);
         let executor = parked.map(|(operations, given_up, full)| ExecutorStatus {
             parking: Some(ParkingStatus {
                 operations,
