@@ -174,10 +174,15 @@ impl Scheduler {
     fn shown_failure(&self) -> Option<&Failure> {
         let (_, oldest) = self.deliveries.failing().next()?;
         let (newest, _) = self.deliveries.failing().next_back()?;
-        let failure = &self.deliveries.get(oldest).failing.as_ref()?.last;
+        let oldest = self.deliveries.get(oldest);
+        let failure = &oldest.failing.as_ref()?.last;
         let nothing_succeeds =
             newest > self.turns.succeeded && (failure.attempts > 1 || self.deliveries.all_fail());
-        let lasts = failure.attempts >= SHOWN_AFTER && !self.config.parks();
+        // Without another success, it is not parked.
+        let is_left_alone = self.deliveries.all_fail()
+            && oldest.failing.as_ref()?.next_turn > self.turns.succeeded
+            && oldest.last.succeeded == self.turns.succeeded;
+        let lasts = failure.attempts >= SHOWN_AFTER && (!self.config.parks() || is_left_alone);
         (nothing_succeeds || lasts).then_some(failure)
     }
 
