@@ -271,12 +271,16 @@ fn nearly_full_learner() -> Pair {
     };
     pair.learner = TestNode::open_at(config, empty_disk(), pair.leader.now).unwrap();
     pair.add_learner();
+    nearly_fill(&mut pair);
+    pair
+}
+
+fn nearly_fill(pair: &mut Pair) {
     // The leader would not send entries to a learner with a full log.
     while pair.learner.status().kept.log_bytes < EVERY_BYTES * 5 / 2 {
         pair.submit(1);
         pair.run_until(Duration::from_secs(5), Pair::is_caught_up);
     }
-    pair
 }
 
 #[test]
@@ -304,11 +308,14 @@ fn restarted_node_waits_for_its_replicator_before_a_snapshot_replaces_its_log() 
     pair.learner = TestNode::open_at(config, disk, pair.learner.now).unwrap();
     pair.network.clear();
     pair.leader.handle(Input::PeerStreamBroken(pair.learner.id()));
+    // After a restart, the size of the log is an estimate.
+    nearly_fill(&mut pair);
     let last = take_snapshot(&mut pair.leader, 1);
     compact(&mut pair.leader);
-    pair.run(Duration::from_secs(25));
+    pair.submit(3);
+    pair.run(Duration::from_secs(20));
     assert_eq!(pair.sent, 0);
-    pair.run_until(Duration::from_secs(15), |pair| {
+    pair.run_until(Duration::from_secs(20), |pair| {
         raft(&pair.learner).log().base().position == last
     });
 }
