@@ -158,7 +158,7 @@ impl Scheduler {
             index,
             term: self.backlog.operation(index)?.term,
             attempts: hold.status.attempts,
-            failed: Failed::never(&hold.status.error),
+            failed: Failed::never(&hold.status.error).summarized("there is no room to park it"),
         })
     }
 
@@ -185,7 +185,9 @@ impl Scheduler {
             }
             Err(error) => {
                 let mut failure = letter.failure.clone();
-                failure.failed.why += &format!("; and it cannot be recorded as a dead letter: {error}");
+                failure
+                    .failed
+                    .append(&format!("; and it cannot be recorded as a dead letter: {error}"));
                 letter.unrecorded = Some(failure.clone());
                 self.letters.insert(index, letter);
                 (Notice::Stopped(failure), Err(Refused::NotRecorded(index, error)))

@@ -52,6 +52,8 @@ pub struct Failed {
     pub why: String,
     /// Whether another attempt can succeed.
     pub kind: Kind,
+    /// Present where `why` quotes the endpoint or command, which may repeat subjects and data.
+    summary: Option<String>,
 }
 
 /// Whether another attempt can succeed.
@@ -92,37 +94,71 @@ impl Kind {
 }
 
 impl Failed {
+    /// `why` must not quote the endpoint or command: see [`Failed::quoting`].
+    pub fn new(kind: Kind, why: impl Into<String>) -> Self {
+        Self {
+            why: why.into(),
+            kind,
+            summary: None,
+        }
+    }
+
     /// Local configuration is missing or invalid.
     pub fn unsent(why: impl Into<String>) -> Self {
-        let (why, kind) = (why.into(), Kind::Unsent);
-        Self { why, kind }
+        Self::new(Kind::Unsent, why)
     }
 
     /// No endpoint or command has answered.
     pub fn unreached(why: impl Into<String>) -> Self {
-        let why = why.into();
-        Self {
-            why,
-            kind: Kind::Unreached,
-        }
+        Self::new(Kind::Unreached, why)
     }
 
     /// Another attempt may succeed.
     pub fn later(why: impl Into<String>) -> Self {
-        let (why, kind) = (why.into(), Kind::Later(Duration::ZERO));
-        Self { why, kind }
+        Self::new(Kind::Later(Duration::ZERO), why)
     }
 
     /// The endpoint has seen a later leader.
     pub fn fenced(why: impl Into<String>) -> Self {
-        let (why, kind) = (why.into(), Kind::Fenced);
-        Self { why, kind }
+        Self::new(Kind::Fenced, why)
     }
 
     /// No further attempt can succeed.
     pub fn never(why: impl Into<String>) -> Self {
-        let (why, kind) = (why.into(), Kind::Never);
-        Self { why, kind }
+        Self::new(Kind::Never, why)
+    }
+
+    /// Adds what the endpoint or command has said, if anything, and keeps it out of the status.
+    #[must_use]
+    pub fn quoting(mut self, quote: &str) -> Self {
+        if !quote.is_empty() {
+            self.summary.get_or_insert_with(|| self.why.clone());
+            self.why = format!("{}: {quote}", self.why);
+        }
+        self
+    }
+
+    /// Makes the status show `summary` instead of `why`.
+    #[must_use]
+    pub fn summarized(mut self, summary: impl Into<String>) -> Self {
+        self.summary = Some(summary.into());
+        self
+    }
+
+    /// Adds text that quotes neither endpoint nor command.
+    pub(super) fn append(&mut self, text: &str) {
+        self.why.push_str(text);
+        if let Some(summary) = &mut self.summary {
+            summary.push_str(text);
+        }
+    }
+
+    /// The line for the status, which needs no permission and so must not contain subjects or data.
+    pub fn for_status(&self) -> String {
+        match &self.summary {
+            Some(summary) => format!("{summary}; see the replicator's log"),
+            None => self.why.clone(),
+        }
     }
 }
 

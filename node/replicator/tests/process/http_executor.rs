@@ -232,10 +232,14 @@ async fn a_permanent_failure_stops_execution_until_a_restart() {
     assert!(!status.connected);
     let failure = status.failure.unwrap();
     assert_eq!((failure.index, failure.attempts), (3, 1));
-    assert!(
-        failure.message.starts_with("422") && failure.message.ends_with(": no such account"),
-        "{failure:?}"
+    assert_eq!(
+        failure.message,
+        "422 Unprocessable Entity; see the replicator's log"
     );
+    for path in ["/status", "/readyz"] {
+        let (_, body) = pod.program.get(path);
+        assert!(!body.contains("no such account"), "{body}");
+    }
     assert_eq!(pod.endpoint.indexes(), [1, 2, 3]);
     let (code, body) = pod.program.get("/readyz");
     assert_eq!(code, 200, "{body}");
@@ -426,20 +430,24 @@ async fn no_operation_is_skipped_while_the_token_is_missing() {
 }
 
 #[test_support::test]
-async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
+async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_log() {
     let files = TempDir::new().unwrap();
     let token = files.path().join("token");
     std::fs::write(&token, "correct-horse\n").unwrap();
     let script = |_, _| Act::Answer(401, "", b"Bearer correct-horse has expired".to_vec());
     let pod = Pod::start(script, &["--http-token-file", token.to_str().unwrap()]);
     let mut node = pod.node(&Log::numbered(1)).await;
-    let status = node.executor(|status| status.failure.is_some()).await;
-    let why = status.failure.unwrap().message;
-    assert!(why.contains("Bearer [hidden] has expired"), "{why}");
+    node.executor(|status| status.failure.as_ref().is_some_and(|it| it.attempts > 2))
+        .await;
+    let log = pod.program.kill().join("\n");
+    assert!(
+        log.contains("Bearer [hidden] has expired") && !log.contains("correct-horse"),
+        "{log}"
+    );
 }
 
 #[test_support::test]
-async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
+async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_log() {
     let endpoint = Endpoint::new(|_, _| Act::Answer(403, "", b"no access to /?key=correct-horse".to_vec()));
     let (serving, directory) = (endpoint.serve(None), TempDir::new().unwrap());
     let program = start(
@@ -449,9 +457,13 @@ async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
     );
     let (mut node, _) = MockNode::start(program.clients, 1).await;
     node.feed(&Log::numbered(1).0, 1).await;
-    let status = node.executor(|status| status.failure.is_some()).await;
-    let why = status.failure.unwrap().message;
-    assert!(why.ends_with("/?key=[hidden]"), "{why}");
+    node.executor(|status| status.failure.as_ref().is_some_and(|it| it.attempts > 2))
+        .await;
+    let log = program.kill().join("\n");
+    assert!(
+        log.contains("no access to /?key=[hidden]") && !log.contains("correct-horse"),
+        "{log}"
+    );
 }
 
 /// The environment has variables for a proxy, which are ignored.

@@ -56,7 +56,7 @@ impl Endpoint<'_> {
             ];
             let (kind, why) = (kinds[random.random_range(0..kinds.len())], "down".to_owned());
             return (
-                Err(Failed { why, kind }),
+                Err(Failed::new(kind, why)),
                 kind == Kind::Unreached && random.random_bool(0.3),
             );
         }

@@ -1,4 +1,5 @@
-//! Shows the work of the scheduler in the log, the status and the metrics. Subjects and data appear in none of them.
+//! Shows the work of the scheduler in the log, the status and the metrics. Only the log quotes an endpoint or command,
+//! which may repeat subjects and data.
 
 use std::time::Duration;
 
@@ -108,7 +109,7 @@ impl Reporter {
             ExecutorFailure {
                 kind: kind.into(),
                 index: failure.index.0,
-                message: failure.failed.why.clone(),
+                message: failure.failed.for_status(),
                 attempts: failure.attempts,
             }
         });
@@ -144,8 +145,8 @@ impl Reporter {
         });
         if has_changed && is_full && self.parkings.allows() {
             warn!(
-                "Node {}: no further operation can be parked, so execution waits: retry or drop parked operations with raftctl parked, or \
-                 raise --parked-max",
+                "Node {}: no further operation can be parked, so execution waits at the end of its window: retry or drop parked \
+                 operations with raftctl parked, raise --parked-max, or give up the operation that does not fit with raftctl executor skip",
                 self.node
             );
         }
@@ -227,8 +228,8 @@ impl Reporter {
                 term = term.0,
                 attempts,
                 error = why,
-                "Node {node}: operation {index} is parked with the later operations of its subject, after attempt {attempts}: {why}; see \
-                 raftctl parked list"
+                "Node {node}: operation {index} is parked with the later operations of its subject, or waits for room there, after attempt \
+                 {attempts}: {why}; see raftctl parked list"
             ),
         }
     }

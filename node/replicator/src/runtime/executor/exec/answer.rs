@@ -36,15 +36,11 @@ impl fmt::Display for End {
 /// The outcome of a command. `error_line` is its last line on stderr; `is_fenced`: it was given the leader's
 /// term.
 pub(super) fn of_command(end: End, stdout: Bytes, error_line: &str, is_fenced: bool) -> Outcome {
-    let detail = match error_line {
-        "" => String::new(),
-        error_line => format!(": {error_line}"),
-    };
     match end {
         End::Exit(0) => Ok(Executed { result: Some(stdout) }),
-        End::Exit(NEVER) => Err(Failed::never(format!("{end}{detail}"))),
-        End::Exit(FENCED) if is_fenced => Err(Failed::fenced(format!("{end}{detail}"))),
-        End::Exit(_) | End::Signal(_) => Err(Failed::later(format!("{end}{detail}"))),
+        End::Exit(NEVER) => Err(Failed::never(end.to_string()).quoting(error_line)),
+        End::Exit(FENCED) if is_fenced => Err(Failed::fenced(end.to_string()).quoting(error_line)),
+        End::Exit(_) | End::Signal(_) => Err(Failed::later(end.to_string()).quoting(error_line)),
     }
 }
 
@@ -122,11 +118,12 @@ pub(super) fn of_line(line: &[u8], index: OperationIndex, is_fenced: bool) -> Re
         }
         (false, Some(Text(error))) => {
             let error = printable_line(&error);
-            Ok(Err(match (answer.fenced && is_fenced, answer.retry) {
+            let failed = match (answer.fenced && is_fenced, answer.retry) {
                 (true, _) => Failed::fenced(error),
                 (false, true) => Failed::later(error),
                 (false, false) => Failed::never(error),
-            }))
+            };
+            Ok(Err(failed.summarized("it answers with an error")))
         }
         (true, Some(_)) | (false, None) => Err(format!(
             "{}, which has to have either \"ok\": true or an \"error\"",
@@ -240,7 +237,12 @@ mod tests {
         ] {
             let line = [br#"{"index":7,"retry":false,"error":""#, error, br#""}"#].concat();
             let outcome = of_line(&line, OperationIndex(7), false).unwrap();
-            assert_eq!(outcome, Err(Failed::never(expected)));
+            let failed = outcome.unwrap_err();
+            assert_eq!(failed.why, expected);
+            assert_eq!(
+                failed.for_status(),
+                "it answers with an error; see the replicator's log"
+            );
         }
     }
 

@@ -37,7 +37,7 @@ pub(in crate::runtime) struct ByLines {
     command: CommandLine,
     running: Option<Running>,
     /// Kills a process, and returns why. The task completes even if the attempt that waits for it is dropped.
-    ending: Option<JoinHandle<String>>,
+    ending: Option<JoinHandle<Option<Failed>>>,
 }
 
 struct Running {
@@ -52,6 +52,8 @@ enum Fault {
     Ended,
     /// It works, but its call takes too long. No operation has failed.
     Slow,
+    /// Its answer is invalid for this reason, which quotes it.
+    Invalid(String),
     /// It is killed for this reason.
     Other(String),
 }
@@ -96,10 +98,8 @@ impl ByLines {
     }
 
     /// Waits until the process that is being killed has ended, and returns why it is killed.
-    async fn ended(&mut self) -> String {
-        let Some(ending) = &mut self.ending else {
-            return String::new();
-        };
+    async fn ended(&mut self) -> Option<Failed> {
+        let ending = self.ending.as_mut()?;
         // Fails only where the replicator ends, and then the guard kills the process.
         let reason = ending.await.unwrap_or_default();
         self.ending = None;
@@ -163,7 +163,7 @@ impl Running {
     }
 
     /// Kills the process, and returns why, with its last line on stderr.
-    async fn kill_for(mut self, fault: Fault) -> String {
+    async fn kill_for(mut self, fault: Fault) -> Failed {
         let end = self.guarded.end().await;
         let error_line = if let Ok(error_line) = timeout(ERROR_LINE_WAIT, &mut self.error_line).await {
             error_line.unwrap_or_default()
@@ -172,13 +172,17 @@ impl Running {
             String::new()
         };
         let reason = match (fault, end) {
+            (Fault::Invalid(reason), _) => {
+                return Failed::later(reason)
+                    .summarized("its answer is invalid")
+                    .quoting(&error_line);
+            }
             (Fault::Other(reason), _) => reason,
             (Fault::Slow, _) => "it is killed, as it takes too long".to_owned(),
             (Fault::Ended, Some(end)) => format!("it ended without an answer, by {end}"),
             (Fault::Ended, None) => "it ended without an answer".to_owned(),
         };
-        let separator = if error_line.is_empty() { "" } else { ": " };
-        format!("{reason}{separator}{error_line}")
+        Failed::later(reason).quoting(&error_line)
     }
 }
 
@@ -217,9 +221,12 @@ impl Endpoint for ByLines {
             self.ending = self
                 .running
                 .take()
-                .map(|running| tokio::spawn(running.kill_for(fault)));
-            let reason = self.ended().await;
-            outcomes.extend(has_failed.then(|| Err(Failed::later(reason))));
+                .map(|running| tokio::spawn(async move { Some(running.kill_for(fault).await) }));
+            let failed = self
+                .ended()
+                .await
+                .unwrap_or_else(|| Failed::later("it is killed"));
+            outcomes.extend(has_failed.then_some(Err(failed)));
         }
         Answer::Each(outcomes)
     }
@@ -229,7 +236,7 @@ impl Endpoint for ByLines {
             // No attempt needs the reason, so its output is not read.
             self.ending = Some(tokio::spawn(async move {
                 running.guarded.end().await;
-                String::new()
+                None
             }));
         }
         self.ended().await;
@@ -257,7 +264,8 @@ async fn read_answers(
                 "its answer is too long to be read: answer only with the documented fields",
             )),
             AnswerLine::Readable(answer) => {
-                answer::of_line(&answer, operation.index, call.leader_term.is_some()).map_err(Fault::Other)?
+                answer::of_line(&answer, operation.index, call.leader_term.is_some())
+                    .map_err(Fault::Invalid)?
             }
         };
         if let Ok(Executed { result }) = &mut outcome {

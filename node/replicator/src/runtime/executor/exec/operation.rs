@@ -67,15 +67,20 @@ impl PerOperation {
         let ran = timeout(call.timeout, running).await;
         let Ok((end, stdout, ..)) = ran else {
             self.end().await;
-            let separator = if error_line.is_empty() { "" } else { ": " };
             let limit = call.timeout;
-            return Err(Failed::later(format!(
-                "it is killed, as it has not ended within {limit:?}{separator}{error_line}"
-            )));
+            let failed = Failed::later(format!("it is killed, as it has not ended within {limit:?}"));
+            return Err(failed.quoting(&error_line));
         };
         self.running = None;
         let end = end.map_err(|error| Failed::later(format!("its exit status cannot be read: {error}")))?;
-        answer::of_command(end, stdout, &error_line, call.leader_term.is_some())
+        let outcome = answer::of_command(end, stdout, &error_line, call.leader_term.is_some());
+        outcome.map_err(|failed| match end {
+            // The codes of the guard and of shells for a command that cannot be started.
+            End::Exit(126 | 127) => {
+                failed.summarized(format!("{end}: cannot run {}, or a command in it", self.command))
+            }
+            End::Exit(_) | End::Signal(_) => failed,
+        })
     }
 }
 

@@ -248,15 +248,11 @@ impl Http {
             Meaning::Failed(kind, message) => (kind, message),
         };
         let status = response.status();
-        let message = match message {
-            Some(message) => message,
-            None => self.reason(response, &settings, until).await,
-        };
-        let why = match message.as_str() {
-            "" => status.to_string(),
-            message => format!("{status}: {message}"),
-        };
-        Err(Failed { why, kind })
+        if let Some(message) = message {
+            return Err(Failed::new(kind, format!("{status}: {message}")));
+        }
+        let reason = self.reason(response, &settings, until).await;
+        Err(Failed::new(kind, status.to_string()).quoting(&reason))
     }
 }
 
