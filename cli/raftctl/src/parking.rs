@@ -59,6 +59,16 @@ pub(crate) struct Parked {
 }
 
 impl Parked {
+    /// The error, or where it is: errors are not replicated, so a later leader lacks them.
+    pub(crate) fn error_or_hint(&self) -> &str {
+        match self.kind {
+            ParkedState::GivenUp | ParkedState::Retrying if self.error.is_empty() => {
+                "the error is in the log of the previous leader's replicator"
+            }
+            _ => &self.error,
+        }
+    }
+
     pub(crate) fn of(operation: ParkedOperation, node: u32) -> Self {
         let kind = operation.state();
         Self {

@@ -30,7 +30,9 @@ fn printable_up_to(operation: &[u8], max: usize) -> String {
     let mut text = String::with_capacity(shown.len());
     for chunk in shown.utf8_chunks() {
         for letter in chunk.valid().chars() {
-            if letter.is_control() || letter == '\\' {
+            // These would reverse the rest of the line in a terminal.
+            let sets_direction = matches!(letter, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+            if letter.is_control() || sets_direction || letter == '\\' {
                 escape(&mut text, letter.encode_utf8(&mut [0; 4]).as_bytes());
             } else {
                 text.push(letter);
@@ -120,6 +122,7 @@ mod tests {
             (&b"operation-1"[..], "operation-1"),
             ("naïve 漢字 🦀".as_bytes(), "naïve 漢字 🦀"),
             (b"a\nb\tc", "a\\x0Ab\\x09c"),
+            ("a\u{202e}b".as_bytes(), "a\\xE2\\x80\\xAEb"),
             (b"back\\slash", "back\\x5Cslash"),
             (b"\x1b[2J", "\\x1B[2J"),
             (b"bad \xff\xfe end", "bad \\xFF\\xFE end"),

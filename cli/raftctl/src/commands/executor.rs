@@ -23,7 +23,7 @@ enum ExecutorCommand {
     Resume,
     /// Continue without the operation that fails
     ///
-    /// It is recorded as a dead letter, and never executed.
+    /// It is recorded as a dead letter, and never executed. This also applies to an operation that waits for room to be parked.
     Skip {
         /// Index of that operation, as `raftctl status` shows it
         #[arg(value_name = "INDEX", value_parser = clap::value_parser!(u64).range(1..))]

@@ -105,7 +105,7 @@ fn print(format: Format, all: &[Parked]) -> Result<(), Failure> {
             ("SUBJECT", width, subject(parked)),
             ("STATE", 8, parked.state.to_owned()),
             ("ATTEMPTS", 8, parked.attempts.to_string()),
-            ("ERROR", 0, printable(parked.error.as_bytes())),
+            ("ERROR", 0, printable(parked.error_or_hint().as_bytes())),
         ];
         records.record(&mut output, parked, &cells, index.as_bytes())?;
     }
@@ -116,7 +116,26 @@ fn print(format: Format, all: &[Parked]) -> Result<(), Failure> {
 mod tests {
     use clap::Parser as _;
 
-    use crate::commands::Arguments;
+    use raftlog_proto::v1::{ParkedOperation, ParkedState};
+
+    use crate::{commands::Arguments, parking::Parked};
+
+    #[test]
+    fn an_error_that_a_later_leader_lacks_is_pointed_to() {
+        for (state, error, has_hint) in [
+            (ParkedState::GivenUp, "", true),
+            (ParkedState::GivenUp, "422", false),
+            (ParkedState::Waiting, "", false),
+        ] {
+            let operation = ParkedOperation {
+                state: state.into(),
+                error: error.to_owned(),
+                ..ParkedOperation::default()
+            };
+            let parked = Parked::of(operation, 1);
+            assert_eq!(parked.error_or_hint().contains("previous leader"), has_hint);
+        }
+    }
 
     #[test]
     fn retry_and_drop_need_exactly_one_selection() {

@@ -321,7 +321,7 @@ fn describe_parked(location: &Location) -> Vec<String> {
     };
     // A later leader does not know the attempts of an earlier one.
     let failure = match text::printable(parked.error.trim_end_matches('.').as_bytes()) {
-        error if error.is_empty() => error,
+        error if error.is_empty() => format!("; {}", parked.error_or_hint()),
         error => format!(" after {}: {error}", text::count(parked.attempts, "attempt")),
     };
     let why = match parked.kind {

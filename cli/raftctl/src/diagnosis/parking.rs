@@ -11,6 +11,16 @@ use crate::{
     text,
 };
 
+/// What to do about an operation that waits for room, and so is in no list.
+fn without_room(most: &ParkingView) -> &'static str {
+    if most.operations == 0 {
+        "the replicator's log has the operation's index and error; raise --parked-max, or run `raftctl executor skip INDEX`"
+    } else {
+        "the replicator's log has the operation's index and error; correct the failure and run `raftctl parked retry --all`, make room \
+         with `raftctl parked drop`, raise --parked-max, or run `raftctl executor skip INDEX`"
+    }
+}
+
 pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     // Followers hold copies of what the leader has parked.
     let has_leaders_word = situation
@@ -36,9 +46,8 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
             most.bytes
         ),
         nodes,
-        consequence: "Execution waits for all subjects, and the log grows until it is full".to_owned(),
-        next: "correct the failure and run `raftctl parked retry --all`, drop operations with `raftctl parked drop`, or raise --parked-max"
-            .to_owned(),
+        consequence: "The executed index stays behind that operation, so execution soon waits for all subjects, and the log grows until it is full".to_owned(),
+        next: without_room(most).to_owned(),
     });
     let unavailable = with(|parking| !parking.unavailable.is_empty()).map(|(nodes, most)| Finding {
         problem: "parking-unavailable",
@@ -139,5 +148,10 @@ mod tests {
         let [(problem, impact, cause), _] = found(false, full).try_into().unwrap();
         assert_eq!((problem, impact), ("parking-full", Impact::Execution));
         assert!(cause.contains("on node 3,"), "{cause}");
+        for operations in [0, 1] {
+            let next = super::without_room(&holding(operations));
+            assert!(next.contains("executor skip"), "{next}");
+            assert_eq!(next.contains("parked drop"), operations > 0, "{next}");
+        }
     }
 }

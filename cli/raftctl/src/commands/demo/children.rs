@@ -14,7 +14,7 @@ use tokio::{
 
 use super::{
     child::{self, Event, Request},
-    plan::Process,
+    plan::{Process, Role},
     restart::{Cause, RecentEnds},
 };
 
@@ -69,6 +69,15 @@ impl Children {
 
     pub(super) fn ended(&mut self, place: usize) {
         self.running.remove(&place);
+    }
+
+    /// Whether a process that has just ended was killed or stopped, or failed by itself.
+    pub(super) fn cause_of_exit(&self, place: usize, status: &io::Result<std::process::ExitStatus>) -> Cause {
+        if self.processes[place].role == Role::StateMachine && child::is_success(status) {
+            Cause::of_successful_command(self.started[place].elapsed())
+        } else {
+            child::cause_of_exit(status)
+        }
     }
 
     /// Schedules the next start of a process that ended, and returns the delay until then; `None` if it keeps failing.

@@ -345,7 +345,10 @@ impl Demo {
                 Some(Event::Ended { child, status }) => {
                     self.children.ended(child);
                     if !self.may_end(child, &status) {
-                        let (cause, status) = (child::cause_of_exit(&status), child::describe_exit(&status));
+                        let (cause, status) = (
+                            self.children.cause_of_exit(child, &status),
+                            child::describe_exit(&status),
+                        );
                         if let Some(end) = self.restart_later(child, status, cause, signals).await {
                             return end;
                         }

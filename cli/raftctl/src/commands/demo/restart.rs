@@ -13,6 +13,9 @@ const FAILED_DELAY: Duration = Duration::from_secs(1);
 /// After this many consecutive failures, a process is not started again.
 const FAILURES_MAX: u32 = 3;
 
+/// A state machine that exits with 0 after this time counts as stopped from outside.
+const SERVES_AFTER: Duration = Duration::from_secs(5);
+
 /// After this time, earlier ends of a process no longer count.
 const STABLE_AFTER: Duration = Duration::from_mins(1);
 
@@ -23,6 +26,17 @@ pub(super) enum Cause {
     Killed,
     /// It failed by itself, or could not be started.
     Failed,
+}
+
+impl Cause {
+    /// For a state machine that exited with 0 after it had run for `ran`. If it does so at once, it has never served.
+    pub(super) fn of_successful_command(ran: Duration) -> Self {
+        if ran < SERVES_AFTER {
+            Self::Failed
+        } else {
+            Self::Killed
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -75,6 +89,13 @@ mod tests {
             (Cause::Killed, STABLE_AFTER),
         ];
         assert_eq!(delays(&ends), [5, 10, 5].map(Some));
+    }
+
+    #[test]
+    fn command_that_keeps_exiting_with_0_at_once_is_not_started_again() {
+        let ends = |ran| [(Cause::of_successful_command(ran), ran); 3];
+        assert_eq!(delays(&ends(SOON)), [Some(1), Some(1), None]);
+        assert_eq!(delays(&ends(SERVES_AFTER)), [5, 10, 20].map(Some));
     }
 
     #[test]
