@@ -149,7 +149,7 @@ async fn the_exit_code_decides_about_retries_and_the_last_line_is_reported() {
     let status = node.executor(|status| status.stopped).await;
     let failure = status.failure.unwrap();
     assert_eq!((failure.index, failure.attempts), (5, 1));
-    assert_eq!(failure.message, "exit code 65; see the replicator's log");
+    assert_eq!(failure.message, "exit code 65: last words");
     assert_eq!(pod.numbers("calls"), [1, 2, 2, 3, 3, 4, 4, 5]);
     assert_eq!(pod.program().get("/readyz").0, 200);
     assert!(pod.program().terminate().success());
@@ -199,7 +199,7 @@ async fn a_command_that_takes_too_long_is_killed_with_its_descendants_before_a_r
     );
     let mut pod = Pod::start(&script, &["--attempt-timeout", "1s"]);
     let mut node = pod.node(&Log::numbered(1)).await;
-    let expected = "it is killed, as it has not ended within 1s; see the replicator's log";
+    let expected = "it is killed, as it has not ended within 1s: this takes long";
     let is_told = |status: &ExecutorStatus| status.failure.as_ref().is_some_and(|it| it.message == expected);
     node.executor(is_told).await;
     node.progress(|progress| progress.executed_index == 1).await;

@@ -220,6 +220,26 @@ async fn a_long_body_is_truncated_and_an_incomplete_body_is_no_result() {
 }
 
 #[test_support::test]
+async fn with_parallel_delivery_the_status_does_not_quote_the_endpoint() {
+    let script = |_, _| Act::Answer(422, "", b"no such account".to_vec());
+    let pod = Pod::start(script, &["--parallel", "2"]);
+    let log = Log::numbered(1);
+    let mut node = pod.node(&log).await;
+    let failure = node.executor(|status| status.stopped).await.failure.unwrap();
+    assert_eq!(
+        failure.message,
+        "422 Unprocessable Entity; see the replicator's log"
+    );
+    for path in ["/status", "/readyz"] {
+        let (_, body) = pod.program.get(path);
+        assert!(
+            body.contains("422") && !body.contains("no such account"),
+            "{body}"
+        );
+    }
+}
+
+#[test_support::test]
 async fn a_permanent_failure_stops_execution_until_a_restart() {
     let script = |index: u64, _| match index {
         3 => Act::Answer(422, "", b"no such account\nat all".to_vec()),
@@ -232,14 +252,10 @@ async fn a_permanent_failure_stops_execution_until_a_restart() {
     assert!(!status.connected);
     let failure = status.failure.unwrap();
     assert_eq!((failure.index, failure.attempts), (3, 1));
-    assert_eq!(
-        failure.message,
-        "422 Unprocessable Entity; see the replicator's log"
+    assert!(
+        failure.message.starts_with("422") && failure.message.ends_with(": no such account"),
+        "{failure:?}"
     );
-    for path in ["/status", "/readyz"] {
-        let (_, body) = pod.program.get(path);
-        assert!(!body.contains("no such account"), "{body}");
-    }
     assert_eq!(pod.endpoint.indexes(), [1, 2, 3]);
     let (code, body) = pod.program.get("/readyz");
     assert_eq!(code, 200, "{body}");
@@ -430,24 +446,20 @@ async fn no_operation_is_skipped_while_the_token_is_missing() {
 }
 
 #[test_support::test]
-async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_log() {
+async fn a_token_that_the_endpoint_repeats_is_hidden_in_the_status() {
     let files = TempDir::new().unwrap();
     let token = files.path().join("token");
     std::fs::write(&token, "correct-horse\n").unwrap();
     let script = |_, _| Act::Answer(401, "", b"Bearer correct-horse has expired".to_vec());
     let pod = Pod::start(script, &["--http-token-file", token.to_str().unwrap()]);
     let mut node = pod.node(&Log::numbered(1)).await;
-    node.executor(|status| status.failure.as_ref().is_some_and(|it| it.attempts > 2))
-        .await;
-    let log = pod.program.kill().join("\n");
-    assert!(
-        log.contains("Bearer [hidden] has expired") && !log.contains("correct-horse"),
-        "{log}"
-    );
+    let status = node.executor(|status| status.failure.is_some()).await;
+    let why = status.failure.unwrap().message;
+    assert!(why.contains("Bearer [hidden] has expired"), "{why}");
 }
 
 #[test_support::test]
-async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_log() {
+async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_status() {
     let endpoint = Endpoint::new(|_, _| Act::Answer(403, "", b"no access to /?key=correct-horse".to_vec()));
     let (serving, directory) = (endpoint.serve(None), TempDir::new().unwrap());
     let program = start(
@@ -457,13 +469,9 @@ async fn a_query_that_the_endpoint_repeats_is_hidden_in_the_log() {
     );
     let (mut node, _) = MockNode::start(program.clients, 1).await;
     node.feed(&Log::numbered(1).0, 1).await;
-    node.executor(|status| status.failure.as_ref().is_some_and(|it| it.attempts > 2))
-        .await;
-    let log = program.kill().join("\n");
-    assert!(
-        log.contains("no access to /?key=[hidden]") && !log.contains("correct-horse"),
-        "{log}"
-    );
+    let status = node.executor(|status| status.failure.is_some()).await;
+    let why = status.failure.unwrap().message;
+    assert!(why.ends_with("/?key=[hidden]"), "{why}");
 }
 
 /// The environment has variables for a proxy, which are ignored.

@@ -110,10 +110,9 @@ async fn explain_finds_operations_that_are_not_executed() {
         .expect(0, &[]);
 
     let stuck = explained(&cluster, &["3"], &["executor-fails"]).await;
-    // The status needs no permission, so it does not quote the command.
-    assert!(!stuck.to_string().contains("no account"), "{stuck}");
+    assert!(stuck.to_string().contains("no account"), "{stuck}");
     let waiting = &stuck["operation"]["not_executed"];
-    assert!(waiting.to_string().contains("exit code 1"), "{stuck}");
+    assert!(waiting.to_string().contains("no account"), "{stuck}");
     std::fs::write(&repaired, "").expect("the directory is writable");
     cluster.wait_until_executed(3).await;
     let executed = explained(&cluster, &["3"], &[]).await;

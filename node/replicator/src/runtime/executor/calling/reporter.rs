@@ -1,5 +1,5 @@
-//! Shows the work of the scheduler in the log, the status and the metrics. Only the log quotes an endpoint or command,
-//! which may repeat subjects and data.
+//! Shows the work of the scheduler in the log, the status and the metrics. An endpoint or command may repeat subjects
+//! and data, so the status quotes them only with the default flags.
 
 use std::time::Duration;
 
@@ -109,7 +109,12 @@ impl Reporter {
             ExecutorFailure {
                 kind: kind.into(),
                 index: failure.index.0,
-                message: failure.failed.for_status(),
+                // With the defaults, the status quotes the endpoint as that of released versions does.
+                message: if self.is_serial {
+                    failure.failed.why.clone()
+                } else {
+                    failure.failed.for_status()
+                },
                 attempts: failure.attempts,
             }
         });
