@@ -1576,17 +1576,58 @@ spec:
                 - message: 'env may not contain variables that the operator sets:
                     use the field for that setting, such as log.level for RUST_LOG'
                   rule: self.all(variable, !(variable.name in ['LOG_FORMAT', 'POD_NAME',
-                    'RAFT_ADVERTISE', 'RAFT_DATA_DIR', 'RAFT_ELECTION_TIMEOUT', 'RAFT_HEARTBEAT_INTERVAL',
+                    'RAFT_ADVERTISE', 'RAFT_CORS_ORIGINS', 'RAFT_DATA_DIR', 'RAFT_ELECTION_TIMEOUT',
+                    'RAFT_HEARTBEAT_INTERVAL', 'RAFT_HTTP_API', 'RAFT_HTTP_API_HOSTS',
                     'RAFT_HTTP_LISTEN', 'RAFT_ID', 'RAFT_LISTEN', 'RAFT_PEERS', 'RAFT_PEER_LISTEN',
                     'RAFT_REPLICATOR', 'RAFT_SNAPSHOT_EVERY_BYTES', 'RAFT_SNAPSHOT_EVERY_OPERATIONS',
                     'REPLICATE_LISTEN', 'REPLICATOR_ATTEMPTS_MAX', 'REPLICATOR_ATTEMPT_TIMEOUT',
-                    'REPLICATOR_DATA_DIR', 'REPLICATOR_EXECUTE_ON', 'REPLICATOR_EXECUTOR',
-                    'REPLICATOR_EXEC_COMMAND', 'REPLICATOR_EXEC_MODE', 'REPLICATOR_HTTP_CA',
-                    'REPLICATOR_HTTP_CONTENT_TYPE', 'REPLICATOR_HTTP_HEADERS', 'REPLICATOR_HTTP_IDEMPOTENCY_KEY',
-                    'REPLICATOR_HTTP_LISTEN', 'REPLICATOR_HTTP_TOKEN_FILE', 'REPLICATOR_HTTP_URL',
-                    'REPLICATOR_LISTEN', 'REPLICATOR_ON_FAILURE', 'REPLICATOR_RETAIN_AGE',
-                    'REPLICATOR_RETAIN_BYTES', 'REPLICATOR_RETAIN_OPERATIONS', 'REPLICATOR_RETRY_BACKOFF',
-                    'REPLICATOR_STATE_MACHINE', 'RUST_LOG']))
+                    'REPLICATOR_BATCH', 'REPLICATOR_DATA_DIR', 'REPLICATOR_EXECUTE_ON',
+                    'REPLICATOR_EXECUTOR', 'REPLICATOR_EXEC_COMMAND', 'REPLICATOR_EXEC_MODE',
+                    'REPLICATOR_HTTP_CA', 'REPLICATOR_HTTP_CONTENT_TYPE', 'REPLICATOR_HTTP_HEADERS',
+                    'REPLICATOR_HTTP_IDEMPOTENCY_KEY', 'REPLICATOR_HTTP_LISTEN', 'REPLICATOR_HTTP_SIGNING_SECRET_FILE',
+                    'REPLICATOR_HTTP_TOKEN_FILE', 'REPLICATOR_HTTP_URL', 'REPLICATOR_LISTEN',
+                    'REPLICATOR_ON_FAILURE', 'REPLICATOR_PARALLEL', 'REPLICATOR_PARKED_MAX',
+                    'REPLICATOR_PARK_AFTER', 'REPLICATOR_RETAIN_AGE', 'REPLICATOR_RETAIN_BYTES',
+                    'REPLICATOR_RETAIN_OPERATIONS', 'REPLICATOR_RETRY_BACKOFF', 'REPLICATOR_STATE_MACHINE',
+                    'RUST_LOG']))
+              httpApi:
+                description: The HTTP API, which nodes serve next to gRPC on port
+                  5001.
+                properties:
+                  corsOrigins:
+                    description: The origins of web pages that may use the API, such
+                      as `https://shop.example.org`. Other pages are refused.
+                    items:
+                      maxLength: 270
+                      minLength: 1
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: atomic
+                    x-kubernetes-validations:
+                    - message: httpApi.corsOrigins must be origins as browsers send
+                        them, in lower case and without path, wildcard and default
+                        port, such as https://shop.example.org
+                      rule: self.all(origin, origin.matches('^https?://([a-z0-9]([-a-z0-9.]*[a-z0-9])?|\\[::1\\])(:([1-9][0-9]{0,3}|[1-5][0-9]{4}|6[0-4][0-9]{3}|65[0-4][0-9]{2}|655[0-2][0-9]|6553[0-5]))?$')
+                        && !origin.matches('^http:.*:80$|^https:.*:443$'))
+                  enabled:
+                    description: Whether the API is served; true by default.
+                    type: boolean
+                  hosts:
+                    description: Host names that requests without TLS may have besides
+                      those of the Services, such as that of an Ingress.
+                    items:
+                      maxLength: 253
+                      minLength: 1
+                      type: string
+                    maxItems: 16
+                    type: array
+                    x-kubernetes-list-type: atomic
+                    x-kubernetes-validations:
+                    - message: httpApi.hosts must be host names without scheme, port
+                        and wildcard, such as events.example.org
+                      rule: self.all(host, host.matches('^[A-Za-z0-9]([-A-Za-z0-9]*[A-Za-z0-9])?([.][A-Za-z0-9]([-A-Za-z0-9]*[A-Za-z0-9])?)*$'))
+                type: object
               image:
                 default:
                   pullPolicy: IfNotPresent
@@ -1840,6 +1881,13 @@ spec:
                       exec:
                         description: Runs a command in the replicator's container.
                         properties:
+                          batch:
+                            description: 'With mode Lines: the most lines that the
+                              command has not answered yet.'
+                            format: int32
+                            maximum: 10000
+                            minimum: 1
+                            type: integer
                           command:
                             description: The executable and its arguments. No shell
                               interprets them.
@@ -1869,6 +1917,14 @@ spec:
                             - Operation
                             - Lines
                             type: string
+                          parallel:
+                            description: The number of attempts at a time; 1 by default.
+                              The operations of a subject are still delivered in order,
+                              one attempt after another.
+                            format: int32
+                            maximum: 1024
+                            minimum: 1
+                            type: integer
                           retry:
                             description: How failed attempts are retried.
                             properties:
@@ -1903,13 +1959,40 @@ spec:
                               onFailure:
                                 description: |-
                                   The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-                                  404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until the replicator restarts. Skip
-                                  records the operation next to the replicator's data and continues with the next operation.
+                                  404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until `raftctl executor resume`
+                                  or a restart of the replicator. Skip records the operation next to the replicator's data and continues with the next operation. Park
+                                  keeps it, with the later operations of its subject, for `raftctl parked retry`, and continues with other subjects.
                                 enum:
                                 - Stop
                                 - Skip
+                                - Park
                                 type: string
+                              parkAfter:
+                                description: 'With Park: the number of failed attempts
+                                  after which an operation is parked if another subject
+                                  succeeds; 5 by default.'
+                                format: int32
+                                maximum: 1000000
+                                minimum: 1
+                                type: integer
+                              parkedMax:
+                                description: 'With Park: the size of all parked operations
+                                  at which execution waits; 256Mi by default. Each
+                                  pod''s volume needs room for them.'
+                                maxLength: 8
+                                type: string
+                                x-kubernetes-validations:
+                                - message: 'retry.parkedMax must be a whole number
+                                    of Mi or Gi, and at least 2Mi: write 1536Mi instead
+                                    of 1.5Gi'
+                                  rule: self.matches('^[1-9][0-9]{0,5}(Mi|Gi)$') &&
+                                    self != '1Mi'
                             type: object
+                            x-kubernetes-validations:
+                            - message: 'retry.parkAfter and retry.parkedMax need retry.onFailure
+                                Park: set that, or remove them'
+                              rule: '!(has(self.parkAfter) || has(self.parkedMax))
+                                || (has(self.onFailure) && self.onFailure == ''Park'')'
                           timeout:
                             description: How long one attempt may take; 30s by default.
                             maxLength: 9
@@ -1923,9 +2006,23 @@ spec:
                         required:
                         - command
                         type: object
+                        x-kubernetes-validations:
+                        - message: 'replicator.executor.exec.batch needs mode Lines,
+                            as the command otherwise gets one operation: set mode,
+                            or remove batch'
+                          rule: '!has(self.batch) || (has(self.mode) && self.mode
+                            == ''Lines'')'
                       http:
                         description: Sends each operation to an HTTP endpoint.
                         properties:
+                          batch:
+                            description: The most operations in a request, which is
+                              then a batch of `CloudEvents` in JSON. Nothing waits
+                              for a batch to fill.
+                            format: int32
+                            maximum: 10000
+                            minimum: 1
+                            type: integer
                           caConfigMapName:
                             description: |-
                               A ConfigMap in the RaftCluster's namespace with the CAs to trust for an https:// URL, in its key `ca.crt`. By
@@ -1954,6 +2051,14 @@ spec:
                             - Plain
                             - Quoted
                             type: string
+                          parallel:
+                            description: The number of attempts at a time; 1 by default.
+                              The operations of a subject are still delivered in order,
+                              one attempt after another.
+                            format: int32
+                            maximum: 1024
+                            minimum: 1
+                            type: integer
                           retry:
                             description: How failed attempts are retried.
                             properties:
@@ -1988,13 +2093,47 @@ spec:
                               onFailure:
                                 description: |-
                                   The handling of an operation after maxAttempts failures, or after a final rejection (exit code 65, or a 4xx status except 401, 403,
-                                  404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until the replicator restarts. Skip
-                                  records the operation next to the replicator's data and continues with the next operation.
+                                  404, 407, 408, 409, 421, 425, 429, and 413 with Retry-After). Stop, the default, ends execution until `raftctl executor resume`
+                                  or a restart of the replicator. Skip records the operation next to the replicator's data and continues with the next operation. Park
+                                  keeps it, with the later operations of its subject, for `raftctl parked retry`, and continues with other subjects.
                                 enum:
                                 - Stop
                                 - Skip
+                                - Park
                                 type: string
+                              parkAfter:
+                                description: 'With Park: the number of failed attempts
+                                  after which an operation is parked if another subject
+                                  succeeds; 5 by default.'
+                                format: int32
+                                maximum: 1000000
+                                minimum: 1
+                                type: integer
+                              parkedMax:
+                                description: 'With Park: the size of all parked operations
+                                  at which execution waits; 256Mi by default. Each
+                                  pod''s volume needs room for them.'
+                                maxLength: 8
+                                type: string
+                                x-kubernetes-validations:
+                                - message: 'retry.parkedMax must be a whole number
+                                    of Mi or Gi, and at least 2Mi: write 1536Mi instead
+                                    of 1.5Gi'
+                                  rule: self.matches('^[1-9][0-9]{0,5}(Mi|Gi)$') &&
+                                    self != '1Mi'
                             type: object
+                            x-kubernetes-validations:
+                            - message: 'retry.parkAfter and retry.parkedMax need retry.onFailure
+                                Park: set that, or remove them'
+                              rule: '!(has(self.parkAfter) || has(self.parkedMax))
+                                || (has(self.onFailure) && self.onFailure == ''Park'')'
+                          signingSecretName:
+                            description: |-
+                              A Secret in the RaftCluster's namespace with a line `whsec_...` for each signing secret, in its key `secret`. Requests are then
+                              signed as Standard Webhooks specifies. Changes take effect without a restart.
+                            maxLength: 253
+                            minLength: 1
+                            type: string
                           timeout:
                             description: How long one attempt may take; 30s by default.
                             maxLength: 9
@@ -4057,8 +4196,8 @@ spec:
                 type: integer
               conditions:
                 description: |-
-                  Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, StateDiverged, StorageResizeUnsupported,
-                  `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, `FeatureLevelPending`,
+                  Ready, Available, Progressing, Degraded, QuorumAtRisk, ExecutionLagging, ExecutorFailing, `OperationsParked`, StateDiverged,
+                  StorageResizeUnsupported, `CertificateExpiring`, `AccessUnrestricted`, `AccessApplied`, `ArchiveBehind`, Restored, `FeatureLevelPending`,
                   `HistoryIncomplete`, ReconciliationPaused.
                 items:
                   description: Condition contains details for one aspect of the current
