@@ -116,6 +116,7 @@ impl Parking {
         let (store, manifest) = Store::open(config, disk)?;
         let mut settled = Arc::clone(store.set());
         let on_leader = config.execute_on == ExecuteOn::Leader;
+        let through = state.mark.unwrap_or(state.executed).index;
         match manifest {
             Some(manifest) if manifest.holds_parked && (!config.parks || manifest.on_leader != on_leader) => {
                 let execute_on = if manifest.on_leader {
@@ -130,15 +131,17 @@ impl Parking {
                 )));
             }
             Some(_) => {}
+            // A set without fates is not written, even if it has unknown outcomes. The node sends it again.
+            None if on_leader => Arc::make_mut(&mut settled).forget_through(through.max(state.base.index)),
             // These operations may have come in a snapshot.
             None => Arc::make_mut(&mut settled).forget_through(state.base.index),
         }
-        if !on_leader && !config.parks {
-            // Below feature level 3, a version may have run here that keeps no record of what it skips.
+        if on_leader || !config.parks {
+            // Below feature level 3, marks have no record of what was skipped, and a version may have run here that keeps none.
             let last_below = state.attributes_from.0.checked_sub(1).unwrap_or(u64::MAX);
-            Arc::make_mut(&mut settled).forget_through(state.executed.index.min(OperationIndex(last_below)));
+            let passed = if on_leader { through } else { state.executed.index };
+            Arc::make_mut(&mut settled).forget_through(passed.min(OperationIndex(last_below)));
         }
-        let through = state.mark.unwrap_or(state.executed).index;
         let mut parking = Self {
             config: config.clone(),
             store,
@@ -234,6 +237,9 @@ impl Parking {
                 self.settled_changed();
             }
             self.settled = set;
+        } else {
+            // This mark is from below feature level 3, even if the replicator already knows of that level.
+            Arc::make_mut(&mut self.settled).forget_through(self.through);
         }
     }
 

@@ -8,7 +8,7 @@ use raftlog_raft::parked::{Fate, ParkedSet};
 use raftlog_storage::FileName;
 use replicate_log::{Cause, CommittedParking};
 
-use super::rig::{NODE, Rig, log};
+use super::rig::{NODE, Rig, follows_at, log};
 use crate::core::{
     Config, Effect, Event, ExecuteOn, ExecutorKind, Leading, Obstacle, Operation, Replicator, SnapshotState,
     StartAction, StateSnapshot, StreamId, ToReplicator,
@@ -299,4 +299,32 @@ fn below_level_3_another_version_may_have_skipped_what_was_passed_before_the_sta
             [Some(first), Some(Cause::Unknown)]
         );
     }
+}
+
+#[test]
+fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
+    let mut operations = log(&[1; 2]);
+    operations.push(follows_at(operations[1].place(), 10, false, "timed"));
+    let causes = |rig: &Rig| [1, 2].map(|index| rig.core.cause(OperationIndex(index)));
+    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &operations);
+    mark(&mut rig, stream, (None, 1), None);
+    rig.settle();
+    rig.restart(false);
+    assert_eq!(rig.core.cause(OperationIndex(1)), Some(Cause::Unknown));
+
+    // The node replays a mark from below level 3.
+    let stream = rig.started(StartAction::ResumeFrom(OperationIndex(4)), 3);
+    mark(&mut rig, stream, (None, 2), None);
+    rig.settle();
+    assert_eq!(causes(&rig), [Some(Cause::Unknown); 2]);
+
+    // The committed set tells what is known.
+    mark(&mut rig, stream, (None, 3), Some(&[]));
+    rig.settle();
+    assert_eq!(causes(&rig), [None; 2]);
+
+    // It has no fates, so the disk does not tell.
+    rig.restart(false);
+    assert_eq!(rig.disk.content(FileName::named("parked")), None);
+    assert_eq!(rig.core.cause(OperationIndex(3)), Some(Cause::Unknown));
 }
