@@ -165,8 +165,9 @@ async fn an_invalid_snapshot_ends_only_its_stream() {
     for (place, size, state) in [
         (Some(place(3)), 2, &b""[..]),
         (None, 2, b""),
-        (Some(place(9)), u64::MAX, b""),
-        (Some(place(9)), 65_537, b""),
+        // Only the header says whether parked operations may follow it.
+        (Some(place(9)), u64::MAX, b"\x01\x01"),
+        (Some(place(9)), 65_537, b"\x01\x01"),
         (Some(place(9)), 2, b"xx"),
         (Some(place(9)), 1, b"\x01\x01"),
     ] {
