@@ -56,7 +56,7 @@ pub(super) struct Parking {
     through: OperationIndex,
     /// The mark may move up to here: `settled` was saved when `through` had this value.
     cleared: OperationIndex,
-    /// The cluster has feature level 3.
+    /// Feature level 3 is known to be committed.
     is_replicated: bool,
     turn: Option<Turn>,
     node: Option<FromNode>,
@@ -142,13 +142,15 @@ impl Parking {
             let passed = if on_leader { through } else { state.executed.index };
             Arc::make_mut(&mut settled).forget_through(passed.min(OperationIndex(last_below)));
         }
+        // `attributes_from` is no proof: the entry that raises the level may still be truncated. Without a proof, the node tells.
+        let has_level_3 = state.commit.attributes_hash != 0 || settled.parked_count() > 0;
         let mut parking = Self {
             config: config.clone(),
             store,
             settled,
             through,
             cleared: through,
-            is_replicated: on_leader && state.attributes_from > OperationIndex(0),
+            is_replicated: on_leader && has_level_3,
             turn: None,
             node: None,
             changes: 0,

@@ -250,6 +250,24 @@ fn below_level_3_a_leader_parks_nothing_and_knows_no_earlier_outcome() {
 }
 
 #[test]
+fn an_uncommitted_raise_of_the_level_allows_no_parking_after_a_restart() {
+    let old = log(&[1, 2]);
+    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &old[..1]);
+    rig.feed(stream, &[follows_at(old[0].place(), 10, false, "timed")], 1);
+    rig.settle();
+    rig.restart(false);
+
+    // The next leader has not raised the level. Its marks would pass a parked operation, and no other member would know of it.
+    let stream = rig.started(StartAction::CutTo(OperationIndex(1)), 1);
+    rig.feed(stream, &old[1..], 2);
+    mark(&mut rig, stream, (Some(2), 1), None);
+    rig.settle();
+    let refuses = |effect: &Effect| matches!(effect, Effect::TakeOver { takeover, .. } if !takeover.may_park);
+    assert!(rig.take_others().iter().any(refuses));
+    assert_eq!(rig.core.parking_status().1, Some(Obstacle::FeatureLevel));
+}
+
+#[test]
 fn a_replicator_without_park_copies_parked_operations_and_does_not_execute() {
     let config = Config {
         parks: false,
