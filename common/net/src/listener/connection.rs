@@ -20,17 +20,18 @@ use tonic::transport::server::Connected;
 use tonic::{Extensions, Request, Status};
 
 use super::Port;
+use super::frames::Frames;
 use super::secured::{Channel, PortSecurity, Replaced, Secured};
 use super::slots::Id;
 use super::transport::{HANDSHAKE, Transport};
 
 /// A connection is closed if its client has not sent the first [`GREETING`] bytes within this time: in every protocol here, the client
-/// speaks first.
+/// speaks first. The headers of a request of HTTP/2 have the same time, once they have begun.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Length of the HTTP/2 preface (RFC 9113, 3.4), before which an HTTP/2 server neither pings nor times out. A shorter HTTP/1 request is
 /// answered long before the timeout.
 pub(super) const GREETING: usize = 24;
-const PREFACE: &[u8; GREETING] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
+pub(super) const PREFACE: &[u8; GREETING] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// TCP probes an idle connection after this time, and then at this interval.
 const PROBE_INTERVAL: Duration = Duration::from_secs(15);
 /// A connection on trial is closed if it makes no call within this time.
@@ -41,10 +42,9 @@ pub struct Connection {
     transport: Transport,
     /// Ends when other TLS settings are in force. A port without TLS has none.
     replaced: Option<Replaced>,
-    /// The timeout for the greeting, until the greeting has arrived.
+    /// The timeout for the greeting or for headers, while they are unfinished.
     silence: Option<Pin<Box<Sleep>>>,
-    /// Bytes of the greeting that have not arrived yet.
-    ungreeted: usize,
+    frames: Frames,
     /// Bytes that [`Self::is_http1`] has looked at, and that are read next.
     peeked: Vec<u8>,
     /// Whether a failure of the TLS handshake was reported.
@@ -112,7 +112,7 @@ impl Connection {
             transport: Transport::new(stream, config),
             replaced,
             silence: Some(Box::pin(sleep(SILENCE_MAX))),
-            ungreeted: GREETING,
+            frames: Frames::default(),
             peeked: Vec::new(),
             is_reported: false,
             admission: decision.map_or(Admission::Stays, |decision| Admission::OnTrial {
@@ -197,7 +197,7 @@ impl Connection {
         }
     }
 
-    /// Fails if the greeting has not arrived in time.
+    /// Fails if the greeting or headers have not arrived in time.
     fn poll_silence<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
         match &mut self.silence {
             Some(silence) => silence
@@ -351,15 +351,19 @@ impl AsyncRead for Connection {
             Poll::Ready(()) => Pin::new(&mut self.transport).poll_read(context, buffer),
             Poll::Pending => Poll::Pending,
         };
-        let is_first = self.ungreeted == GREETING && matches!(self.transport, Transport::Plain(_));
+        let is_first = self.frames.is_at_start() && matches!(self.transport, Transport::Plain(_));
         if is_first && buffer.filled().get(before) == Some(&HANDSHAKE) {
             let why = "TLS is off on this port: connect without TLS, or see --tls-clients and --tls-peers";
             self.report_handshake(&io::Error::other(why));
         }
-        let received = buffer.filled().len().saturating_sub(before);
-        self.ungreeted = self.ungreeted.saturating_sub(received);
-        if self.ungreeted == 0 {
+        if self
+            .frames
+            .take(buffer.filled().get(before..).unwrap_or_default())
+        {
             self.silence = None;
+        }
+        if self.frames.is_unfinished() {
+            self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE_MAX)));
         }
         if read.is_pending() {
             return self.poll_silence(context);

@@ -3,6 +3,7 @@
 //! connections is reserved for the nodes.
 
 mod connection;
+mod frames;
 mod handshakes;
 mod secured;
 mod slots;
@@ -609,5 +610,33 @@ mod tests {
         let mut byte = [0];
         let silent = tokio::time::timeout(SILENCE_MAX * 10, accepted.read(&mut byte));
         assert!(silent.await.is_err(), "the connection stays open");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn each_request_of_http2_has_a_limited_time_for_its_headers() {
+        use super::{connection::PREFACE, frames::tests::frame};
+
+        /// Sends bytes. Returns how long the connection stays open afterwards, up to `patience`.
+        async fn stays((caller, accepted): &mut (TcpStream, Connection), bytes: &[u8], patience: u64) -> u64 {
+            // A paused clock would jump while the bytes are on their way.
+            tokio::time::resume();
+            caller.write_all(bytes).await.unwrap();
+            accepted.read_exact(&mut vec![0; bytes.len()]).await.unwrap();
+            tokio::time::pause();
+            let start = tokio::time::Instant::now();
+            if let Ok(read) = tokio::time::timeout(Duration::from_secs(patience), accepted.read_u8()).await {
+                assert_eq!(read.unwrap_err().kind(), io::ErrorKind::TimedOut);
+            }
+            (start.elapsed() + Duration::from_millis(900)).as_secs()
+        }
+
+        let (mut bounded, address) = listener(&Connections::new(1)).await;
+        let ends = &mut (TcpStream::connect(address).await.unwrap(), bounded.accept().await);
+        let (first, more, last) = (frame(1, 0, b"a"), frame(9, 0, b"b"), frame(9, 4, b"c"));
+        assert_eq!(stays(ends, &[&PREFACE[..], &first].concat(), 8).await, 8);
+        assert_eq!(stays(ends, &last, 100).await, 100);
+        assert_eq!(stays(ends, &first, 8).await, 8);
+        assert_eq!(stays(ends, &[last, first].concat(), 6).await, 6);
+        assert_eq!(stays(ends, &more, 100).await, 4);
     }
 }
