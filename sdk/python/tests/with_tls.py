@@ -50,6 +50,14 @@ class TlsTests(unittest.TestCase):
         with self.assertLogs("raftlog", "WARNING"):
             self.assertEqual(submitter(client), "serviceaccount:shop/billing")
 
+    def test_files_of_windows_powershell(self) -> None:
+        ca, token = (
+            self.install(file.name, (file.read_text() + "\n").replace("\n", "\r\n").encode("utf-16"))
+            for file in (CA, FILES / "checkout")
+        )
+        client = self.client(raftlog.Credentials(ca_file=ca, token_file=token))
+        self.assertEqual(submitter(client), "serviceaccount:shop/checkout")
+
     def test_certificate_that_changes(self) -> None:
         cert, key = (self.install(kind, (FILES / f"client-shop.{kind}").read_bytes()) for kind in ("crt", "key"))
         client = self.client(raftlog.Credentials(ca_file=CA, cert_file=cert, key_file=key))

@@ -76,16 +76,17 @@ class Files:
         # gRPC would only fail to connect, without saying why.
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
         try:
-            if ca_file:
-                context.load_verify_locations(ca_file)
-        except ssl.SSLError:
+            if ca is not None:
+                context.load_verify_locations(cadata=ca.decode("ascii", "ignore"))
+        except (ssl.SSLError, ValueError):
             raise ValueError(f"{ca_file} has no certificate: give the CA as PEM") from None
         try:
             if cert_file:
                 context.load_cert_chain(cert_file, key_file, password="")
         except ssl.SSLError:
             raise ValueError(
-                f"{cert_file} and {key_file} are not a certificate and its key: give both as PEM, without a password"
+                f"{cert_file} and {key_file} are not a certificate and its key: "
+                "give both as PEM, without a password and not in UTF-16"
             ) from None
         if token is None:
             return Identity(ca, cert, key)
@@ -97,7 +98,11 @@ class Files:
 
 def _content(path: Path) -> bytes:
     try:
-        return path.read_bytes().removeprefix(codecs.BOM_UTF8)
+        content = path.read_bytes()
+        # Windows PowerShell writes UTF-16 for `>`.
+        if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+            return content.decode("utf-16", "replace").encode()
+        return content.removeprefix(codecs.BOM_UTF8)
     except OSError as error:
         # A JWT begins with eyJ, and has no slash.
         if "-----BEGIN" not in str(path) and not path.name.startswith("eyJ"):
