@@ -33,20 +33,10 @@ struct JsonLine {
 }
 
 pub(super) fn read(arguments: &TestArgs) -> Result<Input, Failure> {
-    let mut operations = read_lines(&arguments.operations, |line| {
-        let operation = if arguments.json_lines {
-            from_json(line)?
-        } else {
-            AppliedOperation {
-                data: Bytes::copy_from_slice(line),
-                ..AppliedOperation::default()
-            }
-        };
-        check_length(&operation.data, OPERATION_BYTES_MAX)?;
-        Ok(operation)
+    let lines = read_lines(&arguments.operations, |line| {
+        operation_of(line, arguments.json_lines)
     })?;
-    // The test makes its own ticks.
-    operations.retain(|operation| !operation.subject.starts_with('$'));
+    let operations: Vec<_> = lines.into_iter().flatten().collect();
     if operations.is_empty() {
         let file = arguments.operations.display();
         return Err(Failure::usage(format!(
@@ -59,6 +49,20 @@ pub(super) fn read(arguments: &TestArgs) -> Result<Input, Failure> {
         operations,
         queries: queries.transpose()?.unwrap_or_default(),
     })
+}
+
+/// `None` for a blank line between lines of JSON, and for a tick: the test makes its own.
+fn operation_of(line: &[u8], is_json: bool) -> Result<Option<AppliedOperation>, String> {
+    let operation = match (is_json, line.trim_ascii()) {
+        (true, []) => return Ok(None),
+        (true, _) => from_json(line)?,
+        (false, _) => AppliedOperation {
+            data: Bytes::copy_from_slice(line),
+            ..AppliedOperation::default()
+        },
+    };
+    check_length(&operation.data, OPERATION_BYTES_MAX)?;
+    Ok((!operation.subject.starts_with('$')).then_some(operation))
 }
 
 fn check_length(data: &[u8], max: usize) -> Result<(), String> {
@@ -131,6 +135,12 @@ mod tests {
                 .unwrap_err()
                 .contains("more than")
         );
+    }
+
+    #[test]
+    fn a_line_of_spaces_is_an_operation_unless_lines_are_json() {
+        assert_eq!(operation_of(b" \t", true), Ok(None));
+        assert_eq!(operation_of(b" \t", false).unwrap().unwrap().data, " \t");
     }
 
     #[test]
