@@ -261,7 +261,7 @@ fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String
         )),
         State::OutcomeUnknown => sentences.push(format!(
             "Operation {index} is committed, and it is unknown whether it was executed or skipped: replicators remember that only for a \
-             while, and not after a restart. --dead-letters DIRECTORY looks for it among the dead letters of a replicator."
+             while, and not after a restore or if they have lost their data. --dead-letters DIRECTORY looks for it among the dead letters of a replicator."
         )),
         State::Parked => sentences.extend(describe_parked(location)),
         State::Dropped => sentences.push(format!(

@@ -239,7 +239,8 @@ fn plan(arguments: &RestoreArgs, store: &Store, restore: &Restore<'_>, node: &Me
     let parked = if restore.is_replayed() {
         ""
     } else {
-        " The new cluster starts without parked operations: any that were parked count as executed too, and are not delivered."
+        " The new cluster starts without parked operations: any that were parked count as executed too, and are not delivered. \
+         Only a replicator with --execute-on every-node that continues with its data directory keeps its own."
     };
     format!(
         "{}: operations 1 to {index} of cluster {cluster}{received}.\n\
