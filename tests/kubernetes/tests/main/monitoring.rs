@@ -18,8 +18,9 @@ use test_support::alerts;
 const MODULE: &str = "github.com/prometheus-operator/prometheus-operator@v0.92.1";
 const ADDRESS: &str = "127.0.0.1:19090";
 /// The ledger, with results that depend on the pod.
-const DIVERGING: &str = "import socket, sys; sys.path.insert(0, '/ledger'); import ledger, store; \
-    store.Store._apply = lambda *_: str(socket.gethostname() == 'demo-2'); ledger.main()";
+const DIVERGING: &str = "import os, pathlib, socket, sys; sys.path.insert(0, '/ledger'); import ledger, raftlog; \
+    ledger.Ledger._apply = lambda *_: str(socket.gethostname() == 'demo-2'); \
+    raftlog.serve(ledger.Ledger(pathlib.Path(os.environ['STATE_MACHINE_DATA_DIR'])))";
 
 /// The CRDs that this test has created, and deletes when this is dropped.
 struct Definitions(Vec<String>);
