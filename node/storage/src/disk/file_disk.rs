@@ -27,6 +27,8 @@ const COPY_BYTES: usize = 256 * 1024;
 const SLICES_MAX: usize = 1024;
 /// Time between two checks that all files still exist.
 const PRESENCE_INTERVAL: Duration = Duration::from_secs(1);
+/// From this size of a write on, zeros in advance take longer than the metadata that its fsync has to write without them.
+const LONG_WRITE_BYTES: u64 = 128 << 10;
 
 /// A data directory, which stays locked until this value is dropped. A single I/O thread should own it.
 #[derive(Debug)]
@@ -35,6 +37,10 @@ pub struct FileDisk {
     handle: File,
     files: BTreeMap<FileName, File>,
     zeros: Zeros,
+    /// New space is allocated, however short the writes are.
+    always_allocates: bool,
+    /// The size of recent writes, as a moving average.
+    write_bytes: u64,
     /// `None` if the kernel alone decides about cached pages.
     page_cache: Option<PageCache>,
     /// Files are only overwritten in place with an attribute.
@@ -76,6 +82,8 @@ impl FileDisk {
             handle,
             files: BTreeMap::new(),
             zeros: Zeros::written(),
+            always_allocates: false,
+            write_bytes: 0,
             page_cache: None,
             reserve: Reserve::of(directory),
             presence: Presence::of(directory),
@@ -85,12 +93,20 @@ impl FileDisk {
     }
 
     /// Lets the file system allocate new space where it can, instead of writing zeros to it. That halves the bytes that a growing log
-    /// writes, but each fsync then writes metadata as well: it suits few large writes.
+    /// writes, but each fsync then writes metadata as well: it suits few large writes. Without this, the disk allocates only while
+    /// its writes are long.
     #[must_use]
     pub fn allocating(mut self) -> Self {
-        // With copy-on-write, only space that was written is sure to be overwritten in place.
-        self.zeros.allocates = !self.needs_attribute;
+        self.always_allocates = true;
         self
+    }
+
+    fn zeros(&self) -> Zeros {
+        let mut zeros = self.zeros.clone();
+        // With copy-on-write, only space that was written is sure to be overwritten in place.
+        zeros.allocates =
+            !self.needs_attribute && (self.always_allocates || self.write_bytes >= LONG_WRITE_BYTES);
+        zeros
     }
 
     /// Releases written pages from the kernel's cache while nothing is read. It suits few large writes: a write that ends within a
@@ -166,6 +182,7 @@ impl FileDisk {
 
     fn write(&mut self, name: FileName, offset: u64, data: &[Bytes]) -> Result<(), Failure> {
         let bytes = data.iter().map(|piece| piece.len() as u64).sum();
+        self.write_bytes = (self.write_bytes * 7 + bytes) / 8;
         let unread = self
             .page_cache
             .as_mut()
@@ -185,7 +202,7 @@ impl FileDisk {
         self.files.remove(&name);
         let file = self.empty_file(&path).map_err(Failure::before)?;
         let filled = write_all(&file, 0, std::slice::from_ref(head))
-            .and_then(|()| self.zeros.fill(&file, head.len() as u64, length))
+            .and_then(|()| self.zeros().fill(&file, head.len() as u64, length))
             .and_then(|()| file.sync_all());
         if let Err(error) = filled {
             // Frees the space on a full disk. Only the first error is reported.
@@ -197,7 +214,7 @@ impl FileDisk {
     }
 
     fn fill(&mut self, name: FileName, from: u64, to: u64) -> Result<(), Failure> {
-        let zeros = self.zeros.clone();
+        let zeros = self.zeros();
         let file = self.file(name).map_err(Failure::before)?;
         let length = file.metadata().map_err(Failure::before)?.len();
         let filled = zeros.fill(file, from, to).and_then(|()| file.sync_all());

@@ -190,3 +190,43 @@ fn write_fails_after_the_file_has_lost_its_name() {
         }
     }
 }
+
+#[test_support::test]
+fn zeros_are_only_written_ahead_of_short_writes() {
+    let written = || {
+        let counters = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        let bytes = counters.lines().find_map(|line| line.strip_prefix("wchar: "));
+        bytes.unwrap().parse::<u64>().unwrap()
+    };
+    // Whether a disk writes zeros after writes of this size.
+    let writes_zeros = |adjust: fn(FileDisk) -> FileDisk, bytes: usize| {
+        let directory = tempfile::tempdir().unwrap();
+        let mut disk = adjust(FileDisk::open(directory.path()).unwrap());
+        let (file, length) = (FILE, 1 << 20);
+        let head = Bytes::new();
+        disk.execute(&Op::Create { file, head, length }).unwrap();
+        for _ in 0..8 {
+            let data = vec![vec![7; bytes].into()];
+            disk.execute(&Op::Write {
+                file,
+                offset: 0,
+                data,
+            })
+            .unwrap();
+        }
+        let before = written();
+        disk.execute(&Op::Fill {
+            file,
+            from: length,
+            to: 2 * length,
+        })
+        .unwrap();
+        written() - before >= length
+    };
+    assert!(writes_zeros(|disk| disk, 4 << 10));
+    // Some file systems need zeros in any case.
+    assert_eq!(
+        writes_zeros(|disk| disk, 512 << 10),
+        writes_zeros(FileDisk::allocating, 4 << 10)
+    );
+}
