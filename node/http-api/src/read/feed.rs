@@ -5,6 +5,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use tokio::sync::broadcast;
 use tonic::Status;
@@ -14,7 +15,11 @@ use super::selection::View;
 use super::upstream::Upstream;
 
 /// A subscriber may be this many messages behind.
-const BATCHES_MAX: usize = 128;
+const BATCHES_MAX: usize = 256;
+/// A group writes to its sockets at most once in this time, on average. That is about twice the CPU time of a write.
+const WRITE_INTERVAL: Duration = Duration::from_micros(20);
+/// Timers are no more exact than this.
+const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 type Message = Result<Arc<Batch>, Status>;
 
@@ -75,6 +80,15 @@ impl Drop for Group {
 }
 
 impl Group {
+    /// Waits after a write, so that the members of a large group write several batches at a time. Otherwise their writes would take the
+    /// node's whole thread, and each step of a commit would wait for all of them.
+    pub(super) async fn pause(self: &Arc<Self>) {
+        let pause = WRITE_INTERVAL * u32::try_from(Arc::strong_count(self)).unwrap_or(u32::MAX);
+        if pause >= PAUSE_MIN {
+            tokio::time::sleep(pause).await;
+        }
+    }
+
     /// Subscribes a member, unless it is alone. If there is no feed, this takes the member's watch, which has passed the index `after`.
     pub(super) fn subscribe(
         self: &Arc<Self>,

@@ -156,6 +156,7 @@ impl Follower {
                     // Batches that are waiting go into the same piece.
                     if subscription.messages.is_empty() {
                         outlet.flush();
+                        self.group.pause().await;
                     }
                     match subscription.messages.recv().await {
                         Ok(message) => return message,
