@@ -68,6 +68,7 @@ pub mod entry;
 pub mod feature;
 pub mod ids;
 pub mod keys;
+mod load;
 pub mod log;
 pub mod membership;
 pub mod message;

@@ -139,6 +139,8 @@ pub struct AppendEntriesResponse {
     pub execution_fails: bool,
     /// The highest feature level that the follower's replicator supports, while it is connected.
     pub replicator_level: Option<FeatureLevel>,
+    /// Clients watch the follower's replicator.
+    pub is_watched: bool,
 }
 
 /// A voter's response to a candidate.

@@ -178,6 +178,8 @@ impl FromReplicator {
                 disk_full: progress.disk_full,
                 wake_at_micros: progress.wake_at.unwrap_or_default().0,
                 parking_version: progress.parking_version,
+                // Only the runtimes know of watches.
+                watched: false,
             }),
             Self::Executor(status) => Message::Executor(*status),
             Self::Parking(report) => Message::Parking(report.encode()),

@@ -2376,6 +2376,9 @@ pub struct AppendEntriesResponse {
     /// leader refuses submissions instead of leaving it behind.
     #[prost(bool, tag = "17")]
     pub executes_all: bool,
+    /// Clients watch the follower's replicator. Unless the load is high, the leader sends it entries and commit indexes without delay.
+    #[prost(bool, tag = "18")]
+    pub watched: bool,
 }
 /// Where to look for the last common entry (Raft paper, section 5.3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
@@ -4757,6 +4760,9 @@ pub struct Progress {
     /// The version of the ParkingReport that belongs to durable_executed_index; 0 if the replicator sends none.
     #[prost(uint64, tag = "9")]
     pub parking_version: u64,
+    /// Clients watch this replicator. Unless the load is high, the node reports commits without delay.
+    #[prost(bool, tag = "10")]
+    pub watched: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReadIndexRequest {

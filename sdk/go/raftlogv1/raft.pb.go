@@ -465,7 +465,9 @@ type AppendEntriesResponse struct {
 	HistoryAfterLogIndex uint64 `protobuf:"varint,16,opt,name=history_after_log_index,json=historyAfterLogIndex,proto3" json:"history_after_log_index,omitempty"`
 	// The follower's replicator must execute every operation (--on-failure park with --execute-on every-node). While its log is full, the
 	// leader refuses submissions instead of leaving it behind.
-	ExecutesAll   bool `protobuf:"varint,17,opt,name=executes_all,json=executesAll,proto3" json:"executes_all,omitempty"`
+	ExecutesAll bool `protobuf:"varint,17,opt,name=executes_all,json=executesAll,proto3" json:"executes_all,omitempty"`
+	// Clients watch the follower's replicator. Unless the load is high, the leader sends it entries and commit indexes without delay.
+	Watched       bool `protobuf:"varint,18,opt,name=watched,proto3" json:"watched,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -615,6 +617,13 @@ func (x *AppendEntriesResponse) GetHistoryAfterLogIndex() uint64 {
 func (x *AppendEntriesResponse) GetExecutesAll() bool {
 	if x != nil {
 		return x.ExecutesAll
+	}
+	return false
+}
+
+func (x *AppendEntriesResponse) GetWatched() bool {
+	if x != nil {
+		return x.Watched
 	}
 	return false
 }
@@ -1533,7 +1542,7 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"ReadAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x0foperation_index\x18\x02 \x01(\x04R\x0eoperationIndex\x12\x18\n" +
-	"\arefused\x18\x03 \x01(\bR\arefused\"\xd9\x05\n" +
+	"\arefused\x18\x03 \x01(\bR\arefused\"\xf3\x05\n" +
 	"\x15AppendEntriesResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
@@ -1553,7 +1562,8 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\n" +
 	"retain_all\x18\x0f \x01(\bR\tretainAll\x125\n" +
 	"\x17history_after_log_index\x18\x10 \x01(\x04R\x14historyAfterLogIndex\x12!\n" +
-	"\fexecutes_all\x18\x11 \x01(\bR\vexecutesAllB\x18\n" +
+	"\fexecutes_all\x18\x11 \x01(\bR\vexecutesAll\x12\x18\n" +
+	"\awatched\x18\x12 \x01(\bR\awatchedB\x18\n" +
 	"\x16_wants_snapshot_behind\"{\n" +
 	"\bConflict\x12,\n" +
 	"\x12previous_log_index\x18\x01 \x01(\x04R\x10previousLogIndex\x12$\n" +

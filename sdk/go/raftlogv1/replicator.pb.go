@@ -2096,8 +2096,10 @@ type Progress struct {
 	WakeAtMicros uint64 `protobuf:"varint,8,opt,name=wake_at_micros,json=wakeAtMicros,proto3" json:"wake_at_micros,omitempty"`
 	// The version of the ParkingReport that belongs to durable_executed_index; 0 if the replicator sends none.
 	ParkingVersion uint64 `protobuf:"varint,9,opt,name=parking_version,json=parkingVersion,proto3" json:"parking_version,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Clients watch this replicator. Unless the load is high, the node reports commits without delay.
+	Watched       bool `protobuf:"varint,10,opt,name=watched,proto3" json:"watched,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Progress) Reset() {
@@ -2191,6 +2193,13 @@ func (x *Progress) GetParkingVersion() uint64 {
 		return x.ParkingVersion
 	}
 	return 0
+}
+
+func (x *Progress) GetWatched() bool {
+	if x != nil {
+		return x.Watched
+	}
+	return false
 }
 
 type ReadIndexRequest struct {
@@ -2531,7 +2540,7 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	" \x01(\rR\x0ffeatureLevelMax\x12\x1d\n" +
 	"\n" +
 	"retain_all\x18\v \x01(\bR\tretainAll\x12!\n" +
-	"\fexecutes_all\x18\f \x01(\bR\vexecutesAll\"\xd9\x02\n" +
+	"\fexecutes_all\x18\f \x01(\bR\vexecutesAll\"\xf3\x02\n" +
 	"\bProgress\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x01 \x01(\x04R\tlastIndex\x12!\n" +
@@ -2543,7 +2552,9 @@ const file_raftlog_v1_replicator_proto_rawDesc = "" +
 	"firstIndex\x12\x1b\n" +
 	"\tdisk_full\x18\a \x01(\bR\bdiskFull\x12$\n" +
 	"\x0ewake_at_micros\x18\b \x01(\x04R\fwakeAtMicros\x12'\n" +
-	"\x0fparking_version\x18\t \x01(\x04R\x0eparkingVersion\"\"\n" +
+	"\x0fparking_version\x18\t \x01(\x04R\x0eparkingVersion\x12\x18\n" +
+	"\awatched\x18\n" +
+	" \x01(\bR\awatched\"\"\n" +
 	"\x10ReadIndexRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\"\x93\x01\n" +
 	"\vQueryAnswer\x12\x0e\n" +

@@ -207,6 +207,8 @@ pub enum ReplicatorEvent {
     Received(FromReplicator),
     /// The stream has taken a [`ToReplicator::Restore`], and has room for the next.
     RestoreTaken,
+    /// Whether clients watch the replicator. A new stream begins without.
+    Watched(bool),
     /// Either side has ended the stream.
     Closed,
 }

@@ -122,7 +122,9 @@ impl ClusterMember {
             ReplicatorEvent::Opened => self.replicator.feed.opened(),
             ReplicatorEvent::Received(message) => self.replicator_message(now, message, store, outputs),
             ReplicatorEvent::RestoreTaken => self.replicator.feed.restore_taken(),
+            ReplicatorEvent::Watched(is_watched) => self.raft.set_watched(is_watched),
             ReplicatorEvent::Closed => {
+                self.raft.set_watched(false);
                 self.replicator.feed.closed();
                 self.snapshot_builder.stream_closed(&mut store.snapshots);
                 self.replicator.reads.pending.clear();
@@ -186,7 +188,9 @@ impl ClusterMember {
         let view = View {
             snapshot: newest_contents(store),
             first_snapshot: store.snapshots.first().and_then(contents),
-            may_wait: self.replicator.pace.may_wait(now) && !self.is_read_waiting(),
+            may_wait: self.replicator.pace.may_wait(now)
+                && !self.is_read_waiting()
+                && !self.raft.is_commit_urgent(),
             ..view(&self.raft)
         };
         let had_news = self.replicator.feed.has_news(view);

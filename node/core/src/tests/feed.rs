@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::follower::Follower;
-use crate::{Input, Query};
+use crate::{Input, Query, ReplicatorEvent};
 
 #[test]
 fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
@@ -37,4 +37,23 @@ fn follower_delays_commits_to_its_replicator_unless_a_query_waits() {
     follower.node.handle(Input::Query(query));
     follower.append_operation();
     assert_eq!(follower.reported_commits(), [6, 7]);
+}
+
+#[test]
+fn watched_replicator_learns_of_each_commit_at_once() {
+    let mut follower = Follower::invited();
+    follower.configure(follower.all());
+    follower.node.connect_replicator(false);
+    follower
+        .node
+        .handle(Input::Replicator(ReplicatorEvent::Watched(true)));
+    for index in 1..=5 {
+        follower.append_operation();
+        assert_eq!(follower.reported_commits(), [index]);
+    }
+    follower
+        .node
+        .handle(Input::Replicator(ReplicatorEvent::Watched(false)));
+    follower.append_operation();
+    assert_eq!(follower.reported_commits(), [0; 0]);
 }

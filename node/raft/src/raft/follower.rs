@@ -292,6 +292,7 @@ impl Raft {
             history_after: self.history_after(),
             execution_fails: self.execution_fails_since.is_some(),
             replicator_level: self.replicator_level,
+            is_watched: self.is_watched,
         }
     }
 

@@ -38,6 +38,7 @@ use crate::effect::{Effect, ElectedBy, LookupId, Notice, Persist, Refusal, Reque
 use crate::entry::{Entry, HardState};
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, MemberId, NodeNumber, Term};
+use crate::load::Load;
 use crate::log::Log;
 use crate::membership::Configuration;
 use crate::message::{Body, Full, Message};
@@ -111,6 +112,9 @@ pub struct Raft {
     unsupported_feature_level: Option<FeatureLevel>,
     /// The highest feature level that the own replicator supports, while it is connected.
     replicator_level: Option<FeatureLevel>,
+    /// Clients watch the own replicator.
+    is_watched: bool,
+    load: Load,
     /// Set while this member belongs to a new cluster whose feature level needs no delay.
     founding: Option<Founding>,
     clocks: Clocks,
@@ -207,6 +211,8 @@ impl Raft {
             corrupt: None,
             unsupported_feature_level: None,
             replicator_level: None,
+            is_watched: false,
+            load: Load::default(),
             founding: Founding::of(&config, &log, now),
             clocks: Clocks::default(),
             ticks: Ticks::default(),
@@ -496,6 +502,8 @@ impl Raft {
 
     /// Returns the effects of all events since the last flush. The more events, the larger the batches.
     pub fn flush(&mut self, now: Time) -> Vec<Effect> {
+        let last = self.log.operation_index_at(self.log.last().index);
+        self.load.observe(now, last);
         self.broadcast(now);
         self.persist(now);
         self.assert_invariants();

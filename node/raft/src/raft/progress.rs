@@ -54,6 +54,8 @@ pub struct Progress {
     pub(super) commit_sent: LogIndex,
     /// Until then, a later commit index gets no message of its own.
     pub(super) next_commit_notice: Time,
+    /// Whether it reported that clients watch its replicator.
+    pub(super) is_watched: bool,
     /// Whether the last commit was reached without it.
     pub(super) is_outside_quorum: bool,
     /// Until then, further entries may wait.
@@ -135,6 +137,7 @@ impl Progress {
             acknowledged_round: 0,
             commit_sent: LogIndex(0),
             next_commit_notice: now,
+            is_watched: false,
             is_outside_quorum: false,
             next_entries: now,
             entries_wait: false,

@@ -83,6 +83,7 @@ impl Raft {
                     history_after: self.history_after(),
                     execution_fails: self.execution_fails_since.is_some(),
                     replicator_level: self.replicator_level,
+                    is_watched: self.is_watched,
                 };
                 self.send(leader, self.term, Body::AppendEntriesResponse(response));
             }

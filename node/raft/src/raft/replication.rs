@@ -14,6 +14,16 @@ use crate::planted::Bug;
 use raftlog_time::Time;
 
 impl Raft {
+    /// Takes whether clients watch the own replicator. The leader learns that with the next response.
+    pub fn set_watched(&mut self, is_watched: bool) {
+        self.is_watched = is_watched;
+    }
+
+    /// Whether the own replicator should learn of each commit at once.
+    pub fn is_commit_urgent(&self) -> bool {
+        self.is_watched && !self.load.is_high()
+    }
+
     /// Sends each follower everything that is due: entries, the commit index, a heartbeat, responses to
     /// reads.
     pub(super) fn broadcast(&mut self, now: Time) {
@@ -23,9 +33,10 @@ impl Raft {
         let round = leader_state.next_round(now);
         let mut peers = Vec::with_capacity(leader_state.peers.len());
         for (&id, progress) in &mut leader_state.peers {
-            // Changes of members and of the leader never wait.
+            // Changes of members and of the leader never wait, and watches only under load.
             if progress.commit_sent < self.log.replicated_state().configuration.version
                 || self.transfer.is_some()
+                || progress.is_watched && !self.load.is_high()
             {
                 progress.next_commit_notice = now;
             }
@@ -215,6 +226,7 @@ impl Raft {
             history_after,
             execution_fails,
             replicator_level,
+            is_watched,
         } = response;
         let (last, start) = (self.log.last().index, self.history_start().position.index);
         let from_receipt = self.has(Bug::LeaseFromReceipt);
@@ -233,6 +245,7 @@ impl Raft {
         progress.acknowledge_round(acknowledged_round, now);
         progress.supports = Some(supports);
         progress.replicator_level = replicator_level;
+        progress.is_watched = is_watched;
         progress.history_after = history_after;
         progress.report_execution(execution_fails, now);
         if full.refusal().is_some() {

@@ -155,6 +155,7 @@ fn responses(effects: Vec<Effect>) -> Responses {
                     history_after: None,
                     execution_fails: false,
                     replicator_level: Some(LEVEL),
+                    is_watched: false,
                 };
                 responses
                     .messages

@@ -183,6 +183,7 @@ impl ReplicatorLink {
         let mut waiting: Option<v1::ReplicateLogRequest> = None;
         // Responses are not read until the node has taken a chunk of a snapshot, so that flow control slows the replicator down.
         let mut chunk: Option<oneshot::Receiver<()>> = None;
+        let mut is_watched = false;
         loop {
             tokio::select! {
                 permit = requests.reserve(), if waiting.is_some() => match (permit, waiting.take()) {
@@ -213,6 +214,10 @@ impl ReplicatorLink {
                         // The replicator sends its position before it reads anything: only later messages show that the stream works.
                         if !matches!(response.message, Some(Answer::Position(_))) {
                             backoff.reset();
+                        }
+                        if let Some(Answer::Progress(progress)) = &response.message && progress.watched != is_watched {
+                            is_watched = progress.watched;
+                            self.core.input(Input::Replicator(ReplicatorEvent::Watched(is_watched))).await;
                         }
                         match self.handle_response(response).await {
                             Ok(untaken) => chunk = untaken,

@@ -349,6 +349,7 @@ pub(crate) fn append_response_to_wire(
         history_after_log_index: response.history_after.map_or(0, u64::from),
         replicator_feature_level: level_to_wire(response.replicator_level),
         retain_all: response.history_after.is_some(),
+        watched: response.is_watched,
     }
 }
 
@@ -388,6 +389,7 @@ pub(crate) fn append_response_from_wire(
             .retain_all
             .then_some(LogIndex(response.history_after_log_index)),
         execution_fails: response.execution_fails,
+        is_watched: response.watched,
         replicator_level: match response.replicator_feature_level {
             0 => None,
             level => Some(feature_level(level)?),
@@ -673,6 +675,7 @@ mod tests {
                 history_after: conflict.map(|conflict| conflict.hint.index),
                 execution_fails: conflict.is_some(),
                 replicator_level: conflict.map(|_| FeatureLevel::LATEST),
+                is_watched: conflict.is_none(),
             };
             let wire = append_response_to_wire(envelope(), response.clone());
             let body = Body::AppendEntriesResponse(response);

@@ -358,6 +358,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
             history_after: None,
             execution_fails: false,
             replicator_level: None,
+            is_watched: false,
         })
     };
     for (term, body) in [(term, response(Some(conflict))), (Term::MAX, response(None))] {

@@ -1,6 +1,7 @@
 //! Under load, followers outside the quorum get several entries in a message.
 
 use super::*;
+use crate::load::{OPERATIONS_MAX, WINDOW};
 
 const INTERVAL: Duration = Duration::from_millis(5);
 
@@ -40,6 +41,28 @@ fn followers_outside_the_quorum_get_entries_with_the_commit_index() {
             cluster.sent.iter().filter(|message| message.to == id(n)).count(),
             1
         );
+    }
+}
+
+#[test]
+fn watched_follower_waits_only_under_load() {
+    let (mut cluster, leader, _, others) = busy_cluster();
+    let (watched, other) = (others[0], others[1]);
+    cluster.raft(watched).set_watched(true);
+    cluster.run(WINDOW);
+    let lag = |cluster: &Cluster, n| cluster.members[&leader].commit() - cluster.members[&n].commit();
+    let mut requests = 11..;
+    for _ in 0..2 {
+        for request in requests.by_ref().take(10) {
+            cluster.submit(leader, request);
+            assert_eq!((stored(&cluster, watched), lag(&cluster, watched)), (request, 0));
+        }
+        assert!(lag(&cluster, other) > 0);
+        for request in requests.by_ref().take(usize::try_from(OPERATIONS_MAX).unwrap()) {
+            cluster.submit(leader, request);
+        }
+        assert!(lag(&cluster, watched) > 0);
+        cluster.run(WINDOW * 2);
     }
 }
 

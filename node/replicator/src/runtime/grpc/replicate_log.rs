@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use raftlog_proto::error::status;
 use raftlog_proto::v1::replicate_log_request::Message;
+use raftlog_proto::v1::replicate_log_response::Message as Answer;
 use raftlog_proto::v1::replicator_server::Replicator;
 use raftlog_proto::v1::{
     ControlExecutionRequest, ControlExecutionResponse, HashOperationsRequest, HashOperationsResponse,
@@ -25,6 +26,7 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use crate::runtime::executor::Wanted;
 use crate::runtime::grpc::reports::Reports;
+use crate::runtime::grpc::watchers::Watchers;
 use crate::runtime::grpc::{lookups, parked, wire};
 use crate::runtime::handle::{FromNode, Handle, Request as CoreRequest, ToNode};
 use crate::runtime::subjects::SubjectIndex;
@@ -45,14 +47,16 @@ const RESULTS_MAX: usize = 128;
 pub(in crate::runtime) struct ReplicatorService {
     handle: Handle,
     subjects: SubjectIndex,
+    watchers: Watchers,
     streams: Arc<Semaphore>,
 }
 
 impl ReplicatorService {
-    pub(in crate::runtime) fn new(handle: Handle, subjects: SubjectIndex) -> Self {
+    pub(in crate::runtime) fn new(handle: Handle, subjects: SubjectIndex, watchers: Watchers) -> Self {
         Self {
             handle,
             subjects,
+            watchers,
             streams: Arc::new(Semaphore::new(STREAMS_MAX)),
         }
     }
@@ -92,7 +96,14 @@ impl Replicator for ReplicatorService {
             done: CancellationToken::new(),
         };
         tokio::spawn(listen(self.handle.clone(), request.into_inner(), to_node, permit));
-        let reports = Reports::new(progresses, executors).map(|report| Ok(report.encode()));
+        let watchers = self.watchers.clone();
+        let reports = Reports::new(progresses, executors).map(move |report| {
+            let mut response = report.encode();
+            if let Some(Answer::Progress(progress)) = &mut response.message {
+                progress.watched = watchers.is_watched();
+            }
+            Ok(response)
+        });
         let parked_sets = WatchStream::from_changes(parked_sets)
             .filter_map(|report| Some(Ok(FromReplicator::Parking(report?).encode())));
         let messages = ReceiverStream::new(message_queue);

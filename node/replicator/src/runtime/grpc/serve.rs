@@ -166,9 +166,13 @@ pub(in crate::runtime) fn routes(
         routes = routes.add_service(InterceptedService::new(service, of_client));
     }
     if services.replicator {
-        let service = ReplicatorServer::new(ReplicatorService::new(handle.clone(), subjects.clone()))
-            .accept_compressed(Gzip)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX);
+        let service = ReplicatorServer::new(ReplicatorService::new(
+            handle.clone(),
+            subjects.clone(),
+            watchers.clone(),
+        ))
+        .accept_compressed(Gzip)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX);
         let service = WithRelayed {
             replicator: service,
             operation_log,

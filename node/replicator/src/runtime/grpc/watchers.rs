@@ -158,6 +158,11 @@ impl Watchers {
         self.max + RESERVED.iter().map(|(_, count)| count).sum::<u32>()
     }
 
+    /// Whether a client follows the log. Archivers do not count, as they have places of their own.
+    pub(super) fn is_watched(&self) -> bool {
+        self.places.available_permits() < self.max as usize
+    }
+
     /// The memory for the messages of all calls.
     pub(super) fn buffers(&self) -> &Buffers {
         &self.buffers

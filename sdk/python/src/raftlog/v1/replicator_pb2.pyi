@@ -948,6 +948,7 @@ class Progress(_message.Message):
     DISK_FULL_FIELD_NUMBER: _builtins.int
     WAKE_AT_MICROS_FIELD_NUMBER: _builtins.int
     PARKING_VERSION_FIELD_NUMBER: _builtins.int
+    WATCHED_FIELD_NUMBER: _builtins.int
     last_index: _builtins.int
     commit_index: _builtins.int
     executed_index: _builtins.int
@@ -965,6 +966,8 @@ class Progress(_message.Message):
     """The earliest deadline of the state machine after executed_index, as Unix time in microseconds; 0 if it has none, or that is unknown."""
     parking_version: _builtins.int
     """The version of the ParkingReport that belongs to durable_executed_index; 0 if the replicator sends none."""
+    watched: _builtins.bool
+    """Clients watch this replicator. Unless the load is high, the node reports commits without delay."""
     def __init__(
         self,
         *,
@@ -977,10 +980,11 @@ class Progress(_message.Message):
         disk_full: _builtins.bool = ...,
         wake_at_micros: _builtins.int = ...,
         parking_version: _builtins.int = ...,
+        watched: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "disk_full", b"disk_full", "durable_executed_index", b"durable_executed_index", "executed_index", b"executed_index", "first_index", b"first_index", "last_index", b"last_index", "leading_term", b"leading_term", "parking_version", b"parking_version", "wake_at_micros", b"wake_at_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["commit_index", b"commit_index", "disk_full", b"disk_full", "durable_executed_index", b"durable_executed_index", "executed_index", b"executed_index", "first_index", b"first_index", "last_index", b"last_index", "leading_term", b"leading_term", "parking_version", b"parking_version", "wake_at_micros", b"wake_at_micros", "watched", b"watched"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
