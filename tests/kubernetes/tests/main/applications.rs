@@ -11,6 +11,8 @@ use kubernetes_tests::requirements::{self, Images};
 use kubernetes_tests::wait::eventually;
 use serde_json::json;
 
+use crate::plugin::Shell;
+
 pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &Images) {
     let python = requirements::image("ledger", images.ledger.as_deref());
     let installed = Installation::new("applications", images);
@@ -59,17 +61,11 @@ pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &
     until_taken(&["good"]);
     assert_eq!(cluster.until("OperationsParked", true).reason, "GivenUp");
     assert!(cluster.condition("Ready").unwrap().is);
+    let shell = Shell::new(&installed);
+    shell.expect("parked demo list", 0, "given-up");
+    shell.expect("executor demo resume", 3, "execution has not stopped");
     receiver.repair();
-    installed.kubectl(&[
-        "exec",
-        "demo-0",
-        "--container=node",
-        "--",
-        "/raftctl",
-        "parked",
-        "retry",
-        "--all",
-    ]);
+    shell.expect("parked demo retry --all", 0, "Retrying 2 parked operations");
     until_taken(&["bad", "bad"]);
     cluster.until("OperationsParked", false);
 }

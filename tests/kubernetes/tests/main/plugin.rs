@@ -15,13 +15,13 @@ use tempfile::TempDir;
 use test_support::process;
 
 /// A shell in a directory that has the plugin and is on PATH. `$N` is the flag for the namespace.
-struct Shell<'a> {
+pub(crate) struct Shell<'a> {
     installed: &'a Installation,
     directory: TempDir,
 }
 
 impl<'a> Shell<'a> {
-    fn new(installed: &'a Installation) -> Self {
+    pub(crate) fn new(installed: &'a Installation) -> Self {
         let (directory, raftctl) = (
             tempfile::tempdir().unwrap(),
             format!("{}/raftctl", terminal::programs()),
@@ -41,7 +41,7 @@ impl<'a> Shell<'a> {
     }
 
     /// Repeats `kubectl raft` with these arguments until it has the exit code and prints the text.
-    fn expect(&self, arguments: &str, code: i32, text: &str) {
+    pub(crate) fn expect(&self, arguments: &str, code: i32, text: &str) {
         eventually(&format!("{text:?} from kubectl raft {arguments}"), || {
             let output = self
                 .command(&format!("timeout 2m kubectl raft $N {arguments}"))

@@ -150,7 +150,7 @@ const RECORD: &str = "(() => {
 })()";
 
 /// Waits until a JavaScript expression is true in the page.
-async fn wait_until(browser: &mut Browser, what: &str, expression: &str) {
+pub(crate) async fn wait_until(browser: &mut Browser, what: &str, expression: &str) {
     let browser = tokio::sync::Mutex::new(browser);
     eventually(what, async || {
         let mut browser = browser.lock().await;

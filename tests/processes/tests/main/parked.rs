@@ -2,18 +2,21 @@
 
 use std::path::Path;
 
-use processes::api;
+use processes::browser::Browser;
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
+use processes::{api, binaries, process};
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::control_execution_request::Command;
 use raftlog_proto::v1::{self, WaitFor};
 use raftlog_proto::{error, reason};
 use tonic::Status;
 
+use crate::console;
+
 /// Options for a command that rejects the operation `bad`, fails for a while if the file `down-SELF` exists, and otherwise adds the index
 /// to the file `executed-SELF`.
-fn options(nodes: u32, directory: &Path, execute_on: &str) -> Options {
+pub(crate) fn options(nodes: u32, directory: &Path, execute_on: &str) -> Options {
     let script = format!(
         r#"cd {}; it=$(head -c 4); cat >/dev/null; [ "$it" != bad ] || exit 65; [ ! -e down-SELF ] || exit 1; echo $RAFTLOG_INDEX >>executed-SELF"#,
         directory.display()
@@ -290,4 +293,70 @@ async fn a_restore_from_an_archive_starts_without_parked_operations() {
     cluster.start_all();
     assert_eq!(cause(&cluster, 1, ("a", "good")).await, None);
     wait_until_held(&cluster, 1, &[]).await;
+}
+
+#[test_support::test]
+async fn recovery_and_backups_keep_the_parked_operations_of_a_leader() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut cluster = Cluster::start(options(1, directory.path(), "leader")).await;
+    for (operation, expected) in [
+        (("a", "bad"), Some("parked")),
+        (("a", "good"), Some("parked")),
+        (("b", "good"), None),
+    ] {
+        assert_eq!(cause(&cluster, 1, operation).await.as_deref(), expected);
+    }
+    let backup = directory.path().join("backup").display().to_string();
+    eventually("a backup with all operations", async || {
+        let saved = cluster.raftctl(&["snapshot", "save", &backup]).await.text();
+        saved.contains("1 to 3").then_some(()).ok_or(saved)
+    })
+    .await;
+    let data = format!("--data-dir={}", cluster.node(1).directory().display());
+    let executed = directory.path().join("executed-SELF");
+    for (binary, arguments) in [
+        ("raft-node", &["recover", &data, "--as-single-voter", "--yes"][..]),
+        (
+            "raftctl",
+            &["snapshot", "restore", &backup, &data, "--id=1", "--yes"],
+        ),
+    ] {
+        cluster.kill_all().await;
+        if binary == "raftctl" {
+            cluster.node(1).delete_directory();
+            cluster.replicator(1).delete_directory();
+        }
+        std::fs::write(&executed, "").unwrap();
+        process::run(binaries::path(binary), arguments, b"")
+            .await
+            .expect(0, &[]);
+        cluster.start_all();
+        wait_until_held(&cluster, 1, &[1, 2]).await;
+        cluster.raftctl(&["parked", "drop", "1"]).await.expect(0, &[]);
+        wait_until_held(&cluster, 1, &[]).await;
+        assert_eq!(
+            std::fs::read_to_string(&executed).unwrap(),
+            "2\n",
+            "{arguments:?}"
+        );
+    }
+}
+
+#[test_support::test]
+async fn the_live_page_shows_a_parked_operation_and_its_error() {
+    let mut browser = Browser::start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let cluster = Cluster::start(options(1, directory.path(), "leader")).await;
+    assert_eq!(cause(&cluster, 1, ("a", "bad")).await.as_deref(), Some("parked"));
+    let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0"]);
+    let address = console::address_of_page(&mut ui).await;
+    browser.open(&format!("http://{address}/"), "").await;
+    let overview = "['1 operation is parked', '1 committed \u{b7} 1 parked'].every((it) => document.body.innerText.includes(it)) \
+                    && operations.querySelector('.bad').textContent === 'parked'";
+    console::wait_until(&mut browser, "the parked operation", overview).await;
+    let click = "operations.querySelector('button').click()";
+    browser.evaluate(click).await.unwrap();
+    let details =
+        "explanation.textContent.includes('exit code 65') && facts.textContent.includes('Parked by')";
+    console::wait_until(&mut browser, "its details", details).await;
 }

@@ -4,6 +4,7 @@ mod connections;
 mod files;
 mod http_api;
 mod one_address;
+mod parked;
 mod submitters;
 mod tokens;
 mod tools;
