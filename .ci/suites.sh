@@ -88,7 +88,7 @@ step_optimized() {
     cp "target/dist/$name" "$directory"
   done
   # These are in no image.
-  cp target/debug/{raft-node-later,raftctl-archive} "$directory"
+  cp target/debug/{raft-node-later,raftctl-archive,seats} "$directory"
   check_released check "$directory"
   RAFT_TEST_PROGRAMS=$directory run_tests cargo test -p processes --tests
   ((${#too_large[@]} == 0)) || fail "${too_large[*]} may have 30 MB: see what it links"
