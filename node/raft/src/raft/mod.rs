@@ -66,6 +66,7 @@ const TERM_MAX: Term = Term(u64::MAX / 2);
 
 /// The Raft state machine of one member.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent of each other")]
 pub struct Raft {
     config: Config,
     random: ChaCha8Rng,
