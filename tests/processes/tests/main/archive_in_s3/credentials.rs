@@ -62,6 +62,7 @@ async fn archiver_continues_once_expired_credentials_are_renewed() {
         )
         .await;
     }
+    wait_for(&mut archiver, 0, "archived a snapshot").await;
     let variables = variables(("AWS_CONTAINER_AUTHORIZATION_TOKEN", "second-token"));
     let verified = json(
         &s3.archive_with(&cluster, &["verify", URL, "-o", "json"], &variables)
