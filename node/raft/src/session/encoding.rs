@@ -95,11 +95,12 @@ impl Sessions {
         if id.is_empty() || id.len() > CLIENT_ID_BYTES_MAX {
             return Err(DecodeError::Field("client ID"));
         }
-        self.bytes += session.bytes(&id);
-        self.by_use.insert(session.last_use, Arc::clone(&id));
-        if self.by_id.insert(id, session).is_some() {
+        if self.contains(&id) {
             return Err(DecodeError::Field("second session of a client"));
         }
+        self.bytes += session.bytes(&id);
+        self.by_use.insert(session.last_use, Arc::clone(&id));
+        self.by_id.insert(id, session);
         // Other versions may remember more.
         while self.forget_answers(at).is_some() {}
         Ok(())

@@ -12,6 +12,7 @@ mod encoding;
 mod memory;
 mod older;
 pub mod owner;
+mod table;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,6 +22,7 @@ use crate::ids::{LogIndex, OperationIndex, Term};
 use answers::Answers;
 pub(crate) use encoding::AnswerFormat;
 pub(crate) use older::OlderAnswers;
+use table::Table;
 
 /// Limit on the responses that one session remembers.
 pub const ANSWERS_PER_SESSION_MAX: usize = 1_024;
@@ -63,7 +65,7 @@ pub enum Verdict {
 #[derive(Debug, Clone)]
 pub struct Sessions {
     /// At most `limit` sessions. Every member evicts the same session at the same entry, so all give the same verdicts.
-    by_id: BTreeMap<Arc<str>, Session>,
+    by_id: Table,
     /// The same sessions by the log index of their last use. An entry uses at most one session, so that index is unique, and it is at
     /// most the index of the last entry that was applied.
     by_use: BTreeMap<LogIndex, Arc<str>>,
@@ -119,7 +121,7 @@ impl Sessions {
     pub fn with_limit(limit: usize) -> Self {
         assert!(limit > 0, "at least one session is kept");
         Self {
-            by_id: BTreeMap::new(),
+            by_id: Table::default(),
             by_use: BTreeMap::new(),
             limit,
             bytes: 0,
@@ -171,7 +173,7 @@ impl Sessions {
 
     /// Whether there is no session.
     pub fn is_empty(&self) -> bool {
-        self.by_id.is_empty()
+        self.len() == 0
     }
 
     /// The lowest sequence that a session remembers.
@@ -181,7 +183,7 @@ impl Sessions {
 
     /// Whether to append an operation with that stamp.
     pub fn verdict(&self, stamp: &SessionStamp) -> Verdict {
-        let Some(session) = self.by_id.get(&*stamp.client_id) else {
+        let Some(session) = self.by_id.get(&stamp.client_id) else {
             return if stamp.client_id.starts_with(OPENED_PREFIX) {
                 Verdict::Expired
             } else if acknowledges_own_sequence(stamp) {
@@ -248,7 +250,7 @@ impl Sessions {
                 undo.evicted = self.evict_oldest();
             }
             self.by_use.insert(at, Arc::clone(&undo.client_id));
-            self.by_id.entry(Arc::clone(&undo.client_id)).or_default()
+            self.by_id.insert(Arc::clone(&undo.client_id), Session::default())
         };
         session.last_use = at;
         if let Some((sequence, index)) = answer
@@ -279,8 +281,8 @@ impl Sessions {
     /// Whether the answers of all sessions are shared.
     #[cfg(test)]
     pub(crate) fn shares_answers(&self, other: &Self) -> bool {
-        let mut pairs = self.by_id.values().zip(other.by_id.values());
-        pairs.all(|(session, same)| Arc::ptr_eq(&session.answers, &same.answers))
+        let mut pairs = self.by_id.iter().zip(other.by_id.iter());
+        pairs.all(|((_, session), (_, same))| Arc::ptr_eq(&session.answers, &same.answers))
     }
 
     /// [`Sessions::bytes`], counted again.

@@ -4,7 +4,6 @@
 //! stored in snapshots together with the session, and versions without owners compute the same replicated state. Only
 //! a leader takes these IDs apart.
 
-use std::ops::Bound;
 use std::sync::Arc;
 
 use xxhash_rust::xxh3::xxh3_128;
@@ -66,29 +65,20 @@ impl Sessions {
     }
 
     pub(crate) fn contains(&self, id: &str) -> bool {
-        self.by_id.contains_key(id)
+        self.by_id.get(id).is_some()
     }
 
     fn find_owned(&self, name: &str) -> Option<&Arc<str>> {
         // Saves the allocation of the prefix for most sessions.
         if name.len() <= NAME_BYTES_MAX {
-            self.extending(name).next()?;
+            self.by_id.extending(name).next()?;
         }
         let prefix = prefix(name);
         // The prefix may overlap the separator of a longer name.
         let is_owner = |rest: &str| !rest.contains('\0');
-        self.extending(&prefix)
+        self.by_id
+            .extending(&prefix)
             .find(|id| id.strip_prefix(&prefix).is_some_and(is_owner))
-    }
-
-    /// The IDs that begin with `prefix` and are longer.
-    fn extending<'a, 'p>(&'a self, prefix: &'p str) -> impl Iterator<Item = &'a Arc<str>> + use<'a, 'p> {
-        let later = self
-            .by_id
-            .range::<str, _>((Bound::Excluded(prefix), Bound::Unbounded));
-        later
-            .map(|(id, _)| id)
-            .take_while(move |id| id.starts_with(prefix))
     }
 
     /// Answers from the time without an owner stay under the bare name, and are evicted first. An opened session must
