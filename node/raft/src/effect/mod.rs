@@ -20,6 +20,23 @@ pub type RequestId = u64;
 /// Number of a stream of proposals that must be appended in order.
 pub type StreamId = u64;
 
+/// Memory for proposals, by their weight.
+#[derive(Debug, Clone, Copy)]
+pub struct Room {
+    /// What uncommitted entries leave.
+    pub left: usize,
+    /// Without uncommitted entries.
+    pub max: usize,
+}
+
+impl Room {
+    /// No proposal has to wait.
+    pub const UNLIMITED: Self = Self {
+        left: usize::MAX,
+        max: usize::MAX,
+    };
+}
+
 /// A client's proposal for the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Proposal {

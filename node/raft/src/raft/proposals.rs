@@ -3,7 +3,7 @@
 use std::collections::btree_map::Entry as MapEntry;
 
 use super::{Raft, Role};
-use crate::effect::{Committed, Effect, Proposal, Proposed, Refusal, RequestId, StreamId};
+use crate::effect::{Committed, Effect, Proposal, Proposed, Refusal, RequestId, Room, StreamId};
 use crate::entry::{
     CLIENT_ID_BYTES_MAX, Entry, OPERATION_BYTES_MAX, Operations, Payload, SessionStamp, Submission,
 };
@@ -206,10 +206,15 @@ impl Raft {
         uncommitted.min(all_max.saturating_sub(self.log.recent_bytes()))
     }
 
-    /// The weight of proposals that there is memory for now, and at most. `None` unless this member leads.
-    pub fn room_for_proposals(&self) -> Option<(usize, usize)> {
-        self.is_leader()
-            .then(|| (self.memory_left(), self.config.uncommitted_bytes_max))
+    /// The weight of proposals that there is memory for. Only a leader has a limit: other members refuse proposals at once.
+    pub fn room_for_proposals(&self) -> Room {
+        if !self.is_leader() {
+            return Room::UNLIMITED;
+        }
+        Room {
+            left: self.memory_left(),
+            max: self.config.uncommitted_bytes_max,
+        }
     }
 
     /// The rejection for an unknown session. It has expired, unless a newer leader may have opened it and this leader

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use raftlog_process::clock;
 use raftlog_proto::v1;
 use raftlog_raft::Raft;
+use raftlog_raft::effect::Room;
 use raftlog_raft::ids::MemberId;
 use raftlog_raft::membership::Configuration;
 use raftlog_raft::message::{AppendEntriesResponse, Body, Message};
@@ -214,7 +215,7 @@ impl Core {
             deadline = deadline.min(self.published_at + PUBLISH_INTERVAL);
         }
         // The last outputs may have made room.
-        if !self.follow_up.is_empty() || self.held.fits(self.room().0) {
+        if !self.follow_up.is_empty() || self.held.fits(self.room().left) {
             return Duration::ZERO;
         }
         // A timer overflows if it is set too far in the future.
@@ -223,11 +224,11 @@ impl Core {
 
     /// Takes the commands in their order, except that submissions wait for room in the log.
     fn take_all(&mut self, now: Time, commands: impl Iterator<Item = Command>) {
-        let (mut room, room_max) = self.room();
+        let mut room = self.room();
         for command in commands {
-            match command.submitted_bytes().map(|bytes| bytes.min(room_max)) {
-                Some(bytes) if self.held.is_empty() && bytes <= room => {
-                    room -= bytes;
+            match command.submitted_bytes().map(|bytes| bytes.min(room.max)) {
+                Some(bytes) if self.held.is_empty() && bytes <= room.left => {
+                    room.left -= bytes;
                     self.take(now, command);
                 }
                 Some(bytes) => self.held.push(now, command, bytes),
@@ -242,17 +243,15 @@ impl Core {
         }
         self.propose(now);
         // These commands may have committed entries.
-        while let Some(command) = self.held.pop(now, self.room().0) {
+        while let Some(command) = self.held.pop(now, self.room().left) {
             self.take(now, command);
             self.propose(now);
         }
         self.edges.metrics.held_bytes.set(self.held.bytes() as u64);
     }
 
-    /// The bytes of submissions that the log has room for, and that it has without uncommitted entries.
-    fn room(&self) -> (usize, usize) {
-        let room = self.node.raft().and_then(Raft::room_for_proposals);
-        room.unwrap_or((usize::MAX, usize::MAX))
+    fn room(&self) -> Room {
+        self.node.raft().map_or(Room::UNLIMITED, Raft::room_for_proposals)
     }
 
     fn take(&mut self, now: Time, command: Command) {

@@ -3,15 +3,9 @@
 use raftlog_net::listener::Caller;
 use raftlog_proto::{error, reason};
 use tonic::codegen::http::HeaderMap;
-use tonic::{Code, Extensions, Request, Status};
+use tonic::{Code, Extensions, Status};
 
 use crate::grpc::forward;
-
-/// An interceptor for services that clients call, and other nodes to forward requests.
-pub(crate) fn admit(request: Request<()>) -> Result<Request<()>, Status> {
-    check(request.extensions(), request.metadata().as_ref())?;
-    Ok(request)
-}
 
 /// Refuses clients for whom the port has no connections left.
 pub(crate) fn check(extensions: &Extensions, headers: &HeaderMap) -> Result<(), Status> {

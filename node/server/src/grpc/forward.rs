@@ -85,6 +85,15 @@ pub(crate) enum Needed {
 }
 
 impl Needed {
+    /// For a submission to that session, or to none.
+    pub(crate) fn to_submit(client_id: &str) -> Self {
+        if client_id.is_empty() {
+            Self::Permission(Permission::Submit)
+        } else {
+            Self::Identity
+        }
+    }
+
     /// Whether the leader would accept the request of an anonymous client.
     fn is_anonymous(self, guard: &Guard) -> bool {
         match self {
@@ -255,7 +264,7 @@ fn unreachable(address: &str, why: &str) -> Status {
     error::status(Code::Unavailable, reason::NO_LEADER, message)
 }
 
-fn broken(address: &str, why: &str) -> Status {
+pub(super) fn broken(address: &str, why: &str) -> Status {
     let message = format!(
         "the connection to the leader at {address} broke: {why}; the outcome is unknown, retry with the same session and sequence"
     );

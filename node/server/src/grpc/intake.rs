@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes};
 use futures::stream;
 use http_body::Frame;
 use http_body_util::{BodyExt as _, Full, StreamBody};
@@ -23,7 +23,7 @@ use crate::grpc::refusal;
 use crate::http2::Demand;
 
 /// A message begins with a byte that is 0 unless it is compressed, and with its length.
-pub(crate) const PREFIX_BYTES: usize = 5;
+const PREFIX_BYTES: usize = 5;
 /// gzip expands a message by this factor at most.
 const EXPANSION_MAX: usize = 1_032;
 /// Maximum number of messages that wait for a budget. Each keeps a narrow window of bytes.
@@ -41,16 +41,33 @@ pub(crate) struct Messages {
     demand: Option<Arc<Demand>>,
 }
 
+/// The budgets for the messages of streams. They are separate, so that a few long messages that stall do not hold up all streams.
+#[derive(Debug, Clone)]
+pub(crate) struct StreamBudgets {
+    pub(crate) short: Arc<Budget>,
+    pub(crate) long: Arc<Budget>,
+}
+
 /// Memory for a message, until this is dropped.
 pub(crate) struct Credit(Share);
 
 impl Credit {
     /// Waits for something that depends on the client. Fails if that takes long, and others need the memory.
     pub(crate) async fn while_patient<T>(&self, waiting: impl Future<Output = T>) -> Result<T, Status> {
+        let done = self.kept_for(PATIENCE, waiting).await;
+        done.ok_or_else(refusal::backpressure)
+    }
+
+    /// Waits for at least `patience`, and then for as long as nobody needs the memory.
+    pub(crate) async fn kept_for<T>(
+        &self,
+        patience: Duration,
+        waiting: impl Future<Output = T>,
+    ) -> Option<T> {
         tokio::select! {
             biased;
-            done = waiting => Ok(done),
-            () = self.0.evicted(Instant::now() + PATIENCE) => Err(refusal::backpressure()),
+            done = waiting => Some(done),
+            () = self.0.evicted(Instant::now() + patience) => None,
         }
     }
 }
@@ -90,7 +107,7 @@ impl Messages {
         if self.short().await?.is_some() {
             return Ok(Body::new(Full::new(self.rest)));
         }
-        let Some((message, credit)) = self.next_encoded([budget; 2]).await? else {
+        let Some((message, credit)) = self.next_encoded(budget, budget).await? else {
             return Ok(Body::empty());
         };
         // The decoded message would wait for the end of the request. The decoder looks at what follows it, and reports a message that is
@@ -115,13 +132,13 @@ impl Messages {
         self.demand.clone()
     }
 
-    /// The messages of a stream, with a budget for short and one for long messages. It ends after an error, or when the client cancels it.
+    /// The messages of a stream. It ends after an error, or when the client cancels it.
     pub(crate) fn decoded<M: Message + Default + 'static>(
         self,
-        budgets: [Arc<Budget>; 2],
+        budgets: StreamBudgets,
     ) -> impl stream::Stream<Item = Result<(M, Credit), Status>> + Send + 'static {
         stream::try_unfold((self, budgets), async |(mut messages, budgets)| {
-            let (encoded, mut credit) = match messages.next_encoded(budgets.each_ref()).await {
+            let (encoded, mut credit) = match messages.next_encoded(&budgets.short, &budgets.long).await {
                 Ok(Some(next)) => next,
                 Err(status) if status.code() != Code::Cancelled => return Err(status),
                 _ => return Ok(None),
@@ -144,7 +161,8 @@ impl Messages {
     /// The next message with its prefix. It is incomplete if it is too long or the request ends early, which its decoder reports.
     async fn next_encoded(
         &mut self,
-        [short, long]: [&Arc<Budget>; 2],
+        short: &Arc<Budget>,
+        long: &Arc<Budget>,
     ) -> Result<Option<(Bytes, Credit)>, Status> {
         while self.rest.len() < PREFIX_BYTES {
             let begun = std::mem::take(&mut self.rest);
@@ -236,6 +254,15 @@ fn length([_, length @ ..]: [u8; PREFIX_BYTES]) -> usize {
     u32::from_be_bytes(length) as usize
 }
 
+/// Appends a message with its prefix.
+pub(crate) fn put_message(message: &impl Message, out: &mut Vec<u8>) {
+    let length = message.encoded_len();
+    out.reserve(PREFIX_BYTES + length);
+    out.put_u8(0);
+    out.put_u32(length.try_into().expect("messages are bounded"));
+    message.encode(out).expect("a vector grows");
+}
+
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
@@ -251,6 +278,11 @@ mod tests {
     fn budget(bytes: usize) -> Arc<Budget> {
         let metrics = Metrics::default();
         Budget::new(bytes, &metrics.arriving_bytes, &metrics.arriving_evictions)
+    }
+
+    fn budgets() -> StreamBudgets {
+        let (short, long) = (budget(8), budget(8));
+        StreamBudgets { short, long }
     }
 
     fn of(frames: impl stream::Stream<Item = Result<Bytes, Status>> + Send + 'static) -> Messages {
@@ -307,7 +339,7 @@ mod tests {
         let bytes = [WHOLE, WHOLE, &WHOLE[..7]].concat();
         for size in 1..=bytes.len() {
             let parts: Vec<_> = bytes.chunks(size).collect();
-            let decoded = of(frames(&parts)).decoded::<Submit>([8, 8].map(budget));
+            let decoded = of(frames(&parts)).decoded::<Submit>(budgets());
             let decoded =
                 decoded.map(|next| next.map(|(message, _)| message.operation).map_err(|it| it.code()));
             let expected = [Ok("xxx".into()), Ok("xxx".into()), Err(Code::Internal)];
@@ -317,7 +349,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn long_message_that_stalls_does_not_delay_the_short_messages_of_other_streams() {
-        let (budgets, began) = ([8, 8].map(budget), Instant::now());
+        let (budgets, began) = (budgets(), Instant::now());
         let stalled = of(frames(&[b"\0\0\x04\0\0"]).chain(tokio_stream::pending()));
         let mut stalled = pin!(stalled.decoded::<Submit>(budgets.clone()));
         let mut other = pin!(of(frames(&[WHOLE])).decoded::<Submit>(budgets));

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use raftlog_net::budget::Budget;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::grpc::intake::StreamBudgets;
 use crate::telemetry::metrics::{Level, Metrics};
 
 /// Maximum bytes of client requests in progress, including forwarded requests.
@@ -16,15 +17,15 @@ pub(crate) const OVERHEAD_BYTES: usize = 512;
 const STREAM_BYTES_MAX: usize = 8 << 20;
 /// Maximum bytes of long messages that are being read.
 const ARRIVING_CALL_BYTES_MAX: usize = 32 << 20;
-/// Maximum bytes of the short and of the long messages of streams that are being read, or that wait for [`STREAM_BYTES_MAX`]. They are
-/// separate, so that a few long messages that stall do not hold up all streams.
-const ARRIVING_STREAM_BYTES_MAX: [usize; 2] = [8 << 20, 16 << 20];
+/// Maximum bytes of the short and of the long messages of streams that are being read or forwarded, or that wait for [`STREAM_BYTES_MAX`].
+const ARRIVING_SHORT_BYTES_MAX: usize = 8 << 20;
+const ARRIVING_LONG_BYTES_MAX: usize = 16 << 20;
 
 /// The byte budgets of requests. Clones share them.
 #[derive(Debug, Clone)]
 pub(crate) struct Limits {
     pub(crate) arriving_calls: Arc<Budget>,
-    pub(crate) arriving_streams: [Arc<Budget>; 2],
+    pub(crate) arriving_streams: StreamBudgets,
     room: Arc<Semaphore>,
     stream_room: Arc<Semaphore>,
     in_flight: Level,
@@ -42,7 +43,10 @@ impl Limits {
         let arriving = |max| Budget::new(max, &metrics.arriving_bytes, &metrics.arriving_evictions);
         Self {
             arriving_calls: arriving(ARRIVING_CALL_BYTES_MAX),
-            arriving_streams: ARRIVING_STREAM_BYTES_MAX.map(arriving),
+            arriving_streams: StreamBudgets {
+                short: arriving(ARRIVING_SHORT_BYTES_MAX),
+                long: arriving(ARRIVING_LONG_BYTES_MAX),
+            },
             room: Arc::new(Semaphore::new(BYTES_MAX)),
             stream_room: Arc::new(Semaphore::new(STREAM_BYTES_MAX)),
             in_flight: metrics.requests_in_flight_bytes.clone(),

@@ -16,6 +16,7 @@ mod done_early;
 pub(crate) mod download;
 mod feature_level;
 pub(crate) mod forward;
+mod forward_stream;
 pub(crate) mod health;
 pub(crate) mod intake;
 pub(crate) mod limits;

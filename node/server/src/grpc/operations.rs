@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftlog_access::{Guard, Permission};
+use raftlog_access::Guard;
 use raftlog_proto::v1::{self, operations_client::OperationsClient, operations_server::Operations};
 use raftlog_proto::{MESSAGE_BYTES_MAX, error, reason};
 use raftlog_raft::attributes::Submitter;
@@ -98,12 +98,7 @@ impl OperationsService {
         (origin, client_id): (&Origin, &str),
         timeout: Option<Duration>,
     ) -> Result<(OperationsClient<Channel>, Request<T>), Status> {
-        let needed = if client_id.is_empty() {
-            Needed::Permission(Permission::Submit)
-        } else {
-            Needed::Identity
-        };
-        self.to_leader_with(message, leader, (origin, needed), timeout)
+        self.to_leader_with(message, leader, (origin, Needed::to_submit(client_id)), timeout)
     }
 
     /// Like [`Self::to_leader`], for a request that needs these facts about its client.
@@ -114,6 +109,21 @@ impl OperationsService {
         (origin, needed): (&Origin, Needed),
         timeout: Option<Duration>,
     ) -> Result<(OperationsClient<Channel>, Request<T>), Status> {
+        let (channel, request) = self.channel_to_leader(message, leader, (origin, needed), timeout)?;
+        let client = OperationsClient::new(channel)
+            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        Ok((client, request))
+    }
+
+    /// Like [`Self::to_leader_with`], for a caller that makes its own client.
+    pub(crate) fn channel_to_leader<T>(
+        &self,
+        message: T,
+        leader: &Leader,
+        (origin, needed): (&Origin, Needed),
+        timeout: Option<Duration>,
+    ) -> Result<(Channel, Request<T>), Status> {
         self.stories.forward.say(Forward {
             node: self.config.node,
             leader: leader.node,
@@ -122,10 +132,7 @@ impl OperationsService {
         let connection = self.forwarder.connection(leader)?;
         let to = (leader, connection.uses_tls());
         let request = self.forwarder.request(message, to, origin, needed, timeout)?;
-        let client = OperationsClient::new(connection.channel)
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
-        Ok((client, request))
+        Ok((connection.channel, request))
     }
 
     /// `SubmitClientRequest`, without the allocation of the trait's future.

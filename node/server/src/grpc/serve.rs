@@ -23,7 +23,6 @@ use tonic_health::server::{HealthReporter, HealthService};
 use tonic_reflection::server::Builder as Reflection;
 use tower::ServiceBuilder;
 
-use crate::grpc::callers;
 use crate::grpc::cluster::ClusterService;
 use crate::grpc::health::Health;
 use crate::grpc::operations::OperationsService;
@@ -65,8 +64,7 @@ pub(crate) async fn serve(
         pool: Pool(shared.metrics.leased_window_bytes.clone()),
         drain,
     };
-    // The shortcut passes by this interceptor, and repeats its check.
-    let operations = InterceptedService::new(Traced(limited(shared)), callers::admit);
+    let operations = Traced(limited(shared));
     let router = base(&services.health.clients, names)?
         .add_service(operations.clone())
         .add_service(RelayServer::new(services.relay));

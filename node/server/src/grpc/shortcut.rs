@@ -1,11 +1,11 @@
-//! The way of requests to the service Operations. Their messages are read by `intake`. The most frequent calls then take a shortcut: a short
-//! `SubmitClientRequest` or `Append` whose message arrives in a single frame. Router, interceptor and codec take a quarter of the leader's
+//! The way of requests to the service Operations. Their callers are admitted, and their messages are read by `intake`. The most frequent calls then take a shortcut: a short
+//! `SubmitClientRequest` or `Append` whose message arrives in a single frame. Router and codec take a quarter of the leader's
 //! time for such a call. All other requests, including every malformed request, pass through them.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 
-use bytes::{BufMut as _, Bytes};
+use bytes::Bytes;
 use http_body::Frame;
 use http_body_util::StreamBody;
 use prost::Message;
@@ -18,7 +18,7 @@ use tonic::metadata::GRPC_CONTENT_TYPE;
 use tower::{Layer, Service, ServiceExt as _};
 
 use crate::grpc::callers;
-use crate::grpc::intake::{Messages, PREFIX_BYTES};
+use crate::grpc::intake::{Messages, put_message};
 use crate::grpc::operations::OperationsService;
 
 const SERVICE: &str = "/raftlog.v1.Operations/";
@@ -69,25 +69,29 @@ where
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         let is_plain = !request.headers().contains_key("grpc-encoding") && !raftlog_trace::is_on();
-        match request.uri().path().strip_prefix(SERVICE) {
-            None => Box::pin(self.router.call(request)),
-            Some("SubmitStream") => {
+        let Some(method) = request.uri().path().strip_prefix(SERVICE) else {
+            return Box::pin(self.router.call(request));
+        };
+        // A client that holds back its message is admitted or refused all the same.
+        if let Err(status) = callers::check(request.extensions(), request.headers()) {
+            return Box::pin(std::future::ready(Ok(status.into_http())));
+        }
+        match method {
+            "SubmitStream" => {
                 let messages = Mutex::new(Some(Messages::of(&mut request)));
                 request.extensions_mut().insert(Streamed(Arc::new(messages)));
                 Box::pin(self.router.call(request))
             }
             // Separate futures, so that no call allocates the size of several.
-            Some("SubmitClientRequest") if is_plain => {
+            "SubmitClientRequest" if is_plain => {
                 Box::pin(self.clone().unary(request, |service, request| async move {
                     answer(service.submit_unary(request).await)
                 }))
             }
-            Some("Append") if is_plain => {
-                Box::pin(self.clone().unary(request, |service, request| async move {
-                    answer(service.append_unary(request).await)
-                }))
-            }
-            Some(_) => {
+            "Append" if is_plain => Box::pin(self.clone().unary(request, |service, request| async move {
+                answer(service.append_unary(request).await)
+            })),
+            _ => {
                 let messages = Messages::of(&mut request);
                 Box::pin(self.clone().route(request, messages))
             }
@@ -104,11 +108,7 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
         call: impl FnOnce(Arc<OperationsService>, tonic::Request<M>) -> F,
     ) -> Result<Response<Body>, S::Error> {
         let mut messages = Messages::of(&mut request);
-        // A client that holds back its message is admitted or refused all the same.
-        let short = match callers::check(request.extensions(), request.headers()) {
-            Ok(()) => messages.short().await,
-            Err(status) => Err(status),
-        };
+        let short = messages.short().await;
         let message = match short.map(|short| M::decode(short?).ok()) {
             Ok(Some(message)) => message,
             Ok(None) => return Box::pin(self.route(request, messages)).await,
@@ -123,9 +123,6 @@ impl<S: Service<Request<Body>, Response = Response<Body>>> Shortcut<S> {
     }
 
     async fn route(self, request: Request<Body>, messages: Messages) -> Result<Response<Body>, S::Error> {
-        if let Err(status) = callers::check(request.extensions(), request.headers()) {
-            return Ok(status.into_http());
-        }
         match messages.into_body(&self.operations.limits.arriving_calls).await {
             Ok(body) => self.router.oneshot(request.map(|_| body)).await,
             Err(status) => {
@@ -141,11 +138,8 @@ fn answer(result: Result<tonic::Response<impl Message>, Status>) -> Response<Bod
 }
 
 fn response(answer: &impl Message) -> Response<Body> {
-    let length = answer.encoded_len();
-    let mut data = Vec::with_capacity(PREFIX_BYTES + length);
-    data.put_u8(0);
-    data.put_u32(length.try_into().expect("a result fits into a message"));
-    answer.encode(&mut data).expect("a vector grows");
+    let mut data = Vec::new();
+    put_message(answer, &mut data);
     let mut trailers = HeaderMap::with_capacity(1);
     trailers.insert(Status::GRPC_STATUS, HeaderValue::from_static("0"));
     let frames = [Frame::data(Bytes::from(data)), Frame::trailers(trailers)];

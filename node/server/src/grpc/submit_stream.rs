@@ -1,8 +1,8 @@
 //! SubmitStream: submits many operations in order, pipelined within a window. After the first operation that is not appended, the
 //! stream ends, and no later operation is appended.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures::stream::BoxStream;
@@ -11,8 +11,8 @@ use raftlog_raft::entry::Operation;
 use raftlog_raft::ids::{OperationIndex, Term};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
+use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 use crate::grpc::done_early::Skipped;
@@ -25,7 +25,7 @@ use crate::grpc::runs::{Ready, Reorder, split_at};
 use crate::grpc::sessions::Claim;
 use crate::handle::{BatchWaiter, Command, Handle, StreamResults};
 use crate::http2::Demand;
-use raftlog_core::{Input, Leader, Refusal, StreamId};
+use raftlog_core::{Input, Refusal, StreamId};
 
 /// Maximum number of operations of a stream in progress.
 const WINDOW_OPERATIONS: u32 = 4_096;
@@ -34,7 +34,7 @@ const BATCH_OPERATIONS_MAX: u32 = 1_024;
 const BATCH_BYTES: usize = 1 << 20;
 /// Maximum bytes of operations in a message.
 const MESSAGE_OPERATION_BYTES_MAX: usize = 4 << 20;
-/// A stream whose window stays full for this time tells its connection, so that its unread bytes do not hold up other calls.
+/// A stream that reads nothing for this time tells its connection, so that its unread bytes do not hold up other calls.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
 /// Maximum number of responses queued for a client.
 const QUEUED_RESPONSES_MAX: usize = 16;
@@ -44,9 +44,9 @@ const REPORT_INTERVAL: Duration = Duration::from_millis(500);
 /// The ID of the next stream of this process.
 static NEXT_STREAM: AtomicU64 = AtomicU64::new(1);
 
-type Arriving = BoxStream<'static, Result<(v1::SubmitStreamRequest, Credit), Status>>;
+pub(super) type Arriving = BoxStream<'static, Result<(v1::SubmitStreamRequest, Credit), Status>>;
 /// Boxed, because a channel allocates room for 32 at a time, and there may be thousands of streams.
-type Responses = mpsc::Sender<Result<Box<v1::SubmitStreamResponse>, Status>>;
+pub(super) type Responses = mpsc::Sender<Result<Box<v1::SubmitStreamResponse>, Status>>;
 pub(crate) type Outgoing = BoxStream<'static, Result<v1::SubmitStreamResponse, Status>>;
 
 impl OperationsService {
@@ -89,9 +89,8 @@ impl OperationsService {
         let taking = Requests::begin(first.header.clone())?;
         match self.route(origin.is_forwarded)? {
             Route::Leader(leader) => {
-                drop(credit);
                 let origin = (origin, taking.header.client_id.as_str());
-                self.forward_stream((&leader, origin), first, requests, responses)
+                self.forward_stream((&leader, origin), (first, credit), requests, demand, responses)
                     .await
             }
             Route::ThisNode => {
@@ -102,43 +101,6 @@ impl OperationsService {
             }
         }
     }
-
-    async fn forward_stream(
-        &self,
-        (leader, origin): (&Leader, (&Origin, &str)),
-        first: v1::SubmitStreamRequest,
-        requests: Arriving,
-        responses: &Responses,
-    ) -> Result<(), Status> {
-        let invalid = Arc::new(OnceLock::new());
-        let outgoing = forwarded(first, requests, Arc::clone(&invalid));
-        let (mut client, request) = self.to_leader(outgoing, leader, origin, None)?;
-        let mut answers = self
-            .forwarder
-            .answer(leader, client.submit_stream(request))
-            .await?
-            .into_inner();
-        while let Some(response) = self.forwarder.answer(leader, answers.message()).await? {
-            if responses.send(Ok(Box::new(response))).await.is_err() {
-                return Ok(());
-            }
-        }
-        invalid.get().cloned().map_or(Ok(()), Err)
-    }
-}
-
-/// The messages for the leader. If the client's stream breaks, they end and `invalid` gets the reason; operations sent before remain
-/// submitted.
-fn forwarded(
-    first: v1::SubmitStreamRequest,
-    later: Arriving,
-    invalid: Arc<OnceLock<Status>>,
-) -> impl Stream<Item = v1::SubmitStreamRequest> + Send + 'static {
-    tokio_stream::once(first).chain(later.map_while(move |request| {
-        // A leader of an earlier version would ignore the header.
-        let request = request.and_then(|(request, _)| without_header(&request).map(|()| request));
-        request.map_err(|status| invalid.set(status)).ok()
-    }))
 }
 
 /// A message that the client's connection or the gRPC library did not deliver.
@@ -147,13 +109,23 @@ fn undecodable(status: Status) -> Status {
 }
 
 /// Only the first message of a stream has a header.
-fn without_header(request: &v1::SubmitStreamRequest) -> Result<(), Status> {
+pub(super) fn without_header(request: &v1::SubmitStreamRequest) -> Result<(), Status> {
     match request.header {
         None => Ok(()),
         Some(_) => Err(refusal::invalid(
             "a later message of the stream has a header: send it in the first message only, or open another stream",
         )),
     }
+}
+
+/// Waits for something before a stream of that connection reads on.
+pub(super) async fn not_reading<T>(connection: Option<&Demand>, waiting: impl Future<Output = T>) -> T {
+    let mut waiting = std::pin::pin!(waiting);
+    if let Ok(done) = tokio::time::timeout(STALLED_AFTER, &mut waiting).await {
+        return done;
+    }
+    let _stalled = connection.map(Demand::wait);
+    waiting.await
 }
 
 /// Tells the core that the stream is closed, however it ends.
@@ -320,11 +292,8 @@ impl<'a> LocalStream<'a> {
         while let Some(message) = next {
             self.submit(message, &mut requests, &answers).await?;
             // So that only a very long message waits for the window while it has credit.
-            let room = || self.window.acquire_many(WINDOW_OPERATIONS / 2);
-            if tokio::time::timeout(STALLED_AFTER, room()).await.is_err() {
-                let _waiting = self.demand.as_deref().map(Demand::wait);
-                drop(room().await);
-            }
+            let room = self.window.acquire_many(WINDOW_OPERATIONS / 2);
+            drop(not_reading(self.demand.as_deref(), room).await);
             next = later.try_next().await?;
         }
         Ok(())

@@ -62,15 +62,35 @@ impl Drop for Lease {
     }
 }
 
+/// The requests of a connection that wait. `size` is their highest number since the connection was wide.
+#[derive(Debug, Clone, Copy)]
+enum Crowd {
+    Absent,
+    Waiting {
+        size: u32,
+    },
+    /// A window cannot be taken back, so the client may still have `spare` bytes of the room for the crowd.
+    Gone {
+        size: u32,
+        spare: usize,
+    },
+}
+
+impl Crowd {
+    fn size(self) -> u32 {
+        match self {
+            Self::Absent => 0,
+            Self::Waiting { size } | Self::Gone { size, .. } => size,
+        }
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Windows {
     pool: Pool,
     demand: Arc<Demand>,
     lease: Option<Lease>,
-    /// The highest number of waiting requests since the connection was wide.
-    crowd: u32,
-    /// Once a crowd has gone: the bytes that the client may still have of the room for it. A window cannot be taken back.
-    spare: Option<usize>,
+    crowd: Crowd,
     /// The windows that h2 was given.
     stream: u32,
     connection: u32,
@@ -84,8 +104,7 @@ impl Windows {
             pool,
             demand,
             lease: None,
-            crowd: 0,
-            spare: None,
+            crowd: Crowd::Absent,
             stream: NARROW_BYTES,
             connection: BASE_BYTES,
             is_narrowing: true,
@@ -124,21 +143,20 @@ impl Windows {
             let (bytes, pool) = (STREAM_WINDOW_BYTES, None);
             self.lease = Some(Lease { bytes, pool });
         } else if self.lease.is_none()
-            && (self.crowd == 0 || self.spare.is_some())
+            && !matches!(self.crowd, Crowd::Waiting { .. })
             && self.demand.is_short.load(Relaxed)
         {
             self.lease = self.pool.lease();
         }
         let leased = self.leased();
-        let stream = match self.crowd {
+        let stream = match self.crowd.size() {
             0 => leased,
             1..=SMALL_CROWD_MAX => leased / CROWD_PARTS,
             _ => 0,
         };
-        let room = if self.spare.is_some() {
-            0
-        } else {
-            self.crowd_room()
+        let room = match self.crowd {
+            Crowd::Waiting { size } => self.room_for(size),
+            Crowd::Absent | Crowd::Gone { .. } => 0,
         };
         (stream.max(NARROW_BYTES), BASE_BYTES + 2 * leased + room)
     }
@@ -147,16 +165,17 @@ impl Windows {
         self.lease.as_ref().map_or(0, |lease| lease.bytes)
     }
 
-    /// What the crowd may have received with either of its windows.
-    fn crowd_room(&self) -> u32 {
-        self.crowd.min(SMALL_CROWD_MAX) * (self.leased() / CROWD_PARTS) + self.crowd * NARROW_BYTES
+    /// What a crowd may have received with either of its windows.
+    fn room_for(&self, size: u32) -> u32 {
+        size.min(SMALL_CROWD_MAX) * (self.leased() / CROWD_PARTS) + size * NARROW_BYTES
     }
 
     /// Returns the highest number of waiting requests in this period.
     fn observe_crowd(&mut self) -> u32 {
         let waiting = number(self.demand.waiting_max.load(Relaxed));
         if waiting >= CROWD_MIN {
-            (self.crowd, self.spare) = (self.crowd.max(waiting), None);
+            let size = self.crowd.size().max(waiting);
+            self.crowd = Crowd::Waiting { size };
         }
         waiting
     }
@@ -170,15 +189,18 @@ impl Windows {
         if waiting >= CROWD_MIN {
             return read;
         }
-        if self.crowd > 0 {
+        let spare = match self.crowd {
+            Crowd::Absent => 0,
+            Crowd::Waiting { size } => self.room_for(size) as usize,
             // Narrow streams could take minutes to use it up, so a period counts for some bytes in any case.
-            let used = read.max(FADING_BYTES);
-            let spare = self
-                .spare
-                .map_or(self.crowd_room() as usize, |spare| spare.saturating_sub(used));
-            self.spare = Some(spare).filter(|&spare| spare > 0);
-            self.crowd = self.spare.map_or(0, |_| self.crowd);
-        }
+            Crowd::Gone { spare, .. } => spare.saturating_sub(read.max(FADING_BYTES)),
+        };
+        let size = self.crowd.size();
+        self.crowd = if spare > 0 {
+            Crowd::Gone { size, spare }
+        } else {
+            Crowd::Absent
+        };
         if waiting == 0 && !is_short {
             self.lease.take_if(|lease| lease.pool.is_some());
         }

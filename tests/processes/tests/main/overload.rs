@@ -6,6 +6,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use processes::api;
 use processes::cluster::{Cluster, Options};
+use processes::process::Process;
 use raftlog_proto::v1::{SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest};
 use rustix::process::Signal;
 use tokio::sync::mpsc;
@@ -25,8 +26,8 @@ async fn start() -> (Cluster, u64) {
     (cluster, resident)
 }
 
-fn assert_growth(cluster: &mut Cluster, before: u64, mebibytes_max: u64) {
-    let growth = (cluster.node(1).process().peak_resident_bytes() - before) >> 20;
+fn assert_growth(node: &Process, before: u64, mebibytes_max: u64) {
+    let growth = (node.peak_resident_bytes() - before) >> 20;
     println!("the node has grown by {growth} MiB");
     assert!(growth <= mebibytes_max, "{growth} MiB");
 }
@@ -64,7 +65,43 @@ async fn streams_wait_for_their_turn_and_propose_each_operation_once() {
         STREAMS * EACH
     );
     // Of the 312 MiB that are offered.
-    assert_growth(&mut cluster, before, 200);
+    assert_growth(cluster.node(1).process(), before, 200);
+}
+
+#[test_support::test]
+async fn follower_leaves_the_messages_that_the_leader_does_not_read_with_their_clients() {
+    let mut cluster = Cluster::start(Options::with_timings("2s..3s", "100ms").of(2)).await;
+    let leader = cluster.leader().await;
+    let follower = 3 - leader;
+    let client = api::operations(cluster.address(follower));
+    let message = |header, operations| SubmitStreamRequest {
+        header,
+        operations,
+        ..Default::default()
+    };
+    let open = async |_| {
+        let (messages, queue) = mpsc::channel(4);
+        let first = message(Some(SubmitStreamHeader::default()), vec!["x".into()]);
+        messages.send(first).await.unwrap();
+        let answers = client.clone().submit_stream(ReceiverStream::new(queue)).await;
+        let mut answers = answers.unwrap().into_inner();
+        answers.message().await.unwrap().unwrap();
+        (messages, answers)
+    };
+    let streams = join_all((0..100).map(open)).await;
+    let before = cluster.node(follower).process().resident_bytes();
+    cluster.node(leader).process().signal(Signal::STOP);
+    let long = message(None, vec![Bytes::from(vec![b'x'; 1 << 20]); 2]);
+    for (messages, _) in &streams {
+        messages.send(long.clone()).await.unwrap();
+        messages.send(long.clone()).await.unwrap();
+    }
+    for (_messages, mut answers) in streams {
+        let broken = timeout(PATIENCE, answers.message()).await.unwrap().unwrap_err();
+        assert_eq!(broken.code(), Code::Aborted, "{broken}");
+    }
+    // Of the 400 MiB that are offered.
+    assert_growth(cluster.node(follower).process(), before, 100);
 }
 
 #[test_support::test]
@@ -95,7 +132,7 @@ async fn long_calls_on_many_connections_are_committed_or_refused() {
     );
     assert_eq!(cluster.status(1).await.unwrap().commit_index, committed);
     // Half of what is offered. Windows, arriving messages, requests in progress and the log have 184 MiB, without their copies.
-    assert_growth(&mut cluster, before, 300);
+    assert_growth(cluster.node(1).process(), before, 300);
 }
 
 #[test_support::test]
