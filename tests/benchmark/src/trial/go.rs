@@ -2,24 +2,28 @@
 
 use std::{
     ffi::OsString,
-    fmt::Write as _,
     path::{Path, PathBuf},
 };
 
 use clap::Args;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
-use super::{Resources, publish, results};
+use super::{
+    Resources,
+    figures::{Figures, Limit, P99, RATE},
+    results,
+};
 use crate::{
     arguments::{FullLoad, ResultsArgs},
     failure::Failure,
     generator::Threads,
     run::sync_disks,
-    statistics::{Spread, ratio},
     system::{self, Cluster, Kind, System, flag, raftlog::Raftlog},
 };
 
 pub(super) const MODULE: &str = "tests/benchmark/go";
+const COMMITS: &str = "waiting for the commit, with a Go state machine";
+const RESULTS: &str = "waiting for its result";
 
 /// Flags of `go`.
 #[derive(Clone, Debug, Args)]
@@ -38,36 +42,19 @@ pub(crate) struct GoArgs {
 }
 
 /// The output of the load generator.
-#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
+#[derive(Clone, Copy, Debug, Default, Deserialize)]
 pub(super) struct Sample {
-    pub(super) operations_per_second: f64,
+    operations_per_second: f64,
     p50_milliseconds: f64,
-    pub(super) p99_milliseconds: f64,
-    threads: u32,
+    p99_milliseconds: f64,
 }
 
-#[derive(Debug, Serialize)]
-struct Row {
-    name: String,
-    /// One for each round.
-    samples: Vec<Sample>,
-}
-
-#[derive(Debug, Serialize)]
-struct Comparison {
-    name: &'static str,
-    target: f64,
-    /// Of rates in the same round.
-    ratio: Spread,
-}
-
-#[derive(Debug, Serialize)]
-struct Found {
-    members: u16,
-    goroutines: u16,
-    payload: usize,
-    rows: Vec<Row>,
-    comparisons: Vec<Comparison>,
+impl Sample {
+    pub(super) fn add_to(self, figures: &mut Figures, what: &str) {
+        figures.add(what, RATE, self.operations_per_second);
+        figures.add(what, "p50 in ms", self.p50_milliseconds);
+        figures.add(what, P99, self.p99_milliseconds);
+    }
 }
 
 pub(crate) async fn run(arguments: &GoArgs) -> Result<(), Failure> {
@@ -88,56 +75,37 @@ pub(crate) async fn run(arguments: &GoArgs) -> Result<(), Failure> {
         load: load.clone(),
         command: vec![machine.into()],
     };
-    let names = systems.map(|system| {
-        format!(
-            "{} {}",
-            system.describe().system.name(),
-            system.describe().version
-        )
-    });
-    let waits =
-        ["commit", "result"].map(|what| format!("raftlog with a Go state machine, waiting for the {what}"));
-    let rows = names.into_iter().chain(waits);
-    let mut rows: Vec<Row> = rows
-        .map(|name| Row {
-            name,
-            samples: Vec::new(),
-        })
-        .collect();
+    let mut figures = Figures::default();
     for round in 1..=arguments.rounds {
         eprintln!("round {round} of {}", arguments.rounds);
-        let mut samples = Vec::new();
         for system in systems {
             let resources = Resources::new(directories, load.members)?;
             let mut cluster = system.start(resources.place()).await?;
-            samples.push(measure(&generator, system.describe().system.name(), &mut *cluster, load).await?);
+            let sample = measure(&generator, system.describe().system.name(), &mut *cluster, load).await?;
+            sample.add_to(&mut figures, &name(system));
             drop(cluster);
             resources.release(directories);
         }
         let resources = Resources::new(directories, load.members)?;
         let mut running = results::start(&with_machine, &resources).await?;
-        for client in ["raftlog", "raftlog-results"] {
+        for (client, what) in [("raftlog", COMMITS), ("raftlog-results", RESULTS)] {
             running.wait_until_executed(running.committed().await?).await?;
-            samples.push(measure(&generator, client, &mut running, load).await?);
+            let sample = measure(&generator, client, &mut running, load).await?;
+            sample.add_to(&mut figures, what);
         }
         drop(running);
         resources.release(directories);
-        for (row, sample) in rows.iter_mut().zip(samples) {
-            row.samples.push(sample);
-        }
     }
-    let found = Found {
-        members: load.members,
-        goroutines: load.clients,
-        payload: load.payload,
-        comparisons: vec![
-            compare("raftlog to etcd", 10.0, &rows[0], &rows[1]),
-            compare("raftlog to JetStream", 3.0, &rows[0], &rows[2]),
-            compare("results to commits", 0.5, &rows[4], &rows[3]),
-        ],
-        rows,
-    };
-    publish("go", directories, &table(&found), &found, &[])
+    let [own, etcd, nats] = systems.map(name);
+    figures.compare((&own, &etcd), RATE, Limit::AtLeast(10.0));
+    figures.compare((&own, &nats), RATE, Limit::AtLeast(3.0));
+    figures.compare((RESULTS, COMMITS), RATE, Limit::AtLeast(0.5));
+    figures.publish("go", load)
+}
+
+fn name(system: &dyn System) -> String {
+    let described = system.describe();
+    format!("{} {}", described.system.name(), described.version)
 }
 
 /// Returns a directory with the binaries of a Go module.
@@ -202,39 +170,4 @@ pub(super) fn flags(client: &str, address: &str, load: &FullLoad) -> [OsString; 
         flag("warm-up", format_args!("{}us", settings.warm_up.as_micros())),
         flag("duration", format_args!("{}us", settings.duration.as_micros())),
     ]
-}
-
-fn compare(name: &'static str, target: f64, row: &Row, base: &Row) -> Comparison {
-    let rounds = row.samples.iter().zip(&base.samples);
-    let ratios =
-        rounds.filter_map(|(one, other)| ratio(one.operations_per_second, other.operations_per_second));
-    Comparison {
-        name,
-        target,
-        ratio: Spread::of(ratios).unwrap_or_default(),
-    }
-}
-
-fn table(found: &Found) -> String {
-    let mut text = format!(
-        "{} members that fsync before they acknowledge, {} goroutines with one client, {} bytes\n\n\
-         | system | operations/s | p50 ms | p99 ms |\n| --- | ---: | ---: | ---: |\n",
-        found.members, found.goroutines, found.payload
-    );
-    // Writing to a String cannot fail.
-    for Row { name, samples } in &found.rows {
-        let spread = |value: fn(&Sample) -> f64| Spread::of(samples.iter().map(value)).unwrap_or_default();
-        let _ = writeln!(
-            text,
-            "| {name} | {:.0} | {:.1} | {:.1} |",
-            spread(|sample| sample.operations_per_second),
-            spread(|sample| sample.p50_milliseconds).median,
-            spread(|sample| sample.p99_milliseconds).median
-        );
-    }
-    text.push_str("\n| rates | ratio | target |\n| --- | ---: | ---: |\n");
-    for Comparison { name, target, ratio } in &found.comparisons {
-        let _ = writeln!(text, "| {name} | {ratio:.2} | {target} |");
-    }
-    text
 }

@@ -5,6 +5,7 @@ pub(crate) mod cores;
 pub(crate) mod delivery;
 pub(crate) mod events;
 pub(crate) mod failover;
+mod figures;
 pub(crate) mod go;
 pub(crate) mod history;
 pub(crate) mod http;

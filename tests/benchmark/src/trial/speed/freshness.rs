@@ -5,16 +5,14 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftlog_client::{Endpoint, OperationLog, Options, Submission};
 
-use super::{
-    SpeedArgs,
-    figures::{Figures, Limit},
-};
+use super::SpeedArgs;
 use crate::{
     arguments::Watched,
     failure::Failure,
     generator::Threads,
     statistics::Quantiles,
     system::{Kind, raftlog::Running},
+    trial::figures::{Figures, Limit, P99},
     trial::watch::watched_member,
     wait,
 };
@@ -31,7 +29,7 @@ pub(super) async fn measure(arguments: &SpeedArgs, figures: &mut Figures) -> Res
             for (what, times) in rows(name).iter().zip(times) {
                 let quantiles = Quantiles::of(&times);
                 figures.add(what, P50, quantiles.p50);
-                figures.add(what, super::loads::P99, quantiles.p99);
+                figures.add(what, P99, quantiles.p99);
             }
             Ok(())
         };

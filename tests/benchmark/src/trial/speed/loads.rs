@@ -13,10 +13,7 @@ use raftlog_client::{Append, Client, NewOperation};
 use raftlog_load::{Connection, Span, closed};
 use raftlog_proto::v1::SubmitClientRequestRequest;
 
-use super::{
-    RATE, SpeedArgs,
-    figures::{Figures, Limit},
-};
+use super::{RATE, SpeedArgs};
 use crate::{
     arguments::Settings,
     failure::Failure,
@@ -27,12 +24,12 @@ use crate::{
         Cluster as _, Kind,
         raftlog::{Running, node_name},
     },
+    trial::figures::{Figures, Limit, P99},
     wait,
 };
 
 pub(super) const SDK: &str = "Rust SDK";
 pub(super) const UNARY: &str = "unary gRPC";
-pub(super) const P99: &str = "p99 in ms";
 const SDK_THREADS: &str = "Rust SDK on all threads";
 const ATOMIC: &str = "one submission for all callers";
 const FEW_STREAMS: &str = "8 streams";

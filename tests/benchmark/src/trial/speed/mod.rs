@@ -1,6 +1,5 @@
 //! The targets for speed. Each measurement gets a new cluster, and each round measures everything once.
 
-mod figures;
 mod freshness;
 mod loads;
 mod peers;
@@ -9,7 +8,10 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, ValueEnum};
 
-use super::{Resources, publish, verdict};
+use super::{
+    Resources,
+    figures::{Figures, RATE},
+};
 use crate::{
     arguments::FullLoad,
     failure::Failure,
@@ -18,9 +20,6 @@ use crate::{
         raftlog::{Raftlog, Running},
     },
 };
-use figures::Figures;
-
-const RATE: &str = "operations/s";
 
 /// Flags of `speed`.
 #[derive(Clone, Debug, Args)]
@@ -100,16 +99,7 @@ pub(crate) async fn run(arguments: &SpeedArgs) -> Result<(), Failure> {
     peers::set_targets(&mut figures);
     freshness::set_targets(&mut figures);
     loads::set_targets(arguments, &mut figures);
-    let load = &arguments.load;
-    let table = format!(
-        "{} members that fsync before they acknowledge, {} callers, {} bytes\n\n{}",
-        load.members,
-        load.clients,
-        load.payload,
-        figures.table()
-    );
-    publish("speed", &load.settings.directories, &table, &figures, &[])?;
-    verdict(figures.missed())
+    figures.publish("speed", &arguments.load)
 }
 
 impl SpeedArgs {

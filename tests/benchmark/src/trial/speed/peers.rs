@@ -7,8 +7,7 @@ use tempfile::TempDir;
 
 use super::{
     RATE, SpeedArgs,
-    figures::{Figures, Limit},
-    loads::{P99, SDK, UNARY},
+    loads::{SDK, UNARY},
 };
 use crate::{
     arguments::{FullLoad, ResultsArgs},
@@ -16,6 +15,7 @@ use crate::{
     run::sync_disks,
     server::{Program, Servers, Stdout},
     system::{self, System, flag},
+    trial::figures::{Figures, Limit, P99},
     trial::{Resources, go, results},
     wait,
 };
@@ -51,21 +51,16 @@ impl Peers {
     pub(super) async fn measure(&self, arguments: &SpeedArgs, figures: &mut Figures) -> Result<(), Failure> {
         let (load, generator) = (&arguments.load, self.load.path().join("load"));
         let directories = &load.settings.directories;
-        let mut add = |what, sample: go::Sample| {
-            figures.add(what, RATE, sample.operations_per_second);
-            figures.add(what, P99, sample.p99_milliseconds);
-        };
         for (system, what) in self.systems.iter().zip([ETCD, JETSTREAM]) {
             let resources = Resources::new(directories, load.members)?;
             let mut cluster = system.start(resources.place()).await?;
-            add(
-                what,
-                go::measure(&generator, system.describe().system.name(), &mut *cluster, load).await?,
-            );
+            let sample =
+                go::measure(&generator, system.describe().system.name(), &mut *cluster, load).await?;
+            sample.add_to(figures, what);
             drop(cluster);
             resources.release(directories);
         }
-        add(DRAGONBOAT, self.dragonboat(load).await?);
+        self.dragonboat(load).await?.add_to(figures, DRAGONBOAT);
         let with_machine = ResultsArgs {
             rounds: 1,
             load: load.clone(),

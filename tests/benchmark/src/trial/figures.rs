@@ -4,7 +4,15 @@ use std::fmt::Write as _;
 
 use serde::Serialize;
 
-use crate::statistics::{Spread, ratio};
+use super::{publish, verdict};
+use crate::{
+    arguments::FullLoad,
+    failure::Failure,
+    statistics::{Spread, ratio},
+};
+
+pub(super) const RATE: &str = "operations/s";
+pub(super) const P99: &str = "p99 in ms";
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Figures {
@@ -82,12 +90,25 @@ impl Figures {
         row.map_or(&[], |row| &row.values)
     }
 
-    pub(super) fn missed(&self) -> impl Iterator<Item = &str> {
+    /// Prints and stores the figures under that name. Fails if a target is missed.
+    pub(super) fn publish(&self, name: &str, load: &FullLoad) -> Result<(), Failure> {
+        let table = format!(
+            "{} members that fsync before they acknowledge, {} callers, {} bytes\n\n{}",
+            load.members,
+            load.clients,
+            load.payload,
+            self.table()
+        );
+        publish(name, &load.settings.directories, &table, self, &[])?;
+        verdict(self.missed())
+    }
+
+    fn missed(&self) -> impl Iterator<Item = &str> {
         let missed = self.targets.iter().filter(|target| !target.is_met);
         missed.map(|target| target.name.as_str())
     }
 
-    pub(super) fn table(&self) -> String {
+    fn table(&self) -> String {
         let mut text = "| measured | median (min..max) |\n| --- | ---: |\n".to_owned();
         // Writing to a String cannot fail.
         for Row { name, values } in &self.rows {
