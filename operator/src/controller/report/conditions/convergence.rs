@@ -9,7 +9,8 @@ use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::{ConditionState, RECONCILING, STALLED};
 
 impl Context<'_> {
-    /// Progressing, but never together with Stalled: kstatus takes the first of both that it finds.
+    /// Progressing, but never together with Stalled: kstatus takes the first of both that it finds. It is also true while a watch
+    /// fails, because the operator may not have applied the spec then.
     pub(super) fn reconciling(&self) -> ConditionState {
         if self.stalled().is == Some(true) {
             return ConditionState::new(
@@ -19,9 +20,11 @@ impl Context<'_> {
                 "Stalled is true: its message says what to do",
             );
         }
+        let progressing = self.progressing();
         ConditionState {
             kind: RECONCILING,
-            ..self.progressing()
+            is: progressing.is.map(|is| is || progressing.reason == CANNOT_WATCH),
+            ..progressing
         }
     }
 

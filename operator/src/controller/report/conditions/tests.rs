@@ -549,6 +549,7 @@ fn a_failing_watch_degrades_the_cluster_and_stops_progress() {
         (Some(true), CANNOT_WATCH, "cannot watch")
     );
     assert_eq!(find("Progressing").reason, CANNOT_WATCH);
+    assert_eq!(find("Reconciling").is, Some(true), "the spec may not be applied");
     assert_eq!(find("Ready").is, Some(true), "nodes report it themselves");
 }
 
