@@ -16,7 +16,7 @@ suites=(
   'instructions        12 ^(Cargo\.|proto/|node/(raft|storage|core|server)/)'
   'optimized           32 ^(Cargo\.|(cli|common|node|operator|proto|sdk|tests/processes)/)'
   'packages            35 ^(Cargo\.|deploy/package|cli/raftctl/)'
-  'release             45 ^(Cargo\.|charts/|deploy/|tests/release/)'
+  'release             75 ^(Cargo\.|charts/|deploy/|tests/release/)'
 )
 
 # The files that differ from CI_BASE. By default these are the files of the last half day's commits, because many commits arrive together.
@@ -127,17 +127,10 @@ step_packages() {
   CARGO_TARGET_DIR=$PWD/target deploy/package-test target/dist
 }
 
-# A release of the optimized binaries, for this host's architecture, is pushed to a registry on loopback and installed from there. Its
-# images upgrade a cluster of the previous release.
+# A release is pushed to a registry on loopback and installed from there. Its images upgrade a cluster of the previous release.
 step_release() {
-  local binaries=target/ci/release architecture prefix version name pushed=''
-  architecture=$(dpkg --print-architecture)
-  build_shipped
-  rm -rf $binaries
-  mkdir -p "$binaries/$architecture"
-  cp "${shipped[@]/#/target/dist/}" "$binaries/$architecture"
-  # shellcheck disable=SC2154
-  tests/release/make $binaries --base-image "$base_image"
+  local prefix version name pushed=''
+  tests/release/make
   tests/release/serve --nodes tests/release/install
   read -r prefix version <target/publish/name
   for name in operator node replicator; do pushed+=$name=$prefix/raft-$name:$version,; done

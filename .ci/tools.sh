@@ -113,10 +113,11 @@ prometheus_tools() {
 
 # Only releases and their tests need these.
 step_release_tools() {
-  if ! command -v skopeo >/dev/null || ! command -v jq >/dev/null; then
+  if ! type skopeo jq ip aarch64-linux-gnu-gcc qemu-aarch64-static &>/dev/null; then
     apt-get -qq update
-    DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends skopeo jq >/dev/null
+    DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends skopeo jq iproute2 crossbuild-essential-arm64 qemu-user-static >/dev/null
   fi
+  [ -d "$(rustc --print target-libdir --target aarch64-unknown-linux-gnu)" ] || rustup target add aarch64-unknown-linux-gnu
   helm_binary
   conda_binary cosign 'cosign=3' || go_binary cosign github.com/sigstore/cosign/v3/cmd/cosign@v3.1.1
   if ! command -v docker-registry >/dev/null; then
