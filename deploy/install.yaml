@@ -19,7 +19,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.2.0"
 # Only the Deployment mounts the token.
 automountServiceAccountToken: false
 ---
@@ -32,7 +32,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/name: raft-operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: 0.2.0-dev
+    app.kubernetes.io/version: 0.2.0
   name: raftclusters.raftlog.io
 spec:
   group: raftlog.io
@@ -4513,7 +4513,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   - apiGroups: [raftlog.io]
     resources: [raftclusters]
@@ -4587,7 +4587,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.2.0"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [raftlog.io]
@@ -4604,7 +4604,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.2.0"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [raftlog.io]
@@ -4624,7 +4624,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -4646,7 +4646,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.2.0"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -4667,7 +4667,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.2.0"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -4688,7 +4688,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0-dev"
+    app.kubernetes.io/version: "0.2.0"
 spec:
   replicas: 1
   revisionHistoryLimit: 3
@@ -4703,7 +4703,7 @@ spec:
         app.kubernetes.io/instance: raft-operator
         app.kubernetes.io/name: raft-operator
         app.kubernetes.io/part-of: raft-log-replicator
-        app.kubernetes.io/version: 0.2.0-dev
+        app.kubernetes.io/version: 0.2.0
     spec:
       serviceAccountName: raft-operator
       automountServiceAccountToken: true
@@ -4718,13 +4718,13 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "raft-operator:0.2.0-dev"
+          image: "raft-operator:0.2.0"
           imagePullPolicy: IfNotPresent
           args:
             - --leader-elect
             - "--http-listen=[::]:8080"
-            - --default-node-image=raft-node:0.2.0-dev
-            - --default-replicator-image=raft-replicator:0.2.0-dev
+            - --default-node-image=raft-node:0.2.0
+            - --default-replicator-image=raft-replicator:0.2.0
             - --certificates=true
             - --log-format=plain
           env:
