@@ -6,7 +6,7 @@ suites=(
   "kubernetes_operator 19 ^($cluster_paths)"
   "kubernetes_storage  14 ^($cluster_paths|docs/operating/(backup|recovery)\.md|cli/archive/|node/storage/)"
   "kubernetes_security 11 ^($cluster_paths|common/(net|tls|access)/)"
-  "kubernetes_others   13 ^($cluster_paths|cli/raftctl/|node/replicator/|sdk/)"
+  "kubernetes_others   13 ^($cluster_paths|cli/(ctl|raftctl)/|node/replicator/|sdk/)"
   'platform             5 ^(charts|deploy|tests/platform)/'
   'macos                5 ^(Cargo\.|(cli|common|node|proto|sdk/rust)/)'
   'dragonboat           3 ^tests/benchmark/(go|dragonboat)/'
@@ -15,7 +15,7 @@ suites=(
   'docs                 4 ^(cli|common|node|operator|proto|sdk)/'
   'instructions        12 ^(Cargo\.|proto/|node/(raft|storage|core|server)/)'
   'optimized           32 ^(Cargo\.|(cli|common|node|operator|proto|sdk|tests/processes)/)'
-  'packages            35 ^(Cargo\.|deploy/package|cli/raftctl/)'
+  'packages            35 ^(Cargo\.|deploy/package|cli/(ctl|raftctl)/)'
   'release             75 ^(Cargo\.|charts/|deploy/|tests/release/)'
 )
 

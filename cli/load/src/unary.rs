@@ -16,11 +16,8 @@ pub struct UnaryClient(OperationsClient<Channel>);
 impl UnaryClient {
     /// Connects to the service Operations at `address`.
     pub async fn connect(address: SocketAddr) -> Result<Self, Error> {
-        let channel = Channel::from_shared(format!("http://{address}"))
-            .expect("an address makes a URI")
-            .tcp_nodelay(true)
-            .connect()
-            .await?;
+        let endpoint = Channel::from_shared(format!("http://{address}")).expect("an address makes a URI");
+        let channel = raftlog_net::names::open(endpoint.tcp_nodelay(true)).await?;
         Ok(Self(OperationsClient::new(channel)))
     }
 }

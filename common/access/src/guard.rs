@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{fs, io};
@@ -219,9 +220,11 @@ impl Guard {
         self.shared.security.load(peers, clients)
     }
 
-    /// Follows the files until it is dropped.
-    pub async fn follow(self) {
-        tokio::join!(self.reload(), self.fetch_keys());
+    /// Follows the files until it is dropped. It is boxed, so that a binary has the code of its HTTP client once.
+    pub fn follow(self) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        Box::pin(async move {
+            tokio::join!(self.reload(), self.fetch_keys());
+        })
     }
 
     async fn reload(&self) {

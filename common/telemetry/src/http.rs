@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,8 +11,8 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
-use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use hyper_util::server::conn::auto::Builder;
+use hyper::server::conn::http1::Builder;
+use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
@@ -73,23 +74,21 @@ pub async fn serve(listener: BoundedListener, probe: Arc<dyn Probe>) {
     serve_router(listener, router(probe)).await;
 }
 
-/// Serves any routes until the future is dropped.
-pub async fn serve_router(mut listener: BoundedListener, router: Router) {
-    let mut server = Builder::new(TokioExecutor::new()).http1_only();
-    server
-        .http1()
-        .timer(TokioTimer::new())
-        .header_read_timeout(HEADER_MAX);
-    loop {
-        let connection = TokioIo::new(listener.accept().await);
-        let (server, router) = (server.clone(), router.clone());
-        tokio::spawn(async move {
+/// Serves any routes until the future is dropped. It is boxed, so that a binary has the server's code once, and not for each crate that
+/// awaits it.
+pub fn serve_router(
+    mut listener: BoundedListener,
+    router: Router,
+) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+    let mut server = Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(HEADER_MAX);
+    Box::pin(async move {
+        loop {
+            let connection = TokioIo::new(listener.accept().await);
             // Errors concern only this connection.
-            let _ = server
-                .serve_connection(connection, TowerToHyperService::new(router))
-                .await;
-        });
-    }
+            tokio::spawn(server.serve_connection(connection, TowerToHyperService::new(router.clone())));
+        }
+    })
 }
 
 fn router(probe: Arc<dyn Probe>) -> Router {

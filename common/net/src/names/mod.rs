@@ -21,6 +21,7 @@ use hyper_util::client::legacy::connect::dns::Name;
 use raftlog_tls::{Client, Connector};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
+use tonic::codegen::BoxFuture;
 use tonic::transport::{Channel, Endpoint, Error};
 use tower::Service;
 
@@ -52,7 +53,7 @@ impl Names {
     ) -> Result<Connection, Error> {
         let endpoint = settings(endpoint(url, tls.is_some())?);
         if is_socket(url) {
-            let channel = endpoint.connect().await?;
+            let channel = open(endpoint).await?;
             return Ok(Connection {
                 channel,
                 is_remembered: false,
@@ -60,7 +61,7 @@ impl Names {
         }
         let memory = Arc::new(Memory::default());
         let connector = Connector::new(self.connector(timeout, &memory), tls);
-        let channel = endpoint.connect_with_connector(connector).await?;
+        let channel = open_with(endpoint, connector).await?;
         memory.is_closed.store(true, Ordering::Relaxed);
         Ok(Connection {
             channel,
@@ -93,7 +94,7 @@ impl Names {
     ) -> Result<Channel, Error> {
         let endpoint = settings(endpoint(url, tls.is_some())?);
         let connector = Connector::new(self.connector(timeout, &Arc::default()), tls);
-        Ok(endpoint.connect_with_connector_lazy(connector))
+        Ok(open_lazy(&endpoint, connector))
     }
 
     fn connector(&self, timeout: Duration, memory: &Arc<Memory>) -> HttpConnector<Resolver> {
@@ -107,6 +108,21 @@ impl Names {
         connector.set_connect_timeout(Some(timeout));
         connector
     }
+}
+
+/// [`Endpoint::connect`], with one copy of the HTTP/2 client for all callers. Each crate that awaits that function itself gets a copy of
+/// its own, which adds about 300 kB to a binary.
+pub fn open(endpoint: Endpoint) -> BoxFuture<Channel, Error> {
+    Box::pin(async move { endpoint.connect().await })
+}
+
+/// Like [`open`], these are neither generic nor `async`.
+fn open_with(endpoint: Endpoint, connector: Connector<HttpConnector<Resolver>>) -> BoxFuture<Channel, Error> {
+    Box::pin(async move { endpoint.connect_with_connector(connector).await })
+}
+
+fn open_lazy(endpoint: &Endpoint, connector: Connector<HttpConnector<Resolver>>) -> Channel {
+    endpoint.connect_with_connector_lazy(connector)
 }
 
 /// The host in `HOST:PORT` if it is a name that has to be resolved, and not an IP address.

@@ -284,7 +284,7 @@ async fn connect(url: &str) -> Result<StateMachineClient<Channel>, Failure> {
         .tcp_nodelay(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(WINDOW_BYTES);
-    let channel = match timeout(CONNECT_MAX, endpoint.connect()).await {
+    let channel = match timeout(CONNECT_MAX, raftlog_net::names::open(endpoint)).await {
         Ok(Ok(channel)) => channel,
         Ok(Err(error)) => return Err(Failure::no_connection(&format!(": {}", root_cause(&error)))),
         Err(_) => return Err(Failure::no_connection(&format!(" within {CONNECT_MAX:?}"))),

@@ -201,7 +201,7 @@ impl<'a> Instance<'a> {
     async fn connect(&self, window: Option<u32>) -> Result<StateMachineClient<Channel>, String> {
         let channel = async {
             let endpoint = Endpoint::from_shared(self.launch.url())?;
-            endpoint.initial_stream_window_size(window).connect().await
+            raftlog_net::names::open(endpoint.initial_stream_window_size(window)).await
         };
         let channel = channel
             .await
