@@ -19,8 +19,19 @@ const LOCK_POLL: Duration = Duration::from_millis(50);
 /// Keeps other processes out of the directory until it is dropped. Clones share the lock.
 #[derive(Debug, Clone)]
 pub struct DirectoryLock(
-    #[expect(dead_code, reason = "the lock is held until the file is dropped")] Arc<File>,
+    #[cfg_attr(not(test), expect(dead_code, reason = "the lock is held until it is dropped"))] Arc<Locked>,
 );
+
+#[derive(Debug)]
+struct Locked(File);
+
+impl Drop for Locked {
+    /// Closing the file is not enough: a child process has a copy of the descriptor between `fork` and `exec`.
+    fn drop(&mut self) {
+        // If this fails, the lock ends with the last descriptor.
+        let _ = self.0.unlock();
+    }
+}
 
 impl DirectoryLock {
     /// Locks an existing directory. Waits up to `patience` if another process has locked it, and calls `waits` once if it
@@ -30,7 +41,7 @@ impl DirectoryLock {
         patience: Duration,
         waits: impl FnOnce(&OpenError),
     ) -> Result<Self, OpenError> {
-        wait_for_lock(directory, patience, waits).map(|file| Self(Arc::new(file)))
+        wait_for_lock(directory, patience, waits).map(|file| Self(Arc::new(Locked(file))))
     }
 }
 
@@ -92,5 +103,23 @@ fn name_of_holder(lock: &mut File) -> String {
     match (read, text.trim().parse::<u32>()) {
         (Ok(_), Ok(pid)) => format!("process {pid}"),
         _ => "another process".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lock_ends_while_a_child_has_its_descriptor() {
+        let directory = tempfile::tempdir().unwrap();
+        let take = || DirectoryLock::take(directory.path(), Duration::ZERO, |_| ());
+        let lock = take().unwrap();
+        let _of_child = lock.0.0.try_clone().unwrap();
+        let shared = lock.clone();
+        drop(lock);
+        assert!(matches!(take(), Err(OpenError::InUse { .. })));
+        drop(shared);
+        take().unwrap();
     }
 }
