@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::os::fd::OwnedFd;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -79,6 +80,8 @@ pub(crate) struct Endpoint {
 /// A server for the endpoint. When it is dropped, its connections break, as if its process had been killed.
 pub(crate) struct Serving {
     runtime: Option<Runtime>,
+    /// The listening socket, as the only type of the standard library that has `shutdown`.
+    listener: TcpStream,
     scheme: &'static str,
     pub(crate) address: SocketAddr,
 }
@@ -90,6 +93,8 @@ impl Drop for Serving {
         if let Some(runtime) = self.runtime.take() {
             let _ = std::thread::spawn(|| runtime.shutdown_timeout(LONG)).join();
         }
+        // Closing is not enough: the child of another test has a copy of the descriptor between `fork` and `exec`.
+        self.listener.shutdown(Shutdown::Both).unwrap();
     }
 }
 
@@ -150,6 +155,7 @@ impl Endpoint {
         let at = at.unwrap_or_else(|| ([127, 0, 0, 1], test_support::port::reserve()).into());
         let listener = std::net::TcpListener::bind(at).unwrap();
         listener.set_nonblocking(true).unwrap();
+        let copy = OwnedFd::from(listener.try_clone().unwrap());
         let listener = {
             let _guard = runtime.enter();
             TcpListener::from_std(listener).unwrap()
@@ -173,6 +179,7 @@ impl Endpoint {
         });
         Serving {
             runtime: Some(runtime),
+            listener: copy.into(),
             scheme,
             address,
         }

@@ -1,6 +1,6 @@
 //! The upgrade from version 0.1.0 (93444da) to feature level 3, with the released binaries.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -34,11 +34,10 @@ fn unpack() -> TempDir {
             PathBuf::from(&packed).join(format!("{name}.xz")),
             directory.path().join(name),
         );
-        let unpacked = Command::new(&xz)
-            .arg("-dc")
-            .arg(from)
-            .stdout(File::create(&to).unwrap())
-            .status();
+        // xz creates the binary. If this process did, the child of another test could inherit it open for writing: ETXTBSY.
+        let copy = to.with_extension("xz");
+        fs::copy(from, &copy).unwrap();
+        let unpacked = Command::new(&xz).arg("--decompress").arg(copy).status();
         assert!(unpacked.unwrap().success(), "{name}");
         fs::set_permissions(to, fs::Permissions::from_mode(0o755)).unwrap();
     }
