@@ -98,7 +98,7 @@ fn table(name: &str) -> Result<String, String> {
             "raftlog-tls",
         ])?,
         "metrics-raft-operator" => metrics::table(&["raft-operator", "raftlog-net", "raftlog-telemetry"])?,
-        "metrics-archiver" => metrics::table(&["raftctl"])?,
+        "metrics-archiver" => metrics::table(&["raftlog-ctl"])?,
         "metrics-tracing" => metrics::table(&["raftlog-trace"])?,
         "error-reasons" => reasons::table()?,
         other => return Err(format!("there is no table {other}")),
