@@ -499,7 +499,7 @@ async fn bench_prints_throughput_latency_and_the_limits_of_the_machine() {
             "--size",
             "64",
             "--duration",
-            "1s",
+            "3s",
             "--warm-up",
             "100ms",
         ];

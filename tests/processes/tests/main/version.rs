@@ -48,9 +48,14 @@ async fn only_debug_builds_warn_when_they_serve_or_measure() {
     let is_debug = binaries::path("raft-node").ends_with("debug/raft-node");
     let mut cluster = Cluster::start(Options::quick().of(1)).await;
     let bench = cluster
-        .raftctl(&["bench", "--duration=100ms", "--warm-up=10ms"])
+        .raftctl(&["bench", "--duration=1ns", "--warm-up=10ms"])
         .await;
-    let mut outputs = vec![bench.expect(0, &[]).stderr.clone()];
+    let said = bench.stderr.join("\n");
+    assert!(
+        bench.code == 1 && said.contains("no operation was answered"),
+        "{said}"
+    );
+    let mut outputs = vec![bench.stderr];
     cluster.node(1).terminate().await;
     cluster.replicator(1).terminate().await;
     outputs.extend(cluster.node(1).outputs());

@@ -98,6 +98,11 @@ pub(crate) async fn run(common: &Common, arguments: &BenchArgs) -> Result<(), Fa
     if let Some(notice) = raftlog_version::DEBUG_NOTICE {
         eprintln!("raftctl: {notice}");
     }
+    if outcome.answered == 0 && outcome.first_error.is_none() {
+        return Err(Failure::failed(
+            "no operation was answered within --duration, so there is no latency; measure for longer",
+        ));
+    }
     let report = report(arguments, &outcome, floor);
     Output::stdout().result(
         common.output,
