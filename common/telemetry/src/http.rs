@@ -16,14 +16,16 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
+use tokio_io_timeout::TimeoutWriter;
 
 use crate::exposition::{self, Format};
 use raftlog_net::address;
 use raftlog_net::listener::BoundedListener;
 
-/// A connection is closed if no complete request header arrives within this time.
-const HEADER_MAX: Duration = Duration::from_secs(10);
+/// A connection is closed if no complete request header arrives within this time, or if its client reads nothing for so long.
+const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The answer to a health check, with the reason.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -80,15 +82,25 @@ pub fn serve_router(
     mut listener: BoundedListener,
     router: Router,
 ) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-    let mut server = Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(HEADER_MAX);
     Box::pin(async move {
         loop {
-            let connection = TokioIo::new(listener.accept().await);
             // Errors concern only this connection.
-            tokio::spawn(server.serve_connection(connection, TowerToHyperService::new(router.clone())));
+            tokio::spawn(serve_connection(listener.accept().await, router.clone()));
         }
     })
+}
+
+async fn serve_connection(connection: impl AsyncRead + AsyncWrite, router: Router) -> hyper::Result<()> {
+    let mut connection = TimeoutWriter::new(connection);
+    connection.set_timeout(Some(PATIENCE));
+    let mut server = Builder::new();
+    server.timer(TokioTimer::new()).header_read_timeout(PATIENCE);
+    server
+        .serve_connection(
+            TokioIo::new(Box::pin(connection)),
+            TowerToHyperService::new(router),
+        )
+        .await
 }
 
 fn router(probe: Arc<dyn Probe>) -> Router {
@@ -240,6 +252,18 @@ mod tests {
         // Returns when the server closes the connection.
         stream.read_to_end(&mut answer).await.unwrap();
         assert!(ask(address, "GET /livez HTTP/1.0\r\n\r\n").await.contains("ok\n"));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn connection_that_reads_nothing_is_closed() {
+        let (mut client, connection) = tokio::io::duplex(64);
+        let router = Router::new().route("/", get(|| async { "x".repeat(1 << 20) }));
+        client
+            .write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
+            .await
+            .unwrap();
+        let served = tokio::time::timeout(PATIENCE * 2, serve_connection(connection, router)).await;
+        assert!(served.expect("the connection is still open").is_err());
     }
 
     #[tokio::test]

@@ -94,6 +94,16 @@ pub fn init(format: LogFormat, node: Option<u32>) -> Result<Logging, LoggingErro
     let filter = EnvFilter::builder()
         .with_default_directive(LevelFilter::INFO.into())
         .from_env()?;
+    // rustls warns for each connection of a gRPC client that dials an IP address, and sends that as the server's name.
+    let filter = if filter.max_level_hint() <= Some(LevelFilter::INFO) {
+        filter.add_directive(
+            "rustls::msgs::handshake=off"
+                .parse()
+                .expect("this is a directive"),
+        )
+    } else {
+        filter
+    };
     tracing_subscriber::registry()
         .with(filter)
         .with(LineLayer {

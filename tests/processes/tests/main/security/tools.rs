@@ -23,7 +23,7 @@ fn expect(finished: &Finished, code: i32, words: &str) {
 async fn openssl_and_python_connect_with_certificates() {
     let openssl = requirements::binary("openssl");
     let python = Python::find();
-    let (cluster, certificates, directory) =
+    let (mut cluster, certificates, directory) =
         start(&RULES.replace("clients: allow", "clients: require")).await;
     let _ = certificates.client("shop", SystemTime::now());
     let at = cluster.address(1).to_string();
@@ -69,6 +69,11 @@ async fn openssl_and_python_connect_with_certificates() {
     let arguments: Vec<&String> = arguments.iter().chain(&own).collect();
     let finished = process::run(Path::new(program), &arguments, b"").await;
     finished.expect(0, &["committed"]);
+
+    // grpcio sends the IP address as the server's name, which rustls warns about.
+    cluster.node(1).terminate().await;
+    let lines = cluster.node(1).outputs().concat();
+    assert!(!lines.iter().any(|line| line.contains("SNI")), "{lines:?}");
 }
 
 /// Submits an operation, whose message has the bytes of the operation in field 1.
