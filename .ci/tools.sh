@@ -21,7 +21,7 @@ step_tools() {
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
   python_linters
-  conda_binary cargo-deny cargo-deny || cargo install --quiet --locked --debug --root target/ci/tools cargo-deny
+  conda_binary cargo-deny cargo-deny || cargo install --quiet --locked --debug --root target/ci/tools cargo-deny@0.19.0
   conda_binary actionlint actionlint || go_binary actionlint github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
   go_binary grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4
   go_binary staticcheck honnef.co/go/tools/cmd/staticcheck@v0.8.2
