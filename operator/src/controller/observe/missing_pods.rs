@@ -19,12 +19,21 @@ const PAGE: u32 = 500;
 /// Pages per list. The API server returns Events in the order of their names, so the latest may be on any page.
 const PAGES_MAX: usize = 20;
 
+/// Why pods of a StatefulSet are not created.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum CreationError {
+    /// The message of the latest warning about the StatefulSet.
+    Warning(String),
+    /// No warning was found: the StatefulSet controller may only be slow.
+    Unexplained,
+}
+
 /// Missing pods of one StatefulSet.
 #[derive(Debug, Clone, Default)]
 pub struct MissingPods {
     since: Option<Instant>,
     listed_at: Option<Instant>,
-    error: Option<String>,
+    error: Option<CreationError>,
 }
 
 impl MissingPods {
@@ -42,14 +51,14 @@ impl MissingPods {
         late && !listed
     }
 
-    /// Why pods of the StatefulSet are missing, if any are and the cause is known.
+    /// Why pods of the StatefulSet are missing, if any have been for a while.
     pub async fn error(
         &mut self,
         client: &Client,
         namespace: &str,
         name: &str,
         missing: bool,
-    ) -> Option<String> {
+    ) -> Option<CreationError> {
         let now = Instant::now();
         if self.update(missing, now) {
             self.listed_at = Some(now);
@@ -59,8 +68,12 @@ impl MissingPods {
     }
 }
 
-/// The message of the latest warning about the StatefulSet.
-pub(in crate::controller) async fn latest_warning(client: &Client, namespace: &str, name: &str) -> String {
+/// The latest warning about the StatefulSet.
+pub(in crate::controller) async fn latest_warning(
+    client: &Client,
+    namespace: &str,
+    name: &str,
+) -> CreationError {
     let api: Api<Event> = Api::namespaced(client.clone(), namespace);
     let selector = format!("involvedObject.kind=StatefulSet,involvedObject.name={name},type=Warning");
     let mut parameters = ListParams::default().fields(&selector).limit(PAGE);
@@ -75,10 +88,10 @@ pub(in crate::controller) async fn latest_warning(client: &Client, namespace: &s
             break;
         }
     }
-    found.and_then(|event| event.message).map_or_else(
-        || format!("see `kubectl describe statefulset {name}`"),
-        |message| excerpt(&message),
-    )
+    let message = found.and_then(|event| event.message);
+    message.map_or(CreationError::Unexplained, |message| {
+        CreationError::Warning(excerpt(&message))
+    })
 }
 
 /// The Event with the highest version. Versions are compared as numbers, not as text.

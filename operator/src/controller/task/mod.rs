@@ -200,6 +200,7 @@ impl Task {
         if self.generation != metadata.generation {
             self.generation = metadata.generation;
             self.failures.clear();
+            self.observer.spec_changed();
             self.reporter.spec_changed();
         }
     }

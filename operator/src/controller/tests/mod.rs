@@ -19,7 +19,7 @@ use super::apply::applier::Applier;
 use super::observe::cache::Cache;
 use super::observe::dialer::Dialer;
 use super::observe::listener::Key;
-use super::observe::missing_pods::latest_warning;
+use super::observe::missing_pods::{CreationError, latest_warning};
 use super::observe::watches::{PATIENCE, Watches};
 use super::plan::step::Step;
 use super::report::metrics::Metrics;
@@ -339,8 +339,8 @@ async fn the_cause_of_missing_pods_is_found_on_any_page_of_events() {
             }),
         );
     }
-    let message = latest_warning(&server.client(), "shop", "demo").await;
-    assert_eq!(message, "exceeded quota");
+    let error = latest_warning(&server.client(), "shop", "demo").await;
+    assert_eq!(error, CreationError::Warning("exceeded quota".into()));
 }
 
 /// Without its UID, a step could delete the successor of an object. Without `Orphan`, all pods would go with their StatefulSet.

@@ -25,6 +25,7 @@ use self::stateful_set::StatefulSetView;
 use self::tls::Certificates;
 use crate::controller::observe::access::Applied;
 use crate::controller::observe::archiver::ArchiveView;
+use crate::controller::observe::missing_pods::CreationError;
 use crate::crd::status::STATE_DIVERGED;
 use crate::crd::status::{Images, MemberStatus, RaftClusterStatus};
 use crate::resources::pod_defaults::PodDefaults;
@@ -47,8 +48,8 @@ pub struct Observed {
     pub files: Option<String>,
     /// Whether the pods that run apply the wanted access rules, by node number.
     pub access: BTreeMap<u32, Applied>,
-    /// Why pods of the StatefulSet are not created, if that is known.
-    pub creation_error: Option<String>,
+    /// Why pods of the StatefulSet are not created, if some have been missing for a while.
+    pub creation_error: Option<CreationError>,
     /// Why it is unknown whether the Kubernetes nodes of volumes are lost, if it is.
     pub machines_error: Option<String>,
     /// A pod or PVC of a deleted StatefulSet that has to go first, as the clause after "waits until".

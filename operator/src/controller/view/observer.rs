@@ -72,6 +72,12 @@ impl Observer {
         self.owner = owner;
         self.strays_deleted.clear();
         self.replaced_set = None;
+        self.spec_changed();
+    }
+
+    /// Why the pods of an earlier spec were refused says nothing about a corrected one.
+    pub fn spec_changed(&mut self) {
+        self.missing_pods = MissingPods::default();
     }
 
     /// The state of the cluster now.

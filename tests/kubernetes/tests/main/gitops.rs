@@ -78,6 +78,42 @@ pub(crate) fn kstatus_and_argo_cd_see_progress_and_failure(images: &Images) {
     outcome("Current Suspended");
 }
 
+/// Flux would otherwise report the correction as failed, with the error of the earlier spec.
+pub(crate) fn refused_pods_stall_only_their_own_spec(images: &Images) {
+    let installed = Installation::new("refused", images);
+    installed.kubectl(&["create", "quota", "limits", "--hard=limits.cpu=10"]);
+    let limits = |cpu: &str| {
+        let resources = json!({"requests": {"cpu": "10m"}, "limits": {"cpu": cpu}});
+        json!({"node": resources, "replicator": resources})
+    };
+    // The API server refuses all pods until the quota has a status.
+    installed.kubectl(&[
+        "wait",
+        "quota/limits",
+        "--for=jsonpath={.status.hard}",
+        "--timeout=2m",
+    ]);
+    let mut spec = small(1);
+    spec["resources"] = limits("20");
+    let cluster = RaftCluster::create(&installed, "demo", &spec);
+    let stalled_since = |generation: u64| {
+        eventually("Stalled", || {
+            let status = cluster.object()?["status"].take();
+            let mut conditions = status["conditions"].as_array().into_iter().flatten();
+            conditions
+                .find(|condition| condition["type"] == "Stalled" && condition["reason"] == "PodsNotCreated")
+                .filter(|_| status["observedGeneration"] == generation)
+                .map(|condition| condition["lastTransitionTime"].clone())
+                .ok_or_else(|| status.to_string())
+        })
+    };
+    let first = stalled_since(1);
+    cluster.patch(&json!({"resources": limits("15")}));
+    assert_ne!(stalled_since(2), first, "the new spec was never in progress");
+    cluster.patch(&json!({"resources": limits("1")}));
+    cluster.until_ready(1);
+}
+
 pub(crate) fn the_roles_view_edit_and_admin_include_raft_clusters(images: &Images) {
     let installed = Installation::new("roles", images);
     installed.set(&["aggregatedRoles=true"]);

@@ -55,6 +55,7 @@ const TESTS: &[Test] = &[
     test!(majority::a_pvc_that_cannot_be_read_is_given_up_only_with_discard),
     test!(deletion::kept_volumes_are_adopted_and_others_are_deleted_without_an_operator),
     test!(gitops::kstatus_and_argo_cd_see_progress_and_failure),
+    test!(gitops::refused_pods_stall_only_their_own_spec),
     test!(gitops::the_roles_view_edit_and_admin_include_raft_clusters),
     test!(manifests::kubectl_apply_works_on_either_side),
     test!(archives::an_archive_in_s3_is_the_origin_of_a_new_cluster),

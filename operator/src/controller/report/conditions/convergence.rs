@@ -5,6 +5,7 @@ use super::degraded::START_SECONDS;
 use super::restore::{RESTORE_FAILED, RESTORE_SKIPPED};
 use super::{Context, word};
 use crate::controller::apply::error::LASTING;
+use crate::controller::observe::missing_pods::CreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::{ConditionState, RECONCILING, STALLED};
 
@@ -38,7 +39,7 @@ impl Context<'_> {
             .or_else(|| trouble.map(|trouble| stalled(trouble.reason, &trouble.message)))
             .or_else(|| Some(self.resize_unsupported()).filter(|resize| resize.is == Some(true)))
             .or_else(|| self.refused_step())
-            .or_else(|| self.pods_not_created())
+            .or_else(|| self.refused_pods())
             .or_else(|| self.not_restored(RESTORE_FAILED))
             .or_else(|| self.not_restored(RESTORE_SKIPPED))
             .or_else(|| self.failing_container())
@@ -59,6 +60,11 @@ impl Context<'_> {
         let mut failures = self.failures.reported();
         let failure = failures.find(|failure| LASTING.contains(&failure.reason))?;
         Some(stalled(failure.reason, &failure.message))
+    }
+
+    fn refused_pods(&self) -> Option<ConditionState> {
+        let is_refused = matches!(self.observed.creation_error, Some(CreationError::Warning(_)));
+        self.pods_not_created().filter(|_| is_refused)
     }
 
     /// A pod with an earlier template says nothing about a corrected spec.

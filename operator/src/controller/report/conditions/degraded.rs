@@ -3,6 +3,7 @@
 use super::resize::is_resize_refusal;
 use super::restore::{RESTORE_FAILED, RESTORE_SKIPPED};
 use super::{Context, word};
+use crate::controller::observe::missing_pods::CreationError;
 use crate::controller::observe::watches::CANNOT_WATCH;
 use crate::controller::report::condition::ConditionState;
 use crate::text::excerpt;
@@ -54,7 +55,13 @@ impl Context<'_> {
     }
 
     pub(super) fn pods_not_created(&self) -> Option<ConditionState> {
-        let error = self.observed.creation_error.as_ref()?;
+        let error = match self.observed.creation_error.as_ref()? {
+            CreationError::Warning(message) => message,
+            CreationError::Unexplained => &format!(
+                "see `kubectl describe statefulset {}`",
+                self.desired.cluster.name_any()
+            ),
+        };
         let message = format!("pods are not created: {error}; correct the cause, or the spec");
         Some(degraded("PodsNotCreated", message))
     }

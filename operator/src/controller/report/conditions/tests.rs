@@ -13,6 +13,7 @@ use crate::controller::apply::failures::Attempt;
 use crate::controller::fixture::World;
 use crate::controller::observe::access::Applied;
 use crate::controller::observe::archiver::ArchiveView;
+use crate::controller::observe::missing_pods::CreationError;
 use crate::controller::plan::step::Step;
 use crate::controller::report::absence::Absence;
 use crate::controller::report::condition::{
@@ -163,7 +164,7 @@ fn degraded_names_the_most_urgent_cause() {
     });
     let reason = |world: &World, failures: &Failures| find(world, failures, "Degraded").reason;
     assert_eq!(reason(&world, &Failures::default()), "Unschedulable");
-    world.observed.creation_error = Some("exceeded quota".into());
+    world.observed.creation_error = Some(CreationError::Warning("exceeded quota".into()));
     assert_eq!(reason(&world, &Failures::default()), "PodsNotCreated");
     let mut failures = Failures::default();
     failures.failed(
@@ -192,8 +193,12 @@ fn only_problems_that_need_help_stall() {
             of_container,
         }
     }
-    let cases: [(Change, &str); 8] = [
+    let cases: [(Change, &str); 9] = [
         (|_| {}, ""),
+        (
+            |world| world.observed.creation_error = Some(CreationError::Unexplained),
+            "",
+        ),
         (|world| world.set_spec("replicas: 1"), "Reconciling Acting"),
         (
             |world| world.pod(3).problem = Some(problem("Unschedulable", false)),
@@ -222,7 +227,7 @@ fn only_problems_that_need_help_stall() {
         (
             |world| {
                 world.set_spec("replicas: 5");
-                world.observed.creation_error = Some("exceeded quota".into());
+                world.observed.creation_error = Some(CreationError::Warning("exceeded quota".into()));
             },
             "Stalled PodsNotCreated",
         ),
