@@ -9,12 +9,15 @@ for _, condition in ipairs(status.conditions or {}) do
   conditions[condition.type] = condition
 end
 
--- The first true condition decides. Degraded follows Reconciling, because a pod that waits for a new host must not fail a sync.
+-- A pod that waits for a new host must not fail a sync, also if it is the last one to restart.
+local is_waiting = (conditions.Degraded or {}).reason == "Unschedulable"
+
+-- The first true condition decides.
 for _, rule in ipairs({
   {"Stalled", "Degraded"},
   {"ReconciliationPaused", "Suspended"},
   {"Reconciling", "Progressing"},
-  {"Degraded", "Degraded"},
+  {"Degraded", is_waiting and "Progressing" or "Degraded"},
   {"Ready", "Healthy"},
 }) do
   local condition = conditions[rule[1]]

@@ -1,7 +1,7 @@
 {{- if .Values.crds.install }}
 {{- $crd := .Files.Get "files/crd.yaml" | fromYaml }}
 {{- if .Values.crds.keep }}
-{{- $_ := set $crd.metadata "annotations" (dict "helm.sh/resource-policy" "keep") }}
+{{- $_ := set $crd.metadata "annotations" (dict "helm.sh/resource-policy" "keep" "argocd.argoproj.io/sync-options" "Prune=false,Delete=false") }}
 {{- end }}
 {{- $_ := set $crd.metadata "labels" (include "raft-operator.labels" . | fromYaml) }}
 {{- toYaml $crd }}

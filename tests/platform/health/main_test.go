@@ -20,6 +20,7 @@ func TestVerdicts(t *testing.T) {
 		{"an earlier spec has failed", 1, "Stalled Degraded", "InProgress Progressing"},
 		{"forming", 2, "Reconciling", "InProgress Progressing"},
 		{"a pod waits for a host", 2, "Reconciling Degraded", "InProgress Progressing"},
+		{"the last pod waits for a host", 2, "Degraded Unschedulable", "InProgress Progressing"},
 		{"a pod restarts", 2, "", "InProgress Progressing"},
 		{"access rules spread", 2, "Ready Reconciling", "InProgress Progressing"},
 		{"ready", 2, "Ready", "Current Healthy"},
@@ -34,7 +35,11 @@ func TestVerdicts(t *testing.T) {
 			if slices.Contains(strings.Fields(row.isTrue), kind) {
 				status = "True"
 			}
-			conditions = append(conditions, map[string]string{"type": kind, "status": status, "message": "message"})
+			condition := map[string]string{"type": kind, "status": status, "message": "message"}
+			if kind == "Degraded" && strings.Contains(row.isTrue, "Unschedulable") {
+				condition["reason"] = "Unschedulable"
+			}
+			conditions = append(conditions, condition)
 		}
 		object, err := json.Marshal(map[string]any{
 			"apiVersion": "raftlog.io/v1alpha1",
