@@ -32,9 +32,9 @@ spec:
           - {kind: ServiceAccount, version: v1, name: ""}
           - {kind: PodDisruptionBudget, version: v1, name: ""}
           - {kind: NetworkPolicy, version: v1, name: ""}
-        # Descriptions come from the CRD.
+        # Descriptions come from the CRD. Replicas are no podCount, whose arrows would step to an even number.
         specDescriptors:
-          - {path: replicas, displayName: Replicas, x-descriptors: ["urn:alm:descriptor:com.tectonic.ui:podCount"]}
+          - {path: replicas, displayName: Replicas, x-descriptors: ["urn:alm:descriptor:com.tectonic.ui:number"]}
           - {path: storage.size, displayName: Volume size, x-descriptors: ["urn:alm:descriptor:com.tectonic.ui:text"]}
           - {path: storage.storageClassName, displayName: Storage class, x-descriptors: ["urn:alm:descriptor:io.kubernetes:StorageClass"]}
           - {path: image.node, displayName: Node image, x-descriptors: ["urn:alm:descriptor:com.tectonic.ui:text"]}
