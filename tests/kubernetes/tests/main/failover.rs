@@ -16,8 +16,8 @@ const REPLICAS: u32 = 5;
 const ELECTION_TIMEOUT_MAX_MS: i64 = 3_000;
 /// The Service of the leader follows a new leader within this time.
 const SERVICE_FOLLOWS_MS: i64 = 2_000;
-/// The tolerance for observed times: nodes are polled every 20 ms, and it takes a moment to cut off a Kubernetes node.
-const SEEN_LATE_MS: i64 = 100;
+/// The tolerance for observed times: nodes are polled every 20 ms.
+const SEEN_LATE_MS: i64 = 50;
 /// The binary that observes nodes.
 const POLL_NODES: &str = env!("CARGO_BIN_EXE_poll-nodes");
 
@@ -185,6 +185,8 @@ impl Round<'_> {
         .term;
         let began = now_ms();
         let broken = self.machines.break_it(&machine, fault);
+        // The leader hears its peers until the command has cut it off, which takes long on a busy host.
+        let cut_off = now_ms();
         let elected = eventually("a new leader", || {
             from_outside.first(began, |seen| seen.role == "leader" && seen.term > term)
         });
@@ -194,7 +196,7 @@ impl Round<'_> {
                 let unready = eventually("503 inside the Kubernetes node", || {
                     from_inside.first(began, |seen| seen.pod == pod.name && seen.code == 503)
                 });
-                let after = unready.at_ms.saturating_sub(began);
+                let after = unready.at_ms.saturating_sub(cut_off);
                 if pod.name == leader {
                     times.leader_unready.push(after);
                 } else {
