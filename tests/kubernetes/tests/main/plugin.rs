@@ -173,9 +173,15 @@ fn users_without_the_secret_need_a_permission(shell: &Shell<'_>, cluster: &RaftC
     let output = shell.command(&script).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     shell.expect("health demo --as guest", 0, "healthy");
-    let before = refused_calls(cluster);
+    // Nodes may refuse the console until it has seen that its permission is withdrawn.
+    let refused = || {
+        let mut lines = refused_calls(cluster);
+        lines.retain(|line| !line.contains("/demo-console"));
+        lines
+    };
+    let before = refused();
     shell.expect("explain demo 1 --as guest", 0, "executed on nodes 1, 2 and 3");
-    assert_eq!(refused_calls(cluster), before);
+    assert_eq!(refused(), before);
     shell.expect("submit demo refused --as guest", 1, "give --token-file");
     // The identity that the user gives is not replaced by that of the members.
     shell.expect("get demo 1 --token-file token", 3, "may: [read]");
