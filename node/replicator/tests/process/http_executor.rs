@@ -562,13 +562,20 @@ async fn an_endpoint_that_hangs_affects_neither_memory_nor_readiness_nor_the_exi
     let mut pod = Pod::start(script, &[]);
     let log = Log::of(std::iter::repeat_n(vec![7; 1 << 20], 96));
     let (mut node, _) = MockNode::start(pod.program.clients, 0).await;
+    let before = pod.metric("process_resident_memory_bytes");
     for operation in &log.0 {
         node.feed(std::slice::from_ref(operation), operation.index).await;
+        node.progress(|progress| progress.commit_index == operation.index)
+            .await;
+        // Operations that wait for the disk take memory too. How many they are depends on the disk, not on the endpoint.
+        while pod.metric("raftlog_replicator_feed_buffered_bytes") > 0 {
+            tokio::task::yield_now().await;
+        }
     }
-    node.progress(|progress| progress.commit_index == 96).await;
     pod.endpoint.wait("the second", |state| state.calls.len() == 2);
-    let memory = pod.metric("process_resident_memory_bytes");
-    assert!(memory < 80 << 20, "{memory} bytes");
+    let grown = pod.program.most_memory() - before;
+    // The cache has 8 MiB.
+    assert!(grown < 24 << 20, "{grown} bytes");
     let (code, body) = pod.program.get("/readyz");
     assert_eq!(code, 200, "{body}");
     node.say(Message::ResultsWanted(ResultsWanted { indexes: vec![2, 3] }))
