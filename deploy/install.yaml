@@ -3006,7 +3006,7 @@ spec:
                 description: Resource requests and limits of the containers.
                 properties:
                   archive:
-                    description: Those of the archiver. By default it has a memory
+                    description: Resources of the archiver. By default it has a memory
                       limit, and a CPU limit if the node has one.
                     properties:
                       limits:
@@ -3111,7 +3111,8 @@ spec:
                         type: object
                     type: object
                   console:
-                    description: Those of the console, with defaults as for the archiver.
+                    description: Resources of the console, with defaults as for the
+                      archiver.
                     properties:
                       limits:
                         additionalProperties:
@@ -3216,7 +3217,7 @@ spec:
                     type: object
                   node:
                     default: {}
-                    description: Those of the node.
+                    description: CPU and memory of the container of the Raft node.
                     properties:
                       limits:
                         additionalProperties:
@@ -3321,7 +3322,7 @@ spec:
                     type: object
                   replicator:
                     default: {}
-                    description: Those of the replicator.
+                    description: CPU and memory of the container of the replicator.
                     properties:
                       limits:
                         additionalProperties:
@@ -3425,7 +3426,7 @@ spec:
                         type: object
                     type: object
                   restore:
-                    description: Those of the container that restores bootstrap.archive.
+                    description: Resources of the container that restores bootstrap.archive.
                       The default is those of the node, if that has limits.
                     properties:
                       limits:
@@ -3530,8 +3531,8 @@ spec:
                         type: object
                     type: object
                   testClient:
-                    description: Those of the test client, with defaults as for the
-                      archiver.
+                    description: Resources of the test client, with defaults as for
+                      the archiver.
                     properties:
                       limits:
                         additionalProperties:

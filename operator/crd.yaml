@@ -2630,8 +2630,8 @@ spec:
                 properties:
                   archive:
                     description: >-
-                      Those of the archiver. By default it has a memory limit, and a CPU limit if the
-                      node has one.
+                      Resources of the archiver. By default it has a memory limit, and a CPU limit if
+                      the node has one.
                     properties:
                       limits:
                         additionalProperties:
@@ -2727,7 +2727,7 @@ spec:
                         type: object
                     type: object
                   console:
-                    description: Those of the console, with defaults as for the archiver.
+                    description: Resources of the console, with defaults as for the archiver.
                     properties:
                       limits:
                         additionalProperties:
@@ -2824,7 +2824,7 @@ spec:
                     type: object
                   node:
                     default: {}
-                    description: Those of the node.
+                    description: CPU and memory of the container of the Raft node.
                     properties:
                       limits:
                         additionalProperties:
@@ -2921,7 +2921,7 @@ spec:
                     type: object
                   replicator:
                     default: {}
-                    description: Those of the replicator.
+                    description: CPU and memory of the container of the replicator.
                     properties:
                       limits:
                         additionalProperties:
@@ -3018,8 +3018,8 @@ spec:
                     type: object
                   restore:
                     description: >-
-                      Those of the container that restores bootstrap.archive. The default is those of
-                      the node, if that has limits.
+                      Resources of the container that restores bootstrap.archive. The default is
+                      those of the node, if that has limits.
                     properties:
                       limits:
                         additionalProperties:
@@ -3115,7 +3115,7 @@ spec:
                         type: object
                     type: object
                   testClient:
-                    description: Those of the test client, with defaults as for the archiver.
+                    description: Resources of the test client, with defaults as for the archiver.
                     properties:
                       limits:
                         additionalProperties:

@@ -10,25 +10,25 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ResourcesSpec {
-    /// Those of the node.
+    /// CPU and memory of the container of the Raft node.
     #[serde(default)]
     pub node: ComputeResources,
-    /// Those of the replicator.
+    /// CPU and memory of the container of the replicator.
     #[serde(default)]
     pub replicator: ComputeResources,
-    /// Those of the archiver. By default it has a memory limit, and a CPU limit if the node has one.
+    /// Resources of the archiver. By default it has a memory limit, and a CPU limit if the node has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "ComputeResources")]
     pub archive: Option<ComputeResources>,
-    /// Those of the console, with defaults as for the archiver.
+    /// Resources of the console, with defaults as for the archiver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "ComputeResources")]
     pub console: Option<ComputeResources>,
-    /// Those of the test client, with defaults as for the archiver.
+    /// Resources of the test client, with defaults as for the archiver.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "ComputeResources")]
     pub test_client: Option<ComputeResources>,
-    /// Those of the container that restores bootstrap.archive. The default is those of the node, if that has limits.
+    /// Resources of the container that restores bootstrap.archive. The default is those of the node, if that has limits.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "ComputeResources")]
     pub restore: Option<ComputeResources>,
