@@ -9,6 +9,7 @@ pub mod machines;
 pub mod missing_pods;
 pub mod nodes;
 pub mod ownership;
+pub mod spec_check;
 mod status_page;
 pub mod stored;
 mod validation;

@@ -21,6 +21,7 @@ use super::observe::archiver::ArchiverWatch;
 use super::observe::cache::Cache;
 use super::observe::dialer::Dialer;
 use super::observe::listener::Key;
+use super::observe::spec_check::SpecCheck;
 use super::observe::stored::{self, Refusal};
 use super::observe::watches::CANNOT_WATCH;
 use super::plan::lost_volumes::Losses;
@@ -51,6 +52,8 @@ const WHILE_LEADERLESS: Duration = Duration::from_secs(5);
 const WHILE_SETTLED: Duration = Duration::from_secs(10);
 /// Pause until the cache shows the latest writes, or nodes have responded for the first time.
 const WHILE_UNSEEN: Duration = Duration::from_millis(200);
+/// Pause after a spec could not be checked. A newer spec wakes the task.
+const WHILE_UNCHECKED: Duration = Duration::from_secs(2);
 /// A new task decides nothing before all nodes have responded, or this time has passed.
 const FIRST_RESPONSES: Duration = Duration::from_secs(4);
 
@@ -91,6 +94,7 @@ pub struct Task {
     shared: Shared,
     key: Key,
     wake: Arc<Notify>,
+    spec_check: SpecCheck,
     observer: Observer,
     results: ResultWatch,
     archiver: ArchiverWatch,
@@ -114,6 +118,7 @@ impl Task {
         let (client, cache) = (shared.client.clone(), Arc::clone(&shared.cache));
         let (dialer, to_replicators) = (Dialer::default(), Dialer::default());
         Self {
+            spec_check: SpecCheck::default(),
             observer: Observer::new(
                 client.clone(),
                 dialer.clone(),
@@ -210,7 +215,14 @@ impl Task {
         object: &DynamicObject,
         last_status: &RaftClusterStatus,
     ) -> Result<Duration, Refusal> {
-        let cluster = stored::parse_cluster(object)?;
+        let Some(object) = self
+            .spec_check
+            .complete(&self.shared.client, &self.key, object)
+            .await?
+        else {
+            return Ok(WHILE_UNCHECKED);
+        };
+        let cluster = stored::parse_cluster(&object)?;
         let watch_failure = self.shared.cache.failure();
         if let Some(message) = watch_failure.clone().filter(|_| !self.shared.cache.is_complete()) {
             let reason = CANNOT_WATCH;

@@ -12,6 +12,17 @@ use serde_json::{Value, json};
 /// The duration of a watch: it ends without an event.
 const WATCH: Duration = Duration::from_secs(5);
 
+/// What a list by name shows, compared with the watch.
+#[derive(Default)]
+pub(super) enum Stored {
+    #[default]
+    AsWatched,
+    /// The previous CRD has pruned the watched spec.
+    WithSpec(Value),
+    Newer,
+    Unavailable,
+}
+
 #[derive(Default)]
 struct State {
     forbidden: BTreeSet<String>,
@@ -21,6 +32,8 @@ struct State {
     written: Vec<(String, Value)>,
     /// A field of the status that the CRD lacks.
     undeclared: Option<&'static str>,
+    stored: Stored,
+    lists_by_name: usize,
 }
 
 /// Clones share their state.
@@ -59,6 +72,14 @@ impl ApiServer {
     /// Refuses a status with this field, as server-side apply does if the CRD lacks it.
     pub(super) fn lack_status_field(&self, field: &'static str) {
         self.state().undeclared = Some(field);
+    }
+
+    pub(super) fn store(&self, stored: Stored) {
+        self.state().stored = stored;
+    }
+
+    pub(super) fn lists_by_name(&self) -> usize {
+        self.state().lists_by_name
     }
 
     pub(super) fn allow_all(&self) {
@@ -120,7 +141,21 @@ impl ApiServer {
             tokio::time::sleep(WATCH).await;
             return Ok(Response::new(Body::empty()));
         }
-        let items = self.state().objects.get(&plural).cloned().unwrap_or_default();
+        let mut items = self.state().objects.get(&plural).cloned().unwrap_or_default();
+        let mut parts = query.split('&');
+        if let Some(name) = parts.find_map(|part| part.strip_prefix("fieldSelector=metadata.name%3D")) {
+            let mut state = self.state();
+            state.lists_by_name += 1;
+            items.retain(|item| item["metadata"]["name"] == name);
+            for item in &mut items {
+                match &state.stored {
+                    Stored::AsWatched => {}
+                    Stored::WithSpec(spec) => item["spec"] = spec.clone(),
+                    Stored::Newer => item["metadata"]["generation"] = json!(1000),
+                    Stored::Unavailable => return Ok(status(503, "ServiceUnavailable", "shutting down")),
+                }
+            }
+        }
         Ok(respond(200, &page(&items, &query)))
     }
 }

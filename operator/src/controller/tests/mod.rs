@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use self::api_server::ApiServer;
+use self::api_server::{ApiServer, Stored};
 use super::apply::applier::Applier;
 use super::observe::cache::Cache;
 use super::observe::dialer::Dialer;
@@ -87,10 +87,15 @@ impl Controller {
         exposition::encode(&registry, Format::Text).unwrap()
     }
 
-    /// Paths of all writes of the next 90 s, except for status and Events.
+    /// The changes of the next 90 s.
     async fn changes(&self) -> Vec<String> {
         self.server.clear_written();
         tokio::time::sleep(WHILE).await;
+        self.changes_so_far()
+    }
+
+    /// Takes the paths of all writes, except for status and Events.
+    fn changes_so_far(&self) -> Vec<String> {
         let written = self.server.written().into_iter().map(|(path, _)| path);
         self.server.clear_written();
         written
@@ -183,6 +188,37 @@ async fn the_operator_changes_nothing_while_its_view_is_outdated() {
     controller.server.allow_all();
     controller.writes(is_service).await;
     controller.writes(status_with("Progressing", "Waiting")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_unknown_field_is_refused_although_the_watch_has_pruned_it() {
+    let server = server(&json!({"replicas": 3}));
+    server.store(Stored::WithSpec(json!({"replicas": 3, "later": true})));
+    let controller = Controller::start(server);
+    controller.writes(status_with("Ready", "UnknownFields")).await;
+    assert_eq!(controller.changes_so_far(), [""; 0]);
+    controller.server.store(Stored::Unavailable);
+    assert_eq!(controller.changes().await, [""; 0]);
+    assert_eq!(controller.server.lists_by_name(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_spec_that_cannot_be_checked_changes_nothing_until_it_can() {
+    for (stored, cause) in [
+        (Stored::Unavailable, "shutting down"),
+        (Stored::Newer, "has not delivered"),
+    ] {
+        let server = server(&json!({"replicas": 3}));
+        server.store(stored);
+        let start = Instant::now();
+        let controller = Controller::start(server);
+        let event = controller.writes(event("CannotWatch")).await;
+        assert!(start.elapsed() >= PATIENCE, "the failure may be transient");
+        assert!(event["note"].as_str().unwrap().contains(cause), "{event}");
+        assert_eq!(controller.changes_so_far(), [""; 0]);
+        controller.server.store(Stored::AsWatched);
+        controller.writes(is_service).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

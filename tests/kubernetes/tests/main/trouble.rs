@@ -229,6 +229,12 @@ pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &Images
         requirements::skip(why);
     }
     let definition = Definition::weakened();
+    // The definition is that of a later version. This comes first: for a second, the operator's watch still prunes the new field.
+    let later = RaftCluster::create(
+        &installed,
+        "later",
+        &json!({"replicas": 1, "tls": {"revocation": "Require"}}),
+    );
     let odd = RaftCluster::create(&installed, "even", &json!({"replicas": 4}));
     let strange = RaftCluster::create(
         &installed,
@@ -239,12 +245,6 @@ pub(crate) fn an_invalid_object_from_an_older_schema_is_degraded(images: &Images
         &installed,
         "unreadable",
         &json!({"replicas": 1, "storage": "none"}),
-    );
-    // The definition is that of a later version.
-    let later = RaftCluster::create(
-        &installed,
-        "later",
-        &json!({"replicas": 1, "tls": {"revocation": "Require"}}),
     );
     let degraded = later.until("Degraded", true);
     assert_eq!(degraded.reason, "UnknownFields", "{degraded:?}");
@@ -295,6 +295,9 @@ impl Definition {
 
     fn put(schema: &Value) -> Result<String, String> {
         let patch = json!([{"op": "replace", "path": Self::PATH, "value": schema}]).to_string();
+        // The schema is longer than Linux allows for an argument.
+        let file = tempfile::NamedTempFile::new().map_err(|error| error.to_string())?;
+        std::fs::write(&file, patch).map_err(|error| error.to_string())?;
         let name = "raftclusters.raftlog.io";
         let put = [
             "patch",
@@ -302,8 +305,8 @@ impl Definition {
             name,
             "--type",
             "json",
-            "--patch",
-            &patch,
+            "--patch-file",
+            &file.path().display().to_string(),
         ];
         try_run("kubectl", &put)
     }
@@ -314,6 +317,7 @@ impl Drop for Definition {
         let schema: Value = serde_json::from_str(&self.0).unwrap_or_default();
         if let Err(why) = Self::put(&schema) {
             println!("the definition of RaftClusters stays weakened: {why}");
+            assert!(std::thread::panicking(), "{why}");
         }
     }
 }
