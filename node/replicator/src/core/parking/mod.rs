@@ -403,8 +403,11 @@ impl Parking {
                 Change::Dropped(index) => (index, Some(Fate::Dropped)),
                 Change::Skipped(index) => (index, Some(Fate::Skipped)),
             };
-            if turn.set.fate(index) != fate {
+            let before = turn.set.fate(index);
+            if before != fate {
                 has_changed |= Arc::make_mut(&mut turn.set).set(index, fate);
+                self.counts
+                    .follow(&turn.set, (before, fate), self.store.weight(index));
             }
         }
         if has_changed {

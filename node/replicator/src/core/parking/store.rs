@@ -131,6 +131,13 @@ impl Store {
         self.files.has(index)
     }
 
+    /// 0 for an operation that has no copy and is not about to get one.
+    pub(super) fn weight(&self, index: OperationIndex) -> u64 {
+        self.details
+            .get(&index)
+            .map_or(0, |details| details.weight as u64)
+    }
+
     pub(super) fn is_full(&self) -> bool {
         self.files.is_full()
     }

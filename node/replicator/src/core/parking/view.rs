@@ -8,7 +8,8 @@ use replicate_log::Cause;
 use super::Parking;
 use crate::scheduler::{ParkedEntry, ParkedState, ParkedStatus, Selection};
 
-/// The parked operations in numbers, as of the last save.
+/// The parked operations in numbers. They follow the replicator's own executor at once, like the outcomes in the same status, and the
+/// leader's set with the next save.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ParkedCounts {
     /// All parked operations.
@@ -21,6 +22,35 @@ pub struct ParkedCounts {
     pub first: OperationIndex,
     /// Some operation is known to be parked, dropped or skipped.
     pub has_fates: bool,
+}
+
+impl ParkedCounts {
+    /// The fate of an operation of this weight has changed in `set`. The cost does not grow with the set, unlike that of a new count.
+    pub(super) fn follow(
+        &mut self,
+        set: &ParkedSet,
+        (before, after): (Option<Fate>, Option<Fate>),
+        weight: u64,
+    ) {
+        let given_up = |fate| u64::from(fate == Some(Fate::GivenUp));
+        let bytes = |fate: Option<Fate>| weight * u64::from(fate.is_some_and(Fate::is_parked));
+        *self = Self {
+            given_up: (self.given_up + given_up(after)).saturating_sub(given_up(before)),
+            bytes: (self.bytes + bytes(after)).saturating_sub(bytes(before)),
+            ..Self::without_sums(set)
+        };
+    }
+
+    fn without_sums(set: &ParkedSet) -> Self {
+        let first = set.parked_from(OperationIndex(0)).next();
+        Self {
+            operations: set.parked_count() as u64,
+            given_up: 0,
+            bytes: 0,
+            first: first.map_or(OperationIndex(0), |(index, _)| index),
+            has_fates: !set.is_empty(),
+        }
+    }
 }
 
 /// Why a replicator does not park, or does not execute at all.
@@ -118,21 +148,10 @@ impl Parking {
     }
 
     pub(super) fn count(&mut self) {
-        let mut counts = ParkedCounts {
-            has_fates: !self.latest().is_empty(),
-            ..ParkedCounts::default()
-        };
+        let mut counts = ParkedCounts::without_sums(self.latest());
         for (index, fate) in self.latest().parked_from(OperationIndex(0)) {
-            if counts.operations == 0 {
-                counts.first = index;
-            }
-            counts.operations += 1;
             counts.given_up += u64::from(fate == Fate::GivenUp);
-            counts.bytes += self
-                .store
-                .details
-                .get(&index)
-                .map_or(0, |details| details.weight as u64);
+            counts.bytes += self.store.weight(index);
         }
         self.counts = counts;
     }

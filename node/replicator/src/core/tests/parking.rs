@@ -13,7 +13,7 @@ use crate::core::{
     Config, Effect, Event, ExecuteOn, ExecutorKind, Leading, Obstacle, Operation, Replicator, SnapshotState,
     StartAction, StateSnapshot, StreamId, ToReplicator,
 };
-use crate::scheduler::{Change, Command, CommandId, ParkedStatus, Report, Selection};
+use crate::scheduler::{Change, Command, CommandId, ParkedState, ParkedStatus, Report, Selection};
 
 fn config(execute_on: ExecuteOn) -> Config {
     Config {
@@ -123,6 +123,38 @@ fn no_power_failure_loses_an_operation_that_the_executed_index_has_passed() {
             assert!(copy_bytes(&rig) < 200, "{} bytes", copy_bytes(&rig));
             break;
         }
+    }
+}
+
+/// Otherwise a status has an operation with the outcome "parked", and says that none is parked.
+#[test]
+fn the_counts_do_not_wait_for_the_save() {
+    let operations = log(&[1; 4]);
+    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    let becomes = |index, state| Change::Status {
+        index: OperationIndex(index),
+        status: ParkedStatus {
+            state,
+            ..ParkedStatus::default()
+        },
+    };
+    for (change, expected) in [
+        (parked(&operations[1]), (1, 0, 2)),
+        (parked(&operations[0]), (2, 0, 1)),
+        (parked(&operations[0]), (2, 0, 1)),
+        (becomes(1, ParkedState::GivenUp), (2, 1, 1)),
+        (becomes(2, ParkedState::GivenUp), (2, 2, 1)),
+        (becomes(2, ParkedState::Retrying), (2, 1, 1)),
+        (becomes(3, ParkedState::GivenUp), (2, 1, 1)),
+        (Change::Skipped(OperationIndex(4)), (2, 1, 1)),
+        (Change::Dropped(OperationIndex(1)), (1, 0, 2)),
+        (Change::Executed(OperationIndex(2)), (0, 0, 0)),
+    ] {
+        report(&mut rig, [change]);
+        let (counts, _) = rig.core.parking_status();
+        assert_eq!((counts.operations, counts.given_up, counts.first.0), expected);
+        rig.settle();
+        assert_eq!(rig.core.parking_status().0, counts, "after the save");
     }
 }
 
