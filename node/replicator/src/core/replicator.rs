@@ -219,6 +219,11 @@ impl Replicator {
         (self.parking.counts(), self.parking.obstacle())
     }
 
+    /// Changes whenever the parked set may have changed without a report of this replicator's executor.
+    pub fn parking_revision(&self) -> u64 {
+        self.parking.revision()
+    }
+
     /// The position that a node receives when it connects.
     pub fn position(&self) -> Position {
         let (first, last) = (self.log.first_index(), self.log.last());

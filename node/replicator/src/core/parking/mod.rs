@@ -73,6 +73,8 @@ pub(super) struct Parking {
     version: u64,
     commands: Commands,
     counts: ParkedCounts,
+    /// How often the whole set was counted: after each save, and when a turn began or ended.
+    revision: u64,
 }
 
 #[derive(Debug)]
@@ -161,6 +163,7 @@ impl Parking {
             version: 0,
             commands: Commands::default(),
             counts: ParkedCounts::default(),
+            revision: 0,
         };
         if parking.store.is_outdated() {
             parking.settled_changed();

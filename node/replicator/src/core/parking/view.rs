@@ -147,6 +147,10 @@ impl Parking {
         self.counts
     }
 
+    pub(in crate::core) fn revision(&self) -> u64 {
+        self.revision
+    }
+
     pub(super) fn count(&mut self) {
         let mut counts = ParkedCounts::without_sums(self.latest());
         for (index, fate) in self.latest().parked_from(OperationIndex(0)) {
@@ -154,6 +158,7 @@ impl Parking {
             counts.bytes += self.store.weight(index);
         }
         self.counts = counts;
+        self.revision += 1;
     }
 
     pub(in crate::core) fn obstacle(&self) -> Option<Obstacle> {

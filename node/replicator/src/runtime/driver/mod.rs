@@ -71,6 +71,8 @@ pub(super) struct Driver {
     commands: BTreeMap<CommandId, oneshot::Sender<Result<u64, CommandError>>>,
     /// What the status has said of parked operations.
     parking: (ParkedCounts, Option<Obstacle>),
+    /// The revision of the parked set that the outcomes agree with.
+    parking_revision: u64,
     last_id: u64,
     wake: Pin<Box<Sleep>>,
     wake_set: bool,
@@ -111,6 +113,7 @@ impl Driver {
             read_indexes: BTreeMap::new(),
             commands: BTreeMap::new(),
             parking: Default::default(),
+            parking_revision: 0,
             last_id: 0,
             wake: Box::pin(sleep_until(Instant::now())),
             wake_set: false,
@@ -301,6 +304,7 @@ impl Driver {
     /// Brings the outcomes up to the executed index, and sends them if they have changed. A node must have them before that index.
     fn send_outcomes(&mut self) {
         self.executor.outcomes.passed(self.core.progress().executed_index);
+        self.revise_parked_outcomes();
         let has_parking_changed = self.take_parking_change();
         if self.executor.outcomes.take_change() || has_parking_changed {
             self.send_executor_status();

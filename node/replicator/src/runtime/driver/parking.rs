@@ -60,6 +60,20 @@ impl Driver {
         }
     }
 
+    /// What this replicator has parked, that of a later leader may have executed or dropped.
+    pub(super) fn revise_parked_outcomes(&mut self) {
+        let revision = self.core.parking_revision();
+        if std::mem::replace(&mut self.parking_revision, revision) == revision {
+            return;
+        }
+        self.executor
+            .outcomes
+            .revise_parked(|index| match self.core.cause(index) {
+                None | Some(Cause::Unknown) => ExecutionOutcome::Elsewhere,
+                Some(cause) => cause.into(),
+            });
+    }
+
     /// Whether the counts or the obstacle have changed since the last call.
     pub(super) fn take_parking_change(&mut self) -> bool {
         let parking = self.core.parking_status();

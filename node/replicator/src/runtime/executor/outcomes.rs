@@ -84,6 +84,30 @@ impl Outcomes {
         self.has_changed = true;
     }
 
+    /// Records the present outcome of each operation up to the executed index that is remembered as parked.
+    pub(in crate::runtime) fn revise_parked(&mut self, present: impl Fn(OperationIndex) -> ExecutionOutcome) {
+        let (runs, after) = (&self.known.runs, self.through.0 + 1);
+        let ends = runs
+            .iter()
+            .skip(1)
+            .map(|next| next.first_index.min(after))
+            .chain([after]);
+        let parked = runs
+            .iter()
+            .zip(ends)
+            .filter(|(run, _)| run.outcome() == ExecutionOutcome::Parked);
+        let indexes = parked
+            .flat_map(|(run, end)| run.first_index..end)
+            .map(OperationIndex);
+        let changed: Vec<_> = indexes
+            .map(|index| (index, present(index)))
+            .filter(|(_, outcome)| *outcome != ExecutionOutcome::Parked)
+            .collect();
+        for (index, outcome) in changed {
+            self.record(index, outcome);
+        }
+    }
+
     pub(in crate::runtime) fn known(&self) -> &ExecutionOutcomes {
         &self.known
     }
@@ -212,6 +236,25 @@ mod tests {
             assert_eq!(letters(&outcomes), expected);
         }
         assert_eq!(outcomes.known().runs.len(), 3);
+    }
+
+    #[test]
+    fn only_parked_operations_are_revised() {
+        let mut outcomes = Outcomes::new(
+            (ExecutorKind::Http, ExecuteOn::Leader),
+            true,
+            (OperationIndex(0), OperationIndex(0)),
+        );
+        for index in [2, 3, 4, 6] {
+            outcomes.record(OperationIndex(index), ExecutionOutcome::Parked);
+        }
+        complete(&mut outcomes, (0, 6), &[]);
+        outcomes.revise_parked(|index| match index.0 {
+            2 => ExecutionOutcome::Dropped,
+            3 => ExecutionOutcome::Parked,
+            _ => ExecutionOutcome::Elsewhere,
+        });
+        assert_eq!(letters(&outcomes), "xdp-x-");
     }
 
     #[test]

@@ -119,6 +119,30 @@ async fn parked_operations_are_shown_everywhere_and_never_as_executed() {
 }
 
 #[test_support::test]
+async fn a_former_leader_does_not_report_operations_as_parked_that_the_next_has_released() {
+    let (cluster, directory) = start(3, "--execute-on leader --on-failure park").await;
+    for line in ["--subject a bad", "--subject b worse", "--subject c worst"] {
+        let line = format!("submit --wait-for executed --timeout 10m {line}");
+        run(&cluster, &line).await.expect(4, &["parked"]);
+    }
+    // The answer comes once the parked operations are committed.
+    run(&cluster, "parked drop 3").await.expect(0, &[]);
+    run(&cluster, "leader transfer").await.expect(0, &[]);
+    wait_until_parked(&cluster, &[1, 2]).await;
+
+    eventually("the new leader's replicator to drop it", async || {
+        let dropped = run(&cluster, "parked drop 1").await;
+        (dropped.code == 0).then_some(()).ok_or(dropped.stderr.join(" "))
+    })
+    .await;
+    shows(&cluster, "explain 1", "/operation/state", json!("dropped")).await;
+    shows(&cluster, "explain 2", "/operation/state", json!("parked")).await;
+    std::fs::write(directory.path().join("worse"), "").unwrap();
+    run(&cluster, "parked retry 2").await.expect(0, &[]);
+    shows(&cluster, "explain 2", "/operation/state", json!("executed")).await;
+}
+
+#[test_support::test]
 async fn with_every_node_commands_reach_all_replicators_or_one() {
     let (cluster, _directory) = start(2, "--on-failure park").await;
     run(&cluster, "submit --subject a bad").await.expect(0, &[]);
