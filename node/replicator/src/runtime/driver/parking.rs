@@ -60,7 +60,7 @@ impl Driver {
         }
     }
 
-    /// What this replicator has parked, that of a later leader may have executed or dropped.
+    /// A later leader's replicator may have executed or dropped operations that this replicator has parked.
     pub(super) fn revise_parked_outcomes(&mut self) {
         let revision = self.core.parking_revision();
         if std::mem::replace(&mut self.parking_revision, revision) == revision {

@@ -193,6 +193,19 @@ mod tests {
         outcomes.completed(OperationIndex(before), OperationIndex(executed));
     }
 
+    fn with_parked(parked: &[u64], executed: u64) -> Outcomes {
+        let mut outcomes = Outcomes::new(
+            (ExecutorKind::Http, ExecuteOn::Leader),
+            true,
+            (OperationIndex(0), OperationIndex(0)),
+        );
+        for index in parked {
+            outcomes.record(OperationIndex(*index), ExecutionOutcome::Parked);
+        }
+        complete(&mut outcomes, (0, executed), &[]);
+        outcomes
+    }
+
     #[test]
     fn executed_skipped_and_passed_operations_are_told_apart() {
         let mut outcomes = Outcomes::new(
@@ -216,15 +229,7 @@ mod tests {
 
     #[test]
     fn parked_operations_get_their_later_outcomes() {
-        let mut outcomes = Outcomes::new(
-            (ExecutorKind::Http, ExecuteOn::Leader),
-            true,
-            (OperationIndex(0), OperationIndex(0)),
-        );
-        for index in [2, 3, 4, 6] {
-            outcomes.record(OperationIndex(index), ExecutionOutcome::Parked);
-        }
-        complete(&mut outcomes, (0, 6), &[]);
+        let mut outcomes = with_parked(&[2, 3, 4, 6], 6);
         assert_eq!(letters(&outcomes), "xpppxp");
         for (index, outcome, expected) in [
             (3, ExecutionOutcome::Dropped, "xpdpxp"),
@@ -240,15 +245,7 @@ mod tests {
 
     #[test]
     fn only_parked_operations_are_revised() {
-        let mut outcomes = Outcomes::new(
-            (ExecutorKind::Http, ExecuteOn::Leader),
-            true,
-            (OperationIndex(0), OperationIndex(0)),
-        );
-        for index in [2, 3, 4, 6] {
-            outcomes.record(OperationIndex(index), ExecutionOutcome::Parked);
-        }
-        complete(&mut outcomes, (0, 6), &[]);
+        let mut outcomes = with_parked(&[2, 3, 4, 6], 6);
         outcomes.revise_parked(|index| match index.0 {
             2 => ExecutionOutcome::Dropped,
             3 => ExecutionOutcome::Parked,
