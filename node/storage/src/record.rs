@@ -28,6 +28,16 @@ pub trait Record: Clone {
     fn decode(from: Bytes) -> Result<Self, String>;
 }
 
+/// Decodes a record that was read from the disk under this index. The log counts by that index and its caller by the record's own, so
+/// they must agree.
+pub(crate) fn decode_stored<R: Record>(index: u64, body: Bytes) -> Result<R, String> {
+    let record = R::decode(body).map_err(|problem| format!("record {index}: {problem}"))?;
+    match record.index().into() {
+        own if own == index => Ok(record),
+        own => Err(format!("record {index} contains index {own}")),
+    }
+}
+
 impl Record for Entry {
     type Index = LogIndex;
 

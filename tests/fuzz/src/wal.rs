@@ -17,6 +17,8 @@ use crate::chunks;
 /// The owner of the log.
 pub const OWNER: u64 = 7;
 const VOLUME_BYTES: u64 = 16 << 20;
+/// The record of an operation has 63 bits for its index.
+const OPERATION_INDEX_MAX: u64 = u64::MAX >> 1;
 
 /// The target.
 pub fn wal(data: &[u8]) {
@@ -32,14 +34,14 @@ pub fn wal(data: &[u8]) {
     if !payloads.is_empty() {
         disk.overwrite(segment_name(1), 0, &segment(OWNER, &payloads));
     }
-    check_recovery(disk.clone(), |log_index| Entry {
+    check_recovery(disk.clone(), u64::MAX, |log_index| Entry {
         log_index: LogIndex(log_index),
         term: Term(1),
         operation_index: OperationIndex(0),
         running_hash: 0,
         payload: Payload::Noop,
     });
-    check_recovery(disk, |index| {
+    check_recovery(disk, OPERATION_INDEX_MAX, |index| {
         OperationRecord(Operation {
             index: OperationIndex(index),
             term: Term(1),
@@ -50,14 +52,19 @@ pub fn wal(data: &[u8]) {
     });
 }
 
-fn check_recovery<R: Record + PartialEq + std::fmt::Debug>(mut disk: MemoryDisk, record: impl Fn(u64) -> R) {
+fn check_recovery<R: Record + PartialEq + std::fmt::Debug>(
+    mut disk: MemoryDisk,
+    index_max: u64,
+    record: impl Fn(u64) -> R,
+) {
     let Some((mut wal, before)) = open::<R>(&mut disk) else {
         return;
     };
-    let Some(index) = u64::checked_add(wal.last_index().into(), 1) else {
+    let last: u64 = wal.last_index().into();
+    if last == index_max {
         return;
-    };
-    let more = record(index);
+    }
+    let more = record(last + 1);
     let ticket = wal.append(Append {
         records: vec![more.clone()],
         ..Append::default()

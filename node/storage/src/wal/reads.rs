@@ -10,7 +10,7 @@ use super::queue::{Change, Encoded};
 use super::segment_allocator::SegmentAllocator;
 use super::sparse_index::{Position, SparseIndex};
 use crate::disk::{FileName, Op, SECTOR, SECTOR_BYTES};
-use crate::record::Record;
+use crate::record::{Record, decode_stored};
 
 /// The number of bytes to read from a file at a time, unless a batch is longer.
 const READ_BYTES: usize = 256 << 10;
@@ -401,9 +401,7 @@ fn take_records<R: Record>(reading: &mut Reading<R>, payload: Bytes, bound: u64)
             break;
         }
         reading.bytes += body.len();
-        reading
-            .records
-            .push(R::decode(body).map_err(|problem| format!("record {index}: {problem}"))?);
+        reading.records.push(decode_stored(index, body)?);
         reading.next += 1;
     }
     Ok(())

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::segment_files::{FoundFiles, SegmentFiles};
 use crate::disk::SECTOR_BYTES;
 use crate::error::OpenError;
-use crate::record::Record;
+use crate::record::{Record, decode_stored};
 use crate::wal::api::{Recovery, Visit};
 use crate::wal::checkpoint::{Checkpoint, Checkpoints, SealedSegment, Verification};
 use crate::wal::format::{
@@ -263,8 +263,7 @@ impl<'a, R: Record> LogReader<'a, R> {
                 }
                 recovery.last_index = index;
                 self.sparse_index.record(index, at);
-                let record = R::decode(body).map_err(|problem| format!("record {index}: {problem}"))?;
-                (self.visit)(Visit::Record(record))
+                (self.visit)(Visit::Record(decode_stored(index, body)?))
             }
         }
     }

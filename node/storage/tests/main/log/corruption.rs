@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Op, Visit, Wal, WalOptions};
+use raftlog_storage::{Append, Disk, Op, Record, Visit, Wal, WalOptions};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
@@ -139,6 +139,52 @@ fn corruption_before_later_batches_is_refused() {
     assert_refused(&mut headless, "the segment's header is corrupt");
     disk.execute(&Op::Remove { file: first }).unwrap();
     assert_refused(&mut disk, "it is missing");
+}
+
+/// A record that is stored under the index before its own.
+#[derive(Debug, Clone)]
+struct Misplaced(Numbered);
+
+impl Record for Misplaced {
+    type Index = u64;
+
+    fn index(&self) -> u64 {
+        self.0.index - 1
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        self.0.encode(out);
+    }
+
+    fn decode(from: Bytes) -> Result<Self, String> {
+        Numbered::decode(from).map(Self)
+    }
+}
+
+/// Regression: the log and its caller continued from different indexes.
+#[test_support::test]
+fn record_under_another_index_is_refused_by_a_start_and_by_a_read() {
+    let mut disk = MemoryDisk::new(VOLUME_BYTES);
+    let mut misplaced = disk.clone();
+    let (mut writer, _) = Wal::open(&mut misplaced, options(), &mut |_| Ok(())).unwrap();
+    writer.append(Append {
+        records: vec![Misplaced(small(2))],
+        ..Append::default()
+    });
+    while let Some((id, op)) = writer.next_op() {
+        writer.complete(id, misplaced.execute(&op)).unwrap();
+    }
+    let problem = "is corrupt at offset 512: record 1 contains index 2";
+
+    let (mut wal, ..) = open(&mut disk);
+    append_all(&mut wal, None, 1..=1);
+    drive(&mut wal, &mut disk);
+    assert_eq!(wal.read(1, 1, 1, 1), None);
+    let (id, op) = wal.next_op().unwrap();
+    let fatal = wal.complete(id, misplaced.execute(&op)).unwrap_err().to_string();
+    assert!(fatal.contains(problem), "{fatal}");
+
+    assert_refused(&mut misplaced, problem);
 }
 
 #[test_support::test]
