@@ -218,6 +218,7 @@ impl Driver {
     fn operations_released(&mut self) {
         self.take_executed();
         self.executor.outcomes.released();
+        self.revise_dropped_outcomes();
         self.executor.results.released();
         self.core.handle(Event::Released);
         self.executor

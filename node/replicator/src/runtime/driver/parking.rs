@@ -68,8 +68,19 @@ impl Driver {
         }
         self.executor
             .outcomes
-            .revise_parked(|index| match self.core.cause(index) {
+            .revise(ExecutionOutcome::Parked, |index| match self.core.cause(index) {
                 None | Some(Cause::Unknown) => ExecutionOutcome::Elsewhere,
+                Some(cause) => cause.into(),
+            });
+    }
+
+    /// A turn has ended, and with it the drops that were not committed. A set forgets old drops, so an unknown cause changes nothing.
+    pub(super) fn revise_dropped_outcomes(&mut self) {
+        self.executor
+            .outcomes
+            .revise(ExecutionOutcome::Dropped, |index| match self.core.cause(index) {
+                None => ExecutionOutcome::Elsewhere,
+                Some(Cause::Unknown) => ExecutionOutcome::Dropped,
                 Some(cause) => cause.into(),
             });
     }

@@ -84,24 +84,28 @@ impl Outcomes {
         self.has_changed = true;
     }
 
-    /// Records the present outcome of each operation up to the executed index that is remembered as parked.
-    pub(in crate::runtime) fn revise_parked(&mut self, present: impl Fn(OperationIndex) -> ExecutionOutcome) {
+    /// Records the present outcome of each operation up to the executed index that has the outcome `remembered`.
+    pub(in crate::runtime) fn revise(
+        &mut self,
+        remembered: ExecutionOutcome,
+        present: impl Fn(OperationIndex) -> ExecutionOutcome,
+    ) {
         let (runs, after) = (&self.known.runs, self.through.0 + 1);
         let ends = runs
             .iter()
             .skip(1)
             .map(|next| next.first_index.min(after))
             .chain([after]);
-        let parked = runs
+        let matching = runs
             .iter()
             .zip(ends)
-            .filter(|(run, _)| run.outcome() == ExecutionOutcome::Parked);
-        let indexes = parked
+            .filter(|(run, _)| run.outcome() == remembered);
+        let indexes = matching
             .flat_map(|(run, end)| run.first_index..end)
             .map(OperationIndex);
         let changed: Vec<_> = indexes
             .map(|index| (index, present(index)))
-            .filter(|(_, outcome)| *outcome != ExecutionOutcome::Parked)
+            .filter(|(_, outcome)| *outcome != remembered)
             .collect();
         for (index, outcome) in changed {
             self.record(index, outcome);
@@ -244,14 +248,16 @@ mod tests {
     }
 
     #[test]
-    fn only_parked_operations_are_revised() {
+    fn only_operations_with_the_given_outcome_are_revised() {
         let mut outcomes = with_parked(&[2, 3, 4, 6], 6);
-        outcomes.revise_parked(|index| match index.0 {
+        outcomes.revise(ExecutionOutcome::Parked, |index| match index.0 {
             2 => ExecutionOutcome::Dropped,
             3 => ExecutionOutcome::Parked,
             _ => ExecutionOutcome::Elsewhere,
         });
         assert_eq!(letters(&outcomes), "xdp-x-");
+        outcomes.revise(ExecutionOutcome::Dropped, |_| ExecutionOutcome::Parked);
+        assert_eq!(letters(&outcomes), "xpp-x-");
     }
 
     #[test]

@@ -143,6 +143,44 @@ async fn a_former_leader_does_not_report_operations_as_parked_that_the_next_has_
 }
 
 #[test_support::test]
+async fn a_former_leader_does_not_report_a_drop_that_was_never_committed() {
+    let (mut cluster, directory) = start(3, "--execute-on leader --on-failure park").await;
+    for line in ["--subject a bad", "--subject b worse"] {
+        let line = format!("submit --wait-for executed --timeout 10m {line}");
+        run(&cluster, &line).await.expect(4, &["parked"]);
+    }
+    // The answer comes once the parked operations are committed.
+    run(&cluster, "parked drop 2").await.expect(0, &[]);
+    // A replicator that loses its turn forgets the outcomes after the mark.
+    cluster.wait_until_executed(2).await;
+    let former = cluster.leader().await;
+    let others = cluster.others(&[former]);
+    for &node in &others {
+        cluster.node(node).kill().await;
+    }
+    let dropped = run(&cluster, "parked drop 1 --timeout 4s").await;
+    assert_ne!(dropped.code, 0, "{}", dropped.text());
+
+    // The others elect a leader without the entry of that drop. All replicators keep running.
+    cluster.node(former).kill().await;
+    for &node in &others {
+        cluster.node(node).start();
+    }
+    cluster.leader_among(&others).await;
+    cluster.node(former).start();
+    cluster.wait_until_ready().await;
+    shows(&cluster, "explain 1", "/operation/dropped_on", json!([])).await;
+    std::fs::write(directory.path().join("bad"), "").unwrap();
+    eventually("the new leader's replicator to retry it", async || {
+        let retried = run(&cluster, "parked retry 1").await;
+        (retried.code == 0).then_some(()).ok_or(retried.stderr.join(" "))
+    })
+    .await;
+    shows(&cluster, "explain 1", "/operation/state", json!("executed")).await;
+    shows(&cluster, "explain 2", "/operation/state", json!("dropped")).await;
+}
+
+#[test_support::test]
 async fn with_every_node_commands_reach_all_replicators_or_one() {
     let (cluster, _directory) = start(2, "--on-failure park").await;
     run(&cluster, "submit --subject a bad").await.expect(0, &[]);
