@@ -171,9 +171,7 @@ fn record_under_another_index_is_refused_by_a_start_and_by_a_read() {
         records: vec![Misplaced(small(2))],
         ..Append::default()
     });
-    while let Some((id, op)) = writer.next_op() {
-        writer.complete(id, misplaced.execute(&op)).unwrap();
-    }
+    drive(&mut writer, &mut misplaced);
     let problem = "is corrupt at offset 512: record 1 contains index 2";
 
     let (mut wal, ..) = open(&mut disk);

@@ -11,7 +11,7 @@ mod truncated_files;
 
 use bytes::Bytes;
 use raftlog_storage::simulated::MemoryDisk;
-use raftlog_storage::{Append, Disk, Recovery, Ticket, Visit, Wal, WalEvent, WalOptions};
+use raftlog_storage::{Append, Disk, Record, Recovery, Ticket, Visit, Wal, WalEvent, WalOptions};
 use rand::{Rng, RngExt};
 use rand_chacha::ChaCha8Rng;
 
@@ -84,7 +84,7 @@ fn long_log(random: &mut ChaCha8Rng) -> (MemoryDisk, Vec<Visit<Numbered>>) {
     (disk, visits)
 }
 
-pub(crate) fn drive(wal: &mut Wal<Numbered>, disk: &mut MemoryDisk) -> Vec<WalEvent<Numbered>> {
+pub(crate) fn drive<R: Record>(wal: &mut Wal<R>, disk: &mut MemoryDisk) -> Vec<WalEvent<R>> {
     let mut events = Vec::new();
     while let Some((id, op)) = wal.next_op() {
         let result = disk.execute(&op);
