@@ -57,6 +57,8 @@ enum Happening {
     Sync,
     Crash,
     AnyCommand,
+    /// A dead letter that cannot be written stops all subjects, until an administrator makes room on the disk and resumes.
+    MakeRoom,
     Repair,
     Resume,
 }
@@ -185,6 +187,7 @@ impl<'a> Run<'a> {
                 let command = self.any_command();
                 self.command(command);
             }
+            Happening::MakeRoom => self.command(Command::Resume),
             Happening::Repair => {
                 self.check_other_subjects()?;
                 self.soon(Happening::Resume);
@@ -312,6 +315,7 @@ impl<'a> Run<'a> {
             Effect::Record { operation, .. } => {
                 let is_full = self.now < FAULTS_END && self.random.random_bool(0.03);
                 let result = if is_full {
+                    self.plan(FAULTS_END + Duration::from_secs(1), Happening::MakeRoom);
                     Err("the disk is full".to_owned())
                 } else {
                     Ok(())
