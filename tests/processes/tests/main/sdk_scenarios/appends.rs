@@ -278,6 +278,7 @@ async fn together(stage: &Stage, calls: Vec<Value>) -> Vec<Value> {
 
 async fn shared_requests(stage: &Stage) {
     const CALLS: usize = 300;
+    const MANY: usize = 10;
     let tricks = [lost(), Trick::Refuse(reason::BACKPRESSURE), lost()];
     for (waits, tricks) in [(false, &[][..]), (true, &[]), (false, &tricks), (true, &tricks)] {
         stage
@@ -285,6 +286,9 @@ async fn shared_requests(stage: &Stage) {
             .appends
             .next
             .extend(tricks.to_vec());
+        // The first requests may be small. If one of them failed, the client could turn to the dead address, and then send all waiting
+        // calls by themselves.
+        stage.cluster.state().tricks_begin_above = Some(MANY);
         let data: Vec<String> = (0..CALLS).map(|number| format!("n{number}")).collect();
         let calls = data.iter().map(|data| {
             if waits {
@@ -304,17 +308,13 @@ async fn shared_requests(stage: &Stage) {
                 "{answer}"
             );
         }
-        let shared = stage
-            .cluster
-            .state()
-            .requests
-            .iter()
-            .map(|it| it.submissions.len())
-            .max();
+        let state = stage.cluster.state();
+        let shared = state.requests.iter().map(|it| it.submissions.len()).max();
         assert!(
-            shared > Some(10),
+            shared > Some(MANY),
             "the largest request has {shared:?} submissions"
         );
+        assert!(state.appends.next.is_empty(), "not played: {:?}", state.appends);
     }
 
     drop(stage.begin("the results of concurrent calls exceed a response"));

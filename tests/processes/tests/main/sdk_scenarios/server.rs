@@ -76,6 +76,8 @@ pub(super) struct State {
     pub(super) log: Vec<LoggedOperation>,
     pub(super) requests: Vec<AppendRequest>,
     pub(super) appends: Script<Trick>,
+    /// The tricks of `appends` begin at the first request with more submissions than this.
+    pub(super) tricks_begin_above: Option<usize>,
     pub(super) streams: Script<Break>,
     pub(super) queries: Script<Status>,
     /// The nodes that have lost contact with the others.
@@ -320,7 +322,10 @@ impl Operations for Node {
         let (trick, outcomes) = {
             let mut state = self.state()?;
             state.last_node = self.0;
-            let trick = state.appends.take();
+            let count = request.submissions.len();
+            state.tricks_begin_above.take_if(|above| count > *above);
+            let has_begun = state.tricks_begin_above.is_none();
+            let trick = has_begun.then(|| state.appends.take()).flatten();
             if let Some(Trick::Fail(status)) = trick {
                 return Err(status);
             }
