@@ -7,20 +7,31 @@ use rustix::io::Errno;
 use socket2::SockRef;
 use tokio::net::{TcpListener, TcpSocket};
 
-/// Maximum number of connections that wait until they are accepted.
-const BACKLOG: u32 = 1_024;
+use crate::listener::CONNECTIONS_MAX;
+
+/// Maximum number of connections that wait until they are accepted; Linux lowers it to `net.core.somaxconn`. Beyond it, the kernel drops
+/// the attempt, and the client repeats it only after a second, when many have given up. So all connections of a port may arrive at once.
+const BACKLOG: u16 = 8_192;
+const _: () = assert!(BACKLOG as usize >= CONNECTIONS_MAX);
 
 /// Listens at an address. `[::]` stands for all addresses of the host, of both versions of IP, or of IPv4 where IPv6 is missing.
 pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     if address.ip() != Ipv6Addr::UNSPECIFIED {
-        return TcpListener::bind(address).await;
+        return listen_at_one(address).await;
     }
     match listen_at_all(address) {
         Err(error) if lacks_version(&error) => {
-            TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await
+            listen_at_one((Ipv4Addr::UNSPECIFIED, address.port()).into()).await
         }
         result => result,
     }
+}
+
+async fn listen_at_one(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = TcpListener::bind(address).await?;
+    // `bind` has listened with a backlog of 128. Listening again changes only that.
+    SockRef::from(&listener).listen(BACKLOG.into())?;
+    Ok(listener)
 }
 
 fn listen_at_all(address: SocketAddr) -> io::Result<TcpListener> {
@@ -29,7 +40,7 @@ fn listen_at_all(address: SocketAddr) -> io::Result<TcpListener> {
     socket.set_reuseaddr(true)?;
     SockRef::from(&socket).set_only_v6(false)?;
     socket.bind(address)?;
-    socket.listen(BACKLOG)
+    socket.listen(BACKLOG.into())
 }
 
 /// Whether an error means that the host lacks this version of IP.
@@ -79,6 +90,26 @@ mod tests {
         }
         let taken = listen(SocketAddr::new(Ipv6Addr::UNSPECIFIED.into(), port)).await;
         assert_eq!(taken.unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn burst_of_connections_waits_until_the_process_accepts_them() {
+        let system_max = std::fs::read_to_string("/proc/sys/net/core/somaxconn").unwrap();
+        let burst = CONNECTIONS_MAX.min(system_max.trim().parse().unwrap());
+        for address in [loopback(), Ipv6Addr::UNSPECIFIED.into()] {
+            let listener = listen(SocketAddr::new(address, 0)).await.unwrap();
+            let port = listener.local_addr().unwrap().port();
+            for waiting in 0..burst {
+                // A closed connection keeps its place in the queue. Nothing accepts, so one without a place never connects.
+                let connect = TcpStream::connect((loopback(), port));
+                let connected = tokio::time::timeout(std::time::Duration::from_secs(20), connect).await;
+                assert!(
+                    matches!(connected, Ok(Ok(_))),
+                    "{address}, behind {waiting}: {connected:?}"
+                );
+            }
+        }
     }
 
     #[test]

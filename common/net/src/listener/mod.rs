@@ -44,7 +44,7 @@ use slots::{Accepted, Id, Slots};
 /// connections and files.
 const PORTS_SHARE: u64 = 4;
 /// Maximum number of connections of a port, even if the system allows more: connections take memory as well.
-const CONNECTIONS_MAX: usize = 8_192;
+pub(crate) const CONNECTIONS_MAX: usize = 8_192;
 /// The part of a port's connections (1/8) that is reserved for the cluster itself.
 const RESERVE_SHARE: usize = 8;
 /// Pause after an error that the next attempt would meet as well, such as a lack of file descriptors.

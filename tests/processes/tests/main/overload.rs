@@ -7,8 +7,10 @@ use futures::future::join_all;
 use processes::api;
 use processes::cluster::{Cluster, Options};
 use processes::process::Process;
+use raftlog_net::listener::raise_descriptor_limit;
 use raftlog_proto::v1::{SubmitClientRequestRequest, SubmitStreamHeader, SubmitStreamRequest};
 use rustix::process::Signal;
+use test_support::requirements;
 use tokio::sync::mpsc;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
@@ -106,6 +108,10 @@ async fn follower_leaves_the_messages_that_the_leader_does_not_read_with_their_c
 
 #[test_support::test]
 async fn long_calls_on_many_connections_are_committed_or_refused() {
+    // A port gets a quarter of them, and keeps an eighth of that from clients.
+    if raise_descriptor_limit() < 4_096 {
+        requirements::skip("the limit of open files is below 4,096");
+    }
     let (mut cluster, before) = start().await;
     let operation = Bytes::from(vec![b'x'; 1 << 20]);
     let call = async |_| {
@@ -116,15 +122,12 @@ async fn long_calls_on_many_connections_are_committed_or_refused() {
         let answer = api::operations(cluster.address(1))
             .submit_client_request(request)
             .await;
-        answer.map(drop).map_err(|status| status.code())
+        answer.map(drop)
     };
     let answers = timeout(PATIENCE, join_all((0..600).map(call))).await.unwrap();
-    assert!(
-        answers
-            .iter()
-            .all(|answer| matches!(answer, Ok(()) | Err(Code::ResourceExhausted))),
-        "{answers:?}"
-    );
+    for refusal in answers.iter().filter_map(|answer| answer.as_ref().err()) {
+        assert_eq!(refusal.code(), Code::ResourceExhausted, "{refusal:?}");
+    }
     let committed = answers.iter().filter(|answer| answer.is_ok()).count() as u64;
     assert!(
         committed >= 63,
