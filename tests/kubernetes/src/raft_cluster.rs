@@ -159,12 +159,16 @@ impl<'a> RaftCluster<'a> {
 
     /// Waits until `Degraded` has that reason.
     pub fn until_degraded(&self, reason: &str) -> Condition {
-        eventually(&format!("Degraded with reason {reason}"), || {
-            let degraded = self.condition("Degraded")?;
-            let is_reported = degraded.is && degraded.reason == reason;
-            is_reported
-                .then_some(degraded.clone())
-                .ok_or_else(|| format!("{degraded:?}"))
+        self.until_reason("Degraded", true, reason)
+    }
+
+    /// Waits until a condition has a value for that reason. It may have the value for other reasons before, as during an election.
+    pub fn until_reason(&self, kind: &str, is: bool, reason: &str) -> Condition {
+        eventually(&format!("{kind} {is} with reason {reason}"), || {
+            let condition = self.condition(kind)?;
+            (condition.is == is && condition.reason == reason)
+                .then_some(condition.clone())
+                .ok_or_else(|| format!("{condition:?}"))
         })
     }
 

@@ -33,7 +33,7 @@ const PROBLEMS: [&str; 10] = [
 ];
 /// Conditions that are a problem while they are false.
 const GOALS: [&str; 2] = ["Ready", "Available"];
-/// Reasons that are reported even if their condition was true before for another reason.
+/// Reasons that are reported even if their condition showed another problem before.
 const ALWAYS_REPORTED: [&str; 7] = [
     PARKING_FULL,
     "RolloutStopped",
@@ -140,6 +140,9 @@ fn transition(last: Option<&Condition>, condition: &Condition) -> Option<(EventT
     };
     let is_worse =
         |last: &Condition| last.reason != reason && (ALWAYS_REPORTED.contains(&reason) || is_mild(last));
+    if kind == "Available" && is_new && ALWAYS_REPORTED.contains(&reason) && condition.status == "False" {
+        return Some((EventType::Warning, "NotAvailable".to_owned()));
+    }
     let last = last.filter(|last| GOALS.contains(&kind) || !is_worse(last));
     let was = last.is_some_and(|last| last.status == "True");
     match (condition.status.as_str(), was) {
@@ -192,6 +195,20 @@ mod tests {
                 ("False", "DiskFull"),
                 &["NotAvailable"],
             ),
+            (
+                "Available",
+                ("False", "NoLeader"),
+                ("False", "DiskFull"),
+                &["NotAvailable"],
+            ),
+            (
+                "Available",
+                ("False", "A"),
+                ("False", "LogFull"),
+                &["NotAvailable"],
+            ),
+            ("Available", ("False", "DiskFull"), ("False", "DiskFull"), &[]),
+            ("Available", ("False", "DiskFull"), ("False", "NoLeader"), &[]),
             ("Ready", ("Unknown", "A"), ("False", "B"), &[]),
             ("Degraded", ("False", "A"), ("True", "B"), &["Degraded"]),
             ("Degraded", ("True", "A"), ("True", "B"), &[]),

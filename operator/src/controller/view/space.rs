@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use raftlog_proto::v1::{Member, NodeStatus};
+use raftlog_proto::v1::{Configuration, Member, NodeStatus};
 
 use super::pod::PodView;
 use super::raft::Raft;
@@ -25,14 +25,44 @@ pub fn lack(status: &NodeStatus) -> Option<Lack> {
     }
 }
 
-/// Why the leader refuses submissions, if it does. This follows the leader's own rule: its disk and log, and those of a majority, need
-/// room. A follower with a full log gets nothing new only while the others keep up.
-pub fn refusal(pods: &BTreeMap<u32, PodView>, raft: &Raft<'_>) -> Option<Lack> {
-    let (_, leader) = raft.leader?;
-    let lack_of = |member: &Member| {
-        let status = pods.get(&member.node)?.node.as_ref()?;
-        lack(status).filter(|_| status.member_id == member.member_id)
+/// Whether a majority of voters responds, but no majority has room on its disks. This needs no leader: disks that are full may
+/// store neither a vote nor the first entry of a term, so that no leader is elected or becomes ready.
+pub fn majority_needs_disk_space(pods: &BTreeMap<u32, PodView>, raft: &Raft<'_>) -> bool {
+    let Some(configuration) = raft.configuration().or_else(|| newest_configuration(pods)) else {
+        return false;
     };
+    let voters = configuration.members.iter().filter(|member| member.voter);
+    let is_majority = |count: usize| count > voters.clone().count() / 2;
+    // A member may respond to the leader, and not to the operator.
+    let responds = |member: &&Member| status_of(pods, member).is_some() || raft.is_live(member.member_id);
+    let is_full = |member: &&Member| status_of(pods, member).is_some_and(|status| status.disk_full);
+    let responding = voters.clone().filter(responds).count();
+    is_majority(responding) && !is_majority(responding - voters.clone().filter(is_full).count())
+}
+
+/// None if the nodes belong to different clusters, which is the more urgent problem.
+fn newest_configuration(pods: &BTreeMap<u32, PodView>) -> Option<&Configuration> {
+    let statuses = pods.values().filter_map(|pod| pod.node.as_ref());
+    let mut formed = statuses.filter(|status| status.cluster_id != 0);
+    let configurations = formed.clone().filter_map(|status| status.configuration.as_ref());
+    let cluster_id = formed.next()?.cluster_id;
+    let newest = configurations.max_by_key(|configuration| configuration.version);
+    newest.filter(|_| formed.all(|status| status.cluster_id == cluster_id))
+}
+
+fn status_of<'a>(pods: &'a BTreeMap<u32, PodView>, member: &Member) -> Option<&'a NodeStatus> {
+    let status = pods.get(&member.node)?.node.as_ref();
+    status.filter(|status| status.member_id == member.member_id)
+}
+
+/// Why submissions are refused, if that is for lack of room. This follows the leader's own rule: its disk and log, and those of a
+/// majority, need room. A follower with a full log gets nothing new only while the others keep up.
+pub fn refusal(pods: &BTreeMap<u32, PodView>, raft: &Raft<'_>) -> Option<Lack> {
+    if majority_needs_disk_space(pods, raft) {
+        return Some(Lack::Disk);
+    }
+    let (_, leader) = raft.leader?;
+    let lack_of = |member: &Member| lack(status_of(pods, member)?);
     if let Some(own) = lack(leader) {
         return Some(own);
     }
@@ -62,7 +92,7 @@ mod tests {
     #[test]
     fn submissions_need_room_on_the_leader_and_on_a_majority() {
         type Change = fn(&mut World);
-        let cases: [(&str, Change, Option<Lack>); 8] = [
+        let cases: [(&str, Change, Option<Lack>); 10] = [
             ("room everywhere", |_| {}, None),
             (
                 "the leader's disk",
@@ -106,6 +136,23 @@ mod tests {
                     }
                 },
                 Some(Lack::Log),
+            ),
+            (
+                "two disks, while a follower responds only to the leader",
+                |world| {
+                    (2..=3).for_each(|node| world.status(node, |status| status.disk_full = true));
+                    world.pod(4).node = None;
+                },
+                None,
+            ),
+            (
+                "all disks, without a leader and with the data of another cluster",
+                |world| {
+                    (1..=5).for_each(|node| world.status(node, |status| status.disk_full = true));
+                    world.status(1, |status| status.set_role(raftlog_proto::v1::Role::Follower));
+                    world.status(5, |status| status.cluster_id += 1);
+                },
+                None,
             ),
             (
                 "no leader",

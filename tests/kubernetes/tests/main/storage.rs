@@ -40,10 +40,12 @@ pub(crate) fn a_cluster_with_full_disks_is_not_available(images: &Images) {
     if toolbox.raftctl(&load).is_ok() {
         requirements::skip("volumes are larger than requested");
     }
-    let available = cluster.until("Available", false);
-    assert_eq!(available.reason, "DiskFull", "{available:?}");
-    let degraded = cluster.until("Degraded", true);
-    assert_eq!(degraded.reason, "DiskFull", "{degraded:?}");
+    cluster.until_reason("Available", false, "DiskFull");
+    let degraded = cluster.until_degraded("DiskFull");
+    assert!(
+        degraded.message.contains("raise spec.storage.size"),
+        "{degraded:?}"
+    );
     cluster.until_event("NotAvailable", "submissions are refused");
     let wide = installed.kubectl(&["get", "raft", "demo", "--output", "wide"]);
     assert!(wide.contains("DISK") && wide.contains('%'), "{wide}");

@@ -5,6 +5,7 @@ use std::fmt::Write;
 use super::Context;
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::pod::PodView;
+use crate::controller::view::space;
 use crate::crd::state_machine::StateMachine;
 
 impl Context<'_> {
@@ -28,7 +29,9 @@ impl Context<'_> {
             let message = "a leader and a majority of voters are ready";
             return available(true, "LeaderAndMajority", message);
         }
-        if let Some((reason, message)) = self.refusal().filter(|_| self.has_majority()) {
+        let refusal_is_the_cause =
+            self.has_majority() || space::majority_needs_disk_space(&self.observed.pods, self.raft);
+        if let Some((reason, message)) = self.refusal().filter(|_| refusal_is_the_cause) {
             return available(false, reason, &message);
         }
         if self.raft.leader.is_some() {

@@ -21,7 +21,7 @@ pub const SNAPSHOTS_FAIL: &str = "SnapshotsFail";
 const SNAPSHOT_ATTEMPTS_MIN: u64 = 3;
 
 impl Context<'_> {
-    /// Why the leader commits no submissions, as reason and message, if that is because of disks or logs.
+    /// Why the cluster commits no submissions, as reason and message, if that is because of disks or logs.
     pub(super) fn refusal(&self) -> Option<(&'static str, String)> {
         let Some(lack) = space::refusal(&self.observed.pods, self.raft) else {
             let pods = self.stalled?;

@@ -559,6 +559,41 @@ fn a_failing_watch_degrades_the_cluster_and_stops_progress() {
 }
 
 #[test]
+fn full_disks_are_the_reason_if_they_leave_no_ready_leader() {
+    use raftlog_proto::v1::Role;
+    // The role of node 1, the nodes with full disks, and the nodes that do not respond.
+    let cases: [(Role, &[u32], &[u32], &str); 7] = [
+        (Role::Leader, &[1, 2, 3], &[], "DiskFull"),
+        (Role::Follower, &[1, 2, 3], &[], "DiskFull"),
+        (Role::Follower, &[2, 3], &[], "DiskFull"),
+        (Role::Follower, &[2], &[3], "DiskFull"),
+        // A majority has room.
+        (Role::Leader, &[1], &[], "NoMajority"),
+        (Role::Follower, &[2], &[], "NoLeader"),
+        // Room would not help.
+        (Role::Follower, &[1], &[2, 3], "NoLeader"),
+    ];
+    for (number, (role, full, down, reason)) in cases.into_iter().enumerate() {
+        let mut world = ready_world(3);
+        world.status(1, |status| status.set_role(role));
+        for node in 1..=3 {
+            world.status(node, |status| {
+                (status.ready, status.disk_full) = (false, full.contains(&node));
+            });
+        }
+        for &node in down {
+            world.disconnect(node);
+        }
+        let available = find(&world, &Failures::default(), "Available");
+        assert_eq!(available.reason, reason, "case {number}");
+        if reason == "DiskFull" {
+            let verdict = for_kstatus(&world, &Failures::default());
+            assert_eq!(verdict, "Stalled DiskFull", "case {number}");
+        }
+    }
+}
+
+#[test]
 fn a_cluster_is_unavailable_while_the_disks_of_a_majority_stall() {
     let mut world = ready_world(3);
     world.status(2, |status| status.disk_stalled = true);
