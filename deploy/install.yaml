@@ -19,7 +19,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0-dev"
 # Only the Deployment mounts the token.
 automountServiceAccountToken: false
 ---
@@ -32,7 +32,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/name: raft-operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: 0.2.0
+    app.kubernetes.io/version: 0.3.0-dev
   name: raftclusters.raftlog.io
 spec:
   group: raftlog.io
@@ -4514,7 +4514,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0-dev"
 rules:
   - apiGroups: [raftlog.io]
     resources: [raftclusters]
@@ -4588,7 +4588,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0-dev"
     rbac.authorization.k8s.io/aggregate-to-view: "true"
 rules:
   - apiGroups: [raftlog.io]
@@ -4605,7 +4605,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0-dev"
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
 rules:
   - apiGroups: [raftlog.io]
@@ -4625,7 +4625,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0-dev"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -4647,7 +4647,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0-dev"
 rules:
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
@@ -4668,7 +4668,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0-dev"
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role
@@ -4689,7 +4689,7 @@ metadata:
     app.kubernetes.io/instance: raft-operator
     app.kubernetes.io/component: operator
     app.kubernetes.io/part-of: raft-log-replicator
-    app.kubernetes.io/version: "0.2.0"
+    app.kubernetes.io/version: "0.3.0-dev"
 spec:
   replicas: 1
   revisionHistoryLimit: 3
@@ -4704,7 +4704,7 @@ spec:
         app.kubernetes.io/instance: raft-operator
         app.kubernetes.io/name: raft-operator
         app.kubernetes.io/part-of: raft-log-replicator
-        app.kubernetes.io/version: 0.2.0
+        app.kubernetes.io/version: 0.3.0-dev
     spec:
       serviceAccountName: raft-operator
       automountServiceAccountToken: true
@@ -4719,13 +4719,13 @@ spec:
           type: RuntimeDefault
       containers:
         - name: operator
-          image: "raft-operator:0.2.0"
+          image: "raft-operator:0.3.0-dev"
           imagePullPolicy: IfNotPresent
           args:
             - --leader-elect
             - "--http-listen=[::]:8080"
-            - --default-node-image=raft-node:0.2.0
-            - --default-replicator-image=raft-replicator:0.2.0
+            - --default-node-image=raft-node:0.3.0-dev
+            - --default-replicator-image=raft-replicator:0.3.0-dev
             - --certificates=true
             - --log-format=plain
           env:
