@@ -9,7 +9,7 @@ export RAFT_TEST_REQUIRE_ALL=1
 # The binaries of released versions, as COMMIT/bin/NAME.xz.
 releases=$PWD/$shared/released
 if [ ! -d "$releases" ]; then releases=$PWD/target/released; fi
-export RAFT_TEST_RELEASED=$releases/93444da/bin
+export RAFT_TEST_RELEASED=$releases
 
 fail() { # MESSAGE
   echo ".ci/run: $1" >&2

@@ -5,7 +5,7 @@
 //!   kills remaining processes after a killed test run. [`cluster`] runs nodes and replicators together.
 //! - [`network`] gives every pod a separate host on a network that can be cut ([`links`]) and delayed ([`relay`]).
 //! - [`containers`] builds images and runs them. [`volume`] mounts disks that can be filled and frozen.
-//! - [`s3`] runs a real S3 server.
+//! - [`s3`] runs a real S3 server. [`released`] has the binaries of earlier versions.
 //! - [`streams`] submits as fast as possible, for the measurements in `benches/`.
 //! - [`machines`] runs state machines next to replicators: [`key_value`] stores and [`ledger`]s, each with clients and a
 //!   checker.
@@ -49,6 +49,7 @@ pub mod readers;
 mod real_time;
 pub mod reaper;
 pub mod relay;
+pub mod released;
 pub mod s3;
 pub mod seed;
 pub mod stateless;

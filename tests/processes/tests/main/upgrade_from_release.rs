@@ -1,9 +1,6 @@
 //! The upgrade from version 0.1.0 (93444da) to feature level 3, with the released binaries.
 
-use std::fs;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::path::Path;
 use std::time::Duration;
 
 use processes::cluster::{Cluster, Options};
@@ -12,37 +9,14 @@ use processes::key_value::{self, Submitted, Writes};
 use processes::load::Load;
 use processes::machines::{Kind, Machines};
 use processes::process::{self, Process};
+use processes::released::{Released, Version};
 use processes::wait::eventually;
 use processes::{api, binaries, history};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::{RaiseFeatureLevelRequest, RaiseFeatureLevelResponse};
-use tempfile::TempDir;
-use test_support::requirements;
 use tonic::Status;
-
-/// The directory with the released binaries, each compressed as `NAME.xz`.
-const RELEASED: &str = "RAFT_TEST_RELEASED";
-
-fn unpack() -> TempDir {
-    let packed =
-        std::env::var_os(RELEASED).unwrap_or_else(|| requirements::skip(&format!("{RELEASED} is not set")));
-    let (xz, directory) = (requirements::binary("xz"), tempfile::tempdir().unwrap());
-    for name in ["raft-node", "raft-replicator", "raftctl", "key-value"] {
-        let (from, to) = (
-            PathBuf::from(&packed).join(format!("{name}.xz")),
-            directory.path().join(name),
-        );
-        // xz creates the binary. If this process did, the child of another test could inherit it open for writing: ETXTBSY.
-        let copy = to.with_extension("xz");
-        fs::copy(from, &copy).unwrap();
-        let unpacked = Command::new(&xz).arg("--decompress").arg(copy).status();
-        assert!(unpacked.unwrap().success(), "{name}");
-        fs::set_permissions(to, fs::Permissions::from_mode(0o755)).unwrap();
-    }
-    directory
-}
 
 /// Restarts a member with these binaries of node and replicator.
 async fn install(cluster: &mut Cluster, load: &Load, member: u32, [node, replicator]: [&Path; 2]) {
@@ -96,8 +70,8 @@ async fn cannot_be_raised(cluster: &Cluster, node: u32, words: &str) {
 /// State machines, a watcher and raftctl remain those of the release.
 #[test_support::test]
 async fn upgrade_rollback_and_raise_lose_nothing() {
-    let directory = unpack();
-    let released = |name: &str| directory.path().join(name);
+    let release = Released::unpack(Version::V0_1);
+    let released = |name: &str| release.path(name);
     let (old_node, old_replicator) = (released("raft-node"), released("raft-replicator"));
     let (old, new) = (
         [&*old_node, &*old_replicator],

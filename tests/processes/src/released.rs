@@ -1,0 +1,60 @@
+//! The binaries of released versions, for tests of upgrades and rollbacks.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+use test_support::requirements;
+
+/// The directory that has each binary as `COMMIT/bin/NAME.xz`.
+const RELEASED: &str = "RAFT_TEST_RELEASED";
+
+/// A released version.
+#[derive(Debug, Clone, Copy)]
+pub enum Version {
+    /// The last commit of version 0.1.0, which has feature level 1.
+    V0_1,
+    /// Version 0.2.0, which has feature level 3.
+    V0_2,
+}
+
+impl Version {
+    fn commit(self) -> &'static str {
+        match self {
+            Self::V0_1 => "93444da",
+            Self::V0_2 => "5ddadeb2",
+        }
+    }
+}
+
+/// The unpacked binaries of a version. They are deleted with this value.
+pub struct Released(TempDir);
+
+impl Released {
+    /// Unpacks `raft-node`, `raft-replicator`, `raftctl` and `key-value`. Skips the test if the host does not have them.
+    pub fn unpack(version: Version) -> Self {
+        let releases = std::env::var_os(RELEASED)
+            .unwrap_or_else(|| requirements::skip(&format!("{RELEASED} is not set")));
+        let packed = Path::new(&releases).join(version.commit()).join("bin");
+        let xz = requirements::binary("xz");
+        let released = Self(tempfile::tempdir().expect("a temporary directory"));
+        for name in ["raft-node", "raft-replicator", "raftctl", "key-value"] {
+            let binary = released.path(name);
+            // xz creates the binary. If this process did, the child of another test could inherit it open for writing: ETXTBSY.
+            let copy = binary.with_extension("xz");
+            fs::copy(packed.join(name).with_extension("xz"), &copy)
+                .unwrap_or_else(|error| panic!("cannot copy {name}.xz from {}: {error}", packed.display()));
+            let unpacked = Command::new(&xz).arg("--decompress").arg(copy).status();
+            assert!(unpacked.expect("xz starts").success(), "cannot unpack {name}");
+            fs::set_permissions(binary, fs::Permissions::from_mode(0o755)).expect("the binary exists");
+        }
+        released
+    }
+
+    /// Returns the path of a binary, such as `raft-node`.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+}
