@@ -22,7 +22,8 @@ suites=(
 # The files that differ from CI_BASE. By default these are the files of the last half day's commits, because many commits arrive together.
 changed_files() {
   local base=${CI_BASE:-$(git rev-list -1 --before="$(($(git log -1 --format=%ct) - 43200))" HEAD)}
-  if [[ $base ]]; then git diff --name-only "$base" --; else git ls-files; fi
+  # The first push of a branch, and a forced push, have a base that the checkout lacks.
+  if git cat-file -e "$base^{commit}" 2>/dev/null; then git diff --name-only "$base" --; else git ls-files; fi
 }
 
 suites_in_order() {

@@ -12,6 +12,8 @@ jobs:
     uses: ./.github/workflows/run.yaml
     with:
       command: .ci/run --all
+  # A signature names the workflow that has the steps of its job, and any repository can call a reusable workflow with inputs of its own.
+  # So these steps stand here, and this workflow must never get the trigger workflow_call.
   publish:
     needs: all
     permissions:
@@ -19,6 +21,35 @@ jobs:
       packages: write
       # For the signatures.
       id-token: write
-    uses: ./.github/workflows/run.yaml
-    with:
-      command: .ci/publish
+    runs-on: ubuntu-24.04
+    timeout-minutes: 360
+    container:
+      # The oldest Debian release that the packages run on.
+      image: rust:1.95-bookworm
+      # The script builds images, and runs the demo in namespaces.
+      options: --privileged
+      volumes:
+        # buildah cannot put overlays on the container's own.
+        - /var/lib/containers
+        - /tmp
+      env:
+        # The checkout belongs to the runner's user.
+        GIT_CONFIG_COUNT: "1"
+        GIT_CONFIG_KEY_0: safe.directory
+        GIT_CONFIG_VALUE_0: "*"
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # Git cannot always push a tag from a shallow clone.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: actions/setup-go@v6
+        with:
+          go-version-file: tests/platform/go.mod
+          cache: false
+      - uses: actions/setup-node@v5
+        with:
+          node-version: 22
+      - run: .ci/publish
+        env:
+          GH_TOKEN: ${{ github.token }}

@@ -1,4 +1,4 @@
-# Runs a script of .ci as root on the Debian release of the images. The other workflows call it, and grant its permissions.
+# Runs checks as root on Debian. The other workflows call it. So can any other repository, and therefore it must never sign anything.
 name: Run
 
 on:
@@ -41,5 +41,4 @@ jobs:
           node-version: 22
       - run: ${{ inputs.command }}
         env:
-          CI_BASE: ${{ github.event.pull_request.base.sha }}
-          GH_TOKEN: ${{ inputs.command == '.ci/publish' && github.token || '' }}
+          CI_BASE: ${{ github.event.pull_request.base.sha || github.event.before }}
