@@ -1,12 +1,13 @@
-//! The upgrade from version 0.1.0 (93444da) to feature level 3, with the released binaries.
+//! Upgrades and rollbacks under load, with the released binaries.
 
 use std::path::Path;
 use std::time::Duration;
 
 use processes::cluster::{Cluster, Options};
 use processes::events::{self, append, request, submission};
+use processes::history::Logged;
 use processes::key_value::{self, Submitted, Writes};
-use processes::load::Load;
+use processes::load::{Load, Outcomes};
 use processes::machines::{Kind, Machines};
 use processes::process::{self, Process};
 use processes::released::{Released, Version};
@@ -15,8 +16,46 @@ use processes::{api, binaries, history};
 use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_proto::v1::cluster_client::ClusterClient;
-use raftlog_proto::v1::{RaiseFeatureLevelRequest, RaiseFeatureLevelResponse};
+use raftlog_proto::v1::{RaiseFeatureLevelRequest, RaiseFeatureLevelResponse, TakeSnapshotRequest};
 use tonic::Status;
+
+/// Starts three members of a release, with its key-value store.
+async fn start(release: &Released) -> (Cluster, Machines) {
+    // The leader has to stay unless it is stopped.
+    let mut options = Options::with_timings("2s..3s", "100ms").of(3);
+    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
+    let mut cluster = Cluster::prepare(options).await;
+    for node in cluster.numbers() {
+        cluster.node(node).install_from(&release.path("raft-node"));
+        cluster
+            .replicator(node)
+            .install_from(&release.path("raft-replicator"));
+        machines.of(node).install_from(&release.path("key-value"));
+    }
+    machines.start_all();
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    (cluster, machines)
+}
+
+async fn start_load(cluster: &Cluster) -> Load {
+    let pause = Duration::from_millis(100);
+    let load = Load::start_with_commands("upgrade", &cluster.addresses(), 2, 1, pause, Writes::default);
+    load.wait_for_acknowledgements(20).await;
+    load
+}
+
+/// Checks that all members have what the load was told, and returns their log.
+async fn check(cluster: &Cluster, told: Outcomes) -> Vec<Logged> {
+    let mut logs = cluster.settled_logs(&[1, 2, 3]).await;
+    assert_eq!(history::check(&told.acknowledged, &logs), Ok(()));
+    let submitted = Submitted {
+        acknowledged: told.acknowledged,
+        unanswered: told.unanswered,
+    };
+    assert_eq!(key_value::check(&logs[&1], &submitted, &[]), Ok(()));
+    logs.remove(&1).unwrap()
+}
 
 /// Restarts a member with these binaries of node and replicator.
 async fn install(cluster: &mut Cluster, load: &Load, member: u32, [node, replicator]: [&Path; 2]) {
@@ -67,6 +106,38 @@ async fn cannot_be_raised(cluster: &Cluster, node: u32, words: &str) {
     assert!(status.message().contains(words), "{status:?}");
 }
 
+/// Both versions have feature level 3, so each has to read everything that the other writes, snapshots included.
+#[test_support::test]
+async fn upgrade_from_0_2_and_rollback_lose_nothing() {
+    let release = Released::unpack(Version::V0_2);
+    let names = ["raft-node", "raft-replicator"];
+    let old = names.map(|name| release.path(name));
+    let (mut cluster, _machines) = start(&release).await;
+    let load = start_load(&cluster).await;
+
+    let mut steps = String::new();
+    for version in [names.map(binaries::path), [&*old[0], &*old[1]]] {
+        for member in cluster.numbers() {
+            cluster.make_leader(member).await;
+            let step = format!("put step {}", steps.lines().count());
+            let submit = ["submit", "--subject", "steps", "--wait-for", "executed", &step];
+            cluster.raftctl(&submit).await.expect(0, &[]);
+            steps += &format!("{step}\n");
+            let mut node = ClusterClient::new(api::channel(cluster.address(member)));
+            api::call(node.take_snapshot(TakeSnapshotRequest::default()))
+                .await
+                .unwrap();
+            install(&mut cluster, &load, member, version).await;
+        }
+    }
+
+    check(&cluster, load.finish().await).await;
+    let read = cluster
+        .raftctl(&["watch", "--subject", "steps", "-o", "raw"])
+        .await;
+    assert_eq!(read.expect(0, &[]).text().trim_end(), steps.trim_end());
+}
+
 /// State machines, a watcher and raftctl remain those of the release.
 #[test_support::test]
 async fn upgrade_rollback_and_raise_lose_nothing() {
@@ -77,32 +148,13 @@ async fn upgrade_rollback_and_raise_lose_nothing() {
         [&*old_node, &*old_replicator],
         ["raft-node", "raft-replicator"].map(binaries::path),
     );
-    // The leader has to stay unless it is stopped.
-    let mut options = Options::with_timings("2s..3s", "100ms").of(3);
-    let mut machines = Machines::beside(&mut options, Kind::KeyValue);
-    let mut cluster = Cluster::prepare(options).await;
-    for node in cluster.numbers() {
-        cluster.node(node).install_from(&old_node);
-        cluster.replicator(node).install_from(&old_replicator);
-        machines.of(node).install_from(&released("key-value"));
-    }
-    machines.start_all();
-    cluster.start_all();
-    cluster.wait_until_ready().await;
+    let (mut cluster, _machines) = start(&release).await;
     let mut watcher = Process::spawn(
         "watch",
         &released("raftctl"),
         &cluster.with_addresses(&["watch", "--follow", "--from", "1", "-o", "raw"]),
     );
-    let load = Load::start_with_commands(
-        "upgrade",
-        &cluster.addresses(),
-        2,
-        1,
-        Duration::from_millis(100),
-        Writes::default,
-    );
-    load.wait_for_acknowledgements(20).await;
+    let load = start_load(&cluster).await;
 
     let last = cluster.leader().await;
     let [first, second] = cluster.others(&[last])[..] else {
@@ -162,21 +214,15 @@ async fn upgrade_rollback_and_raise_lose_nothing() {
             .trim(),
         "ok"
     );
-    let logs = cluster.settled_logs(&[1, 2, 3]).await;
-    assert_eq!(history::check(&told.acknowledged, &logs), Ok(()));
-    let submitted = Submitted {
-        acknowledged: told.acknowledged,
-        unanswered: told.unanswered,
-    };
-    assert_eq!(key_value::check(&logs[&1], &submitted, &[]), Ok(()));
+    let log = check(&cluster, told).await;
     watcher.wait_for_line("cas b 2 released").await;
     assert!(
         watcher
             .stdout()
             .iter()
-            .take(logs[&1].len())
+            .take(log.len())
             .map(String::as_bytes)
-            .eq(logs[&1].iter().map(|it| &it.data[..]))
+            .eq(log.iter().map(|it| &it.data[..]))
     );
     let attributes_from = cluster.status(leader).await.unwrap().attributes_from;
     let log = events::log(cluster.replicator_address(leader)).await;
