@@ -112,8 +112,8 @@ load_images() { # NAME...
 debian_image() {
   local image=localhost/debian:ci sources container
   buildah inspect --type image "$image" >/dev/null 2>&1 && return
-  if buildah pull --quiet docker.io/library/debian:bookworm-slim >/dev/null 2>&1; then
-    buildah tag docker.io/library/debian:bookworm-slim "$image"
+  if buildah pull --quiet docker.io/library/debian:trixie-slim >/dev/null 2>&1; then
+    buildah tag docker.io/library/debian:trixie-slim "$image"
     return
   fi
   for sources in /etc/apt/sources.list.d/{debian,ubuntu}.sources /etc/apt/sources.list; do

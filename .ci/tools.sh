@@ -133,5 +133,5 @@ base_image() {
   # shellcheck disable=SC2154
   local stand_in=$shared/k8s/base-image
   buildah inspect --type image "$base_image" >/dev/null 2>&1 && return
-  if [ -x "$stand_in" ]; then "$stand_in"; else buildah pull "$base_image"; fi
+  if [ -x "$stand_in" ]; then "$stand_in" "$base_image"; else buildah pull "$base_image"; fi
 }

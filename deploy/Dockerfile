@@ -15,11 +15,11 @@
 #
 #   buildah bud -f deploy/Dockerfile --build-context build=target/dist --target raft-node -t raft-node .
 
-# Has to be of the same Debian release as RUST_IMAGE: the binaries are linked against its glibc.
-ARG BASE_IMAGE=gcr.io/distroless/cc-debian12:nonroot
-ARG RUST_IMAGE=docker.io/library/rust:1.95-bookworm
+# Its Debian release must not be older than that of RUST_IMAGE: the binaries are linked against that glibc.
+ARG BASE_IMAGE=gcr.io/distroless/cc-debian13:nonroot
+ARG RUST_IMAGE=docker.io/library/rust:1.95-trixie
 # Base of images with Python: Debian or Ubuntu, for its package python3-grpcio.
-ARG DEBIAN_IMAGE=docker.io/library/debian:bookworm-slim
+ARG DEBIAN_IMAGE=docker.io/library/debian:trixie-slim
 # The workspace's version.
 ARG VERSION=0.3.0-dev
 
@@ -42,6 +42,7 @@ LABEL org.opencontainers.image.title="raft-node" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.description="One server of the Raft Log Replicator, with raftctl" \
       org.opencontainers.image.licenses="Apache-2.0"
+COPY LICENSE /usr/share/doc/raftlog/
 # raftctl contains the node, and runs it when it is called by that name.
 COPY --from=build /raftctl /
 COPY deploy/links /
@@ -60,6 +61,7 @@ LABEL org.opencontainers.image.title="raft-replicator" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.description="Log replicator, the sidecar of one server of the Raft Log Replicator" \
       org.opencontainers.image.licenses="Apache-2.0"
+COPY LICENSE /usr/share/doc/raftlog/
 COPY --from=build /raft-replicator /
 COPY --chown=65532:65532 deploy/volume /var/lib
 ENV REPLICATOR_DATA_DIR=/var/lib/raftlog
@@ -75,6 +77,7 @@ LABEL org.opencontainers.image.title="raft-operator" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.description="Kubernetes operator of the Raft Log Replicator" \
       org.opencontainers.image.licenses="Apache-2.0"
+COPY LICENSE /usr/share/doc/raftlog/
 COPY --from=build /raft-operator /
 USER 65532:65532
 EXPOSE 8080
@@ -88,6 +91,7 @@ LABEL org.opencontainers.image.title="key-value" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.description="Replicated key-value store, an example of a state machine of the Raft Log Replicator" \
       org.opencontainers.image.licenses="Apache-2.0"
+COPY LICENSE /usr/share/doc/raftlog/
 COPY --from=build /key-value /
 COPY --chown=65532:65532 deploy/volume/raftlog /var/lib/state-machine
 ENV STATE_MACHINE_DATA_DIR=/var/lib/state-machine
@@ -102,6 +106,7 @@ LABEL org.opencontainers.image.title="ledger" \
       org.opencontainers.image.version="${VERSION}" \
       org.opencontainers.image.description="Replicated ledger in Python, an example of a state machine of the Raft Log Replicator" \
       org.opencontainers.image.licenses="Apache-2.0"
+COPY LICENSE /usr/share/doc/raftlog/
 RUN apt-get update \
     && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends python3-minimal python3-grpcio \
     && rm -rf /var/lib/apt/lists/*

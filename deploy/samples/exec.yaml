@@ -1,7 +1,7 @@
 # Three nodes. Each replicator runs a command for every committed operation, in order. The replicator's image has to contain the command,
 # and the default image has no other binaries. Build an image of your own, such as:
 #
-#   FROM debian:bookworm-slim
+#   FROM debian:trixie-slim
 #   RUN apt-get update && apt-get install --yes --no-install-recommends python3 && rm -rf /var/lib/apt/lists/*
 #   COPY --from=raft-replicator:0.3.0-dev /raft-replicator /
 #   USER 65532:65532

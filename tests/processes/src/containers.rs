@@ -13,7 +13,7 @@ use test_support::requirements;
 /// The variable with the base image, if it is not that of the Dockerfile.
 pub const BASE_IMAGE: &str = "RAFT_TEST_BASE_IMAGE";
 
-const DEFAULT_BASE_IMAGE: &str = "gcr.io/distroless/cc-debian12:nonroot";
+const DEFAULT_BASE_IMAGE: &str = "gcr.io/distroless/cc-debian13:nonroot";
 
 /// A containerd with data, state and socket in a temporary directory.
 #[derive(Debug)]
