@@ -85,6 +85,10 @@ step_released_program() {
   if [ -x "$releases/check" ]; then "$releases/program/compile"; else tests/released/program/compile; fi
 }
 
+step_sdks_from_git() {
+  tests/release/sdks
+}
+
 # Of the debug build, which every run has. The suite instructions counts those of the optimized build.
 step_debug_instructions() {
   cargo test -p raft-node --bench instructions

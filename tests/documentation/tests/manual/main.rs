@@ -5,6 +5,7 @@
 mod commands;
 mod go_guide;
 mod monitoring;
+mod publishing;
 mod python_guide;
 mod rust_guide;
 
