@@ -12,7 +12,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use axum::{Json, Router};
 use hyper::server::conn::http1::Builder;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use hyper_util::service::TowerToHyperService;
 use prometheus_client::registry::Registry;
 use serde_json::Value;
@@ -22,9 +22,9 @@ use tokio_io_timeout::TimeoutWriter;
 
 use crate::exposition::{self, Format};
 use raftlog_net::address;
-use raftlog_net::listener::BoundedListener;
+use raftlog_net::listener::{BoundedListener, RequestTimer};
 
-/// A connection is closed if no complete request header arrives within this time, or if its client reads nothing for so long.
+/// A connection is closed if its client reads nothing of a response for this time.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 /// The answer to a health check, with the reason.
@@ -78,24 +78,27 @@ pub async fn serve(listener: BoundedListener, probe: Arc<dyn Probe>) {
 
 /// Serves any routes until the future is dropped. It is boxed, so that a binary has the server's code once, and not for each crate that
 /// awaits it.
-pub fn serve_router(
-    mut listener: BoundedListener,
-    router: Router,
-) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+pub fn serve_router(listener: BoundedListener, router: Router) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     Box::pin(async move {
+        let mut listener = listener.with_http1();
         loop {
+            let mut connection = listener.accept().await;
+            let timer = connection.request_timer();
             // Errors concern only this connection.
-            tokio::spawn(serve_connection(listener.accept().await, router.clone()));
+            tokio::spawn(serve_connection(connection, timer, router.clone()));
         }
     })
 }
 
-async fn serve_connection(connection: impl AsyncRead + AsyncWrite, router: Router) -> hyper::Result<()> {
+async fn serve_connection(
+    connection: impl AsyncRead + AsyncWrite,
+    timer: RequestTimer,
+    router: Router,
+) -> hyper::Result<()> {
     let mut connection = TimeoutWriter::new(connection);
     connection.set_timeout(Some(PATIENCE));
-    let mut server = Builder::new();
-    server.timer(TokioTimer::new()).header_read_timeout(PATIENCE);
-    server
+    Builder::new()
+        .timer(timer)
         .serve_connection(
             TokioIo::new(Box::pin(connection)),
             TowerToHyperService::new(router),
@@ -237,21 +240,117 @@ mod tests {
         assert!(ask(address, "GET /livez HTTP/1.0\r\n\r\n").await.contains("ok\n"));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn connection_with_an_incomplete_request_is_closed() {
-        let listener = bind("--http-listen", "127.0.0.1:0".parse().unwrap())
-            .await
-            .unwrap();
+    const REQUEST: &str = "GET / HTTP/1.1\r\nHost: x\r\n\r\n";
+    /// Far more than the buffers of a socket hold.
+    const LONG: usize = 32 << 20;
+
+    /// Serves a port with this many slots. Until the sender is dropped, the paused clock moves only by [`pass`].
+    async fn port(slots: usize) -> (SocketAddr, std::sync::mpsc::Sender<()>) {
+        let (sender, receiver) = std::sync::mpsc::channel();
+        tokio::task::spawn_blocking(move || receiver.recv());
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let registry = Registry::default();
-        let listener = Connections::new(1).bound("http", listener);
-        tokio::spawn(serve(listener, Arc::new(Fixed { registry })));
+        let slow = async || {
+            tokio::time::sleep(Duration::from_secs(200)).await;
+            "!"
+        };
+        let router = Router::new()
+            .route("/", get(async || "!"))
+            .route("/slow", get(slow))
+            .route("/long", get(async || ".".repeat(LONG)));
+        tokio::spawn(serve_router(
+            Connections::new(slots).bound("http", listener),
+            router,
+        ));
+        (address, sender)
+    }
+
+    /// Lets seconds pass on the paused clock. Before and after each, the server handles what has arrived.
+    async fn pass(seconds: u32) {
+        for second in 0..=seconds {
+            tokio::time::advance(Duration::from_secs(second.min(1).into())).await;
+            for _ in 0..10 {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    async fn connect(address: SocketAddr, text: &str) -> TcpStream {
         let mut stream = TcpStream::connect(address).await.unwrap();
-        stream.write_all(b"GET /livez HTTP/1.1\r\nHost:").await.unwrap();
-        let mut answer = Vec::new();
-        // Returns when the server closes the connection.
-        stream.read_to_end(&mut answer).await.unwrap();
-        assert!(ask(address, "GET /livez HTTP/1.0\r\n\r\n").await.contains("ok\n"));
+        stream.set_nodelay(true).unwrap();
+        stream.write_all(text.as_bytes()).await.unwrap();
+        stream
+    }
+
+    /// Sends the rest of a request. Returns whether a response arrives, and not the end of the connection.
+    async fn is_answered(stream: &mut TcpStream, rest: &str) -> bool {
+        // This fails if the server has closed the connection.
+        let _ = stream.write_all(rest.as_bytes()).await;
+        while let Ok(byte) = stream.read_u8().await {
+            if byte == b'!' {
+                return true;
+            }
+        }
+        false
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn idle_time_is_long_and_the_time_for_headers_begins_with_their_first_byte() {
+        let (address, _clock) = port(8).await;
+        for is_first_request in [true, false] {
+            for (idle, sent, unfinished, expected) in [
+                (118, 0, 0, true),
+                (122, 0, 0, false),
+                (115, 1, 8, true),
+                (0, 1, 12, false),
+                (50, REQUEST.len() - 1, 8, true),
+                (50, REQUEST.len() - 1, 12, false),
+            ] {
+                let mut stream = connect(address, "").await;
+                assert!(is_first_request || is_answered(&mut stream, REQUEST).await);
+                pass(idle).await;
+                stream.write_all(&REQUEST.as_bytes()[..sent]).await.unwrap();
+                pass(unfinished).await;
+                let case = (is_first_request, idle, sent, unfinished);
+                assert_eq!(
+                    is_answered(&mut stream, &REQUEST[sent..]).await,
+                    expected,
+                    "{case:?}"
+                );
+            }
+        }
+        let mut dripping = connect(address, "G").await;
+        pass(6).await;
+        dripping.write_all(b"E").await.unwrap();
+        pass(6).await;
+        assert!(!is_answered(&mut dripping, &REQUEST[2..]).await);
+        let mut slow = connect(address, "GET /slow HTTP/1.1\r\n\r\n").await;
+        pass(210).await;
+        assert!(is_answered(&mut slow, "").await, "a response has no limit");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn full_port_closes_only_idle_connections_for_new_connections() {
+        let (address, _clock) = port(4).await;
+        let mut silent = connect(address, "").await;
+        let mut slow = connect(address, "GET /slow HTTP/1.1\r\n\r\n").await;
+        pass(20).await;
+        let mut unread = connect(address, "GET /long HTTP/1.1\r\nHost: x\r\n\r\n").await;
+        let mut idle = connect(address, "").await;
+        assert!(is_answered(&mut idle, REQUEST).await);
+        pass(3).await;
+        let mut new = Vec::new();
+        for expected in [true, true, false] {
+            let mut stream = connect(address, "").await;
+            assert_eq!(is_answered(&mut stream, REQUEST).await, expected);
+            new.push(stream);
+        }
+        for displaced in [&mut silent, &mut idle] {
+            assert_eq!(displaced.read(&mut [0]).await.unwrap(), 0);
+        }
+        unread.read_exact(&mut vec![0; LONG]).await.unwrap();
+        pass(200).await;
+        assert!(is_answered(&mut slow, "").await);
     }
 
     #[tokio::test(start_paused = true)]
@@ -262,7 +361,11 @@ mod tests {
             .write_all(b"GET / HTTP/1.1\r\nHost: x\r\n\r\n")
             .await
             .unwrap();
-        let served = tokio::time::timeout(PATIENCE * 2, serve_connection(connection, router)).await;
+        let served = tokio::time::timeout(
+            PATIENCE * 2,
+            serve_connection(connection, RequestTimer::default(), router),
+        )
+        .await;
         assert!(served.expect("the connection is still open").is_err());
     }
 

@@ -11,7 +11,7 @@ use axum::http::{Request, Version};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use raftlog_net::listener::{BoundedListener, Connection};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
@@ -20,8 +20,6 @@ use tonic::transport::server::Connected as _;
 
 use crate::api::Api;
 
-/// A connection is closed if the headers of its next request do not arrive within this time.
-const HEADERS_MAX: Duration = Duration::from_secs(10);
 /// Maximum size of a request line with its headers, and so of each of the two buffers of a connection.
 const HEADER_BYTES_MAX: usize = 32 << 10;
 /// Closing a connection with unread bytes resets it, and a client that is still sending would lose its refusal. So bytes are discarded
@@ -75,8 +73,7 @@ impl Api {
         let served = {
             let mut serving = pin!(
                 http1::Builder::new()
-                    .timer(TokioTimer::new())
-                    .header_read_timeout(HEADERS_MAX)
+                    .timer(connection.request_timer())
                     .max_buf_size(HEADER_BYTES_MAX)
                     .max_header_size(HEADER_BYTES_MAX)
                     .serve_connection(TokioIo::new(&mut connection), service)

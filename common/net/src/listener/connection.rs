@@ -21,12 +21,14 @@ use tonic::{Extensions, Request, Status};
 
 use super::Port;
 use super::frames::Frames;
+use super::idle::{Activity, IDLE_MIN, Idle, RequestTimer, Server};
 use super::secured::{Channel, PortSecurity, Replaced, Secured};
 use super::slots::Id;
 use super::transport::{HANDSHAKE, Transport};
 
 /// A connection is closed if its client has not sent the first [`GREETING`] bytes within this time: in every protocol here, the client
-/// speaks first. The headers of a request of HTTP/2 have the same time, once they have begun.
+/// speaks first. On a port that serves HTTP/1, a connection that owes no TLS handshake is idle instead, and only offers its slot after
+/// this time. The headers of each request have the same time, once they have begun.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// Length of the HTTP/2 preface (RFC 9113, 3.4), before which an HTTP/2 server neither pings nor times out. A shorter HTTP/1 request is
 /// answered long before the timeout.
@@ -44,7 +46,15 @@ pub struct Connection {
     replaced: Option<Replaced>,
     /// The timeout for the greeting or for headers, while they are unfinished.
     silence: Option<Pin<Box<Sleep>>>,
+    /// Instead of `silence`, while no request has begun.
+    idle: Option<Idle>,
+    /// The port serves HTTP/1, so the connection is idle after its TLS handshake.
+    serves_http1: bool,
+    /// The server of HTTP/1 that has the connection. Without one, `frames` knows whether headers are unfinished.
+    server: Option<Server>,
     frames: Frames,
+    /// The last write had to wait for the client.
+    is_writing: bool,
     /// Bytes that [`Self::is_http1`] has looked at, and that are read next.
     peeked: Vec<u8>,
     /// Whether a failure of the TLS handshake was reported.
@@ -94,6 +104,7 @@ impl Connection {
         id: Id,
         decision: Option<oneshot::Receiver<Infallible>>,
         security: Option<PortSecurity>,
+        serves_http1: bool,
     ) -> Self {
         // Small messages are sent without delay. The connection also works if this fails.
         let _ = stream.set_nodelay(true);
@@ -101,6 +112,7 @@ impl Connection {
         let secured = security.map(Secured::new);
         let config = secured.as_ref().and_then(Secured::server);
         let replaced = secured.as_ref().map(Secured::replaced);
+        let is_idle = serves_http1 && config.is_none();
         let slot = Slot {
             port,
             id,
@@ -111,8 +123,12 @@ impl Connection {
         Self {
             transport: Transport::new(stream, config),
             replaced,
-            silence: Some(Box::pin(sleep(SILENCE_MAX))),
+            silence: (!is_idle).then(|| Box::pin(sleep(SILENCE_MAX))),
+            idle: is_idle.then(|| Idle::new(SILENCE_MAX)),
+            serves_http1,
+            server: None,
             frames: Frames::default(),
+            is_writing: false,
             peeked: Vec::new(),
             is_reported: false,
             admission: decision.map_or(Admission::Stays, |decision| Admission::OnTrial {
@@ -138,6 +154,15 @@ impl Connection {
         let is_http1 = !first.starts_with(PREFACE) && first.first().is_some_and(u8::is_ascii_uppercase);
         self.peeked = first;
         Ok(is_http1)
+    }
+
+    /// The timer for the server of HTTP/1 that gets this connection. The connection then limits its idle time, and the time for the
+    /// headers of each request.
+    pub fn request_timer(&mut self) -> RequestTimer {
+        if self.idle.is_none() {
+            self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE_MAX)));
+        }
+        self.server.insert(Server::new()).timer.clone()
     }
 
     /// Lets TCP notice a client that has vanished, for protocols without pings. The connection also works if this fails.
@@ -197,8 +222,27 @@ impl Connection {
         }
     }
 
-    /// Fails if the greeting or headers have not arrived in time.
+    /// Starts the time for the rest of what an idle client has begun to send. Fails if another connection has taken the slot meanwhile.
+    fn end_idle(&mut self) -> io::Result<()> {
+        let Some(idle) = self.idle.take() else {
+            return Ok(());
+        };
+        if !idle.end(&self.caller.slot.port, self.caller.slot.id) {
+            self.admission = Admission::Closed;
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+        self.silence = Some(Box::pin(sleep(SILENCE_MAX)));
+        Ok(())
+    }
+
+    /// Fails if the greeting or headers have not arrived in time, or the connection may not be idle any longer.
     fn poll_silence<T>(&mut self, context: &mut Context<'_>) -> Poll<io::Result<T>> {
+        if let Some(idle) = &mut self.idle {
+            let Slot { port, id, .. } = &*self.caller.slot;
+            ready!(idle.poll(context, port, *id, self.is_writing));
+            (self.idle, self.admission) = (None, Admission::Closed);
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
         match &mut self.silence {
             Some(silence) => silence
                 .as_mut()
@@ -217,9 +261,13 @@ impl Connection {
         let is_known = secured.shown.get().is_some();
         let ready = match self.transport.poll_ready(context, &secured.shown) {
             Poll::Ready(Ok(())) => {
-                if !is_known && secured.is_member() {
+                let has_shaken_hands = !is_known && secured.shown.get().is_some();
+                if has_shaken_hands && secured.is_member() {
                     // A member keeps its slot, although its first call may take a while to arrive.
                     self.caller.identify();
+                }
+                if has_shaken_hands && self.serves_http1 {
+                    (self.silence, self.idle) = (None, Some(Idle::new(SILENCE_MAX)));
                 }
                 return Poll::Ready(Ok(()));
             }
@@ -233,6 +281,12 @@ impl Connection {
             self.report_handshake(error);
         }
         ready
+    }
+
+    fn write_with<T>(&mut self, write: impl FnOnce(Pin<&mut Transport>) -> Poll<T>) -> Poll<T> {
+        let written = write(Pin::new(&mut self.transport));
+        self.is_writing = written.is_pending();
+        written
     }
 
     fn report_handshake(&mut self, error: &io::Error) {
@@ -346,6 +400,11 @@ impl AsyncRead for Connection {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if let Some(activity) = self.server.as_mut().and_then(Server::change) {
+            self.end_idle()?;
+            self.silence = None;
+            self.idle = (activity == Activity::AwaitsRequest).then(|| Idle::new(IDLE_MIN));
+        }
         if !self.peeked.is_empty() {
             let count = self.peeked.len().min(buffer.remaining());
             buffer.put_slice(self.peeked.drain(..count).as_slice());
@@ -361,14 +420,18 @@ impl AsyncRead for Connection {
             let why = "TLS is off on this port: connect without TLS, or see --tls-clients and --tls-peers";
             self.report_handshake(&io::Error::other(why));
         }
-        if self
-            .frames
-            .take(buffer.filled().get(before..).unwrap_or_default())
-        {
-            self.silence = None;
-        }
-        if self.frames.is_unfinished() {
-            self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE_MAX)));
+        let bytes = buffer.filled().get(before..).unwrap_or_default();
+        if !bytes.is_empty() {
+            self.end_idle()?;
+            let completes = self.frames.take(bytes);
+            if self.server.is_none() {
+                if completes {
+                    self.silence = None;
+                }
+                if self.frames.is_unfinished() {
+                    self.silence.get_or_insert_with(|| Box::pin(sleep(SILENCE_MAX)));
+                }
+            }
         }
         if read.is_pending() {
             return self.poll_silence(context);
@@ -384,7 +447,7 @@ impl AsyncWrite for Connection {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_ready(context))?;
-        Pin::new(&mut self.transport).poll_write(context, bytes)
+        self.write_with(|transport| transport.poll_write(context, bytes))
     }
 
     fn poll_write_vectored(
@@ -393,7 +456,7 @@ impl AsyncWrite for Connection {
         parts: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_ready(context))?;
-        Pin::new(&mut self.transport).poll_write_vectored(context, parts)
+        self.write_with(|transport| transport.poll_write_vectored(context, parts))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -401,7 +464,7 @@ impl AsyncWrite for Connection {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.transport).poll_flush(context)
+        self.write_with(|transport| transport.poll_flush(context))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {

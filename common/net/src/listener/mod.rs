@@ -5,6 +5,7 @@
 mod connection;
 mod frames;
 mod handshakes;
+mod idle;
 mod secured;
 mod slots;
 mod transport;
@@ -36,6 +37,7 @@ use raftlog_time::bucket::Bucket;
 
 pub use connection::{Caller, Connection, identify, manage};
 use handshakes::Handshakes;
+pub use idle::RequestTimer;
 pub use secured::Channel;
 use secured::PortSecurity;
 use slots::{Accepted, Id, Slots};
@@ -101,6 +103,8 @@ raftlog_metrics::declare! {
         reserved: Numbers = "raftlog_connections_reserved",
         /// Connections closed because the port had too many, by port
         refused: Family<Name, Counter> = "connections_refused",
+        /// Idle connections of HTTP/1 that were closed because a new connection needed their slot, by port
+        displaced: Family<Name, Counter> = "raftlog_connections_displaced",
         /// TLS handshakes of clients and members that failed, by port; the log has the reasons
         handshakes: Family<Name, Counter> = "raftlog_tls_handshake_failures",
     }
@@ -145,6 +149,7 @@ impl Connections {
             open: self.metrics.open.get_or_create_owned(&label),
             internal: self.metrics.internal.get_or_create_owned(&label),
             refused: self.metrics.refused.get_or_create_owned(&label),
+            displaced: self.metrics.displaced.get_or_create_owned(&label),
             handshakes: Handshakes::new(name, self.metrics.handshakes.get_or_create_owned(&label)),
         };
         BoundedListener {
@@ -155,11 +160,12 @@ impl Connections {
             lines: Bucket::new(1, 1),
             pause: None,
             security: None,
+            serves_http1: false,
         }
     }
 }
 
-/// The end of a trial, which a connection notices because the sender is dropped.
+/// The end of a trial or of an offer, which a connection notices because the sender is dropped.
 type Signal = oneshot::Sender<Infallible>;
 
 /// The slots of a port, which its listener, its connections and their calls share, with their metrics.
@@ -169,15 +175,18 @@ struct Port {
     open: Gauge<u64, AtomicU64>,
     internal: Gauge<u64, AtomicU64>,
     refused: Counter,
+    displaced: Counter,
     handshakes: Handshakes,
 }
 
 impl Port {
     fn with<R>(&self, change: impl FnOnce(&mut Slots<Signal>) -> R) -> R {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);
+        let displaced = slots.displaced();
         let result = change(&mut slots);
         self.open.set(number(slots.open()));
         self.internal.set(number(slots.internal()));
+        self.displaced.inc_by(slots.displaced() - displaced);
         result
     }
 
@@ -222,6 +231,7 @@ pub struct BoundedListener {
     lines: Bucket,
     pause: Option<Pin<Box<Sleep>>>,
     security: Option<PortSecurity>,
+    serves_http1: bool,
 }
 
 impl BoundedListener {
@@ -239,9 +249,11 @@ impl BoundedListener {
         }
     }
 
-    /// Also offers HTTP/1.1 in the TLS handshakes of a [secured](Self::secured) port. See [`Connection::is_http1`].
+    /// For a port that serves HTTP/1: a new connection may be idle before its first request, and the TLS handshakes of a
+    /// [secured](Self::secured) port also offer HTTP/1.1. See [`Connection::is_http1`] and [`Connection::request_timer`].
     #[must_use]
     pub fn with_http1(mut self) -> Self {
+        self.serves_http1 = true;
         if let Some(security) = &mut self.security {
             security.offers_http1 = true;
         }
@@ -300,6 +312,7 @@ impl BoundedListener {
             id,
             decision,
             security,
+            self.serves_http1,
         ))
     }
 
@@ -572,6 +585,44 @@ mod tests {
                 "{sent:?}"
             );
         }
+    }
+
+    #[tokio::test]
+    async fn port_for_http1_waits_long_for_a_request_but_not_for_a_handshake() {
+        async fn seconds_until_closed(mut accepted: Connection) -> u64 {
+            // A paused clock would jump while bytes are on their way.
+            let arriving = tokio::time::timeout(Duration::from_millis(50), accepted.is_http1()).await;
+            assert!(arriving.is_err());
+            tokio::time::pause();
+            let start = tokio::time::Instant::now();
+            let error = accepted.is_http1().await.unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::TimedOut);
+            let seconds = start.elapsed().as_secs();
+            tokio::time::resume();
+            seconds
+        }
+
+        let directory = tempfile::tempdir().unwrap();
+        let modes = Modes {
+            peers: Mode::Allow,
+            clients: Mode::Allow,
+        };
+        let security = Security::new(files(directory.path()), modes);
+        security.load(None, None).unwrap();
+        let (bounded, address) = listener(&Connections::new(1)).await;
+        let mut bounded = bounded.secured(security.clone(), Audience::Both).with_http1();
+        for sent in [&[][..], &[22, 3, 1], b"PRI"] {
+            let mut caller = TcpStream::connect(address).await.unwrap();
+            caller.write_all(sent).await.unwrap();
+            let seconds = seconds_until_closed(bounded.accept().await).await;
+            assert!(seconds <= 10, "{sent:?}: {seconds} s");
+        }
+        let client = security.current().client().unwrap().clone();
+        let caller = TcpStream::connect(address).await.unwrap();
+        let mut accepted = bounded.accept().await;
+        let (tls, written) = tokio::join!(client.connect("127.0.0.1", caller), accepted.write(&[]));
+        assert!(tls.is_ok() && written.is_ok());
+        assert!(seconds_until_closed(accepted).await > 90);
     }
 
     #[tokio::test]

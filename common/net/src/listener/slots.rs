@@ -4,6 +4,8 @@
 //! nodes from electing a leader. Only the first call on a connection identifies the caller. So when the slots of clients are taken, a new
 //! connection is accepted on trial, in the reserve. It stays if it turns out to be internal, or if a client leaves meanwhile.
 //! Otherwise it makes room for the next connection.
+//!
+//! An idle client offers its slot. When clients have no free slot, a new client takes the one that was offered first.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,13 +19,18 @@ const TRIAL_MIN: Duration = Duration::from_millis(100);
 /// Identifies an accepted connection of a port.
 pub(super) type Id = u64;
 
-/// The connections of a port. `S` is the signal for a connection on trial: it is dropped at the end of the trial.
+/// The connections of a port. `S` is a signal to a connection: it is dropped at the end of its trial, or of its offer.
 #[derive(Debug)]
 pub(super) struct Slots<S> {
     max: usize,
     reserved: usize,
     next: Id,
-    clients: BTreeSet<Id>,
+    /// Each with its key in `offers`, if it is idle.
+    clients: BTreeMap<Id, Option<u64>>,
+    /// The idle clients, in the order of their offers.
+    offers: BTreeMap<u64, (Id, S)>,
+    /// The number of offers that were taken.
+    displaced: u64,
     internal: BTreeSet<Id>,
     /// In the order of their arrival.
     trials: BTreeMap<Id, Trial<S>>,
@@ -56,7 +63,9 @@ impl<S> Slots<S> {
             max,
             reserved: reserved.min(max),
             next: 0,
-            clients: BTreeSet::new(),
+            clients: BTreeMap::new(),
+            offers: BTreeMap::new(),
+            displaced: 0,
             internal: BTreeSet::new(),
             trials: BTreeMap::new(),
         }
@@ -65,8 +74,8 @@ impl<S> Slots<S> {
     /// Accepts a new connection, if there is a slot for it.
     pub(super) fn accept(&mut self, now: Time, signal: S) -> Option<Accepted> {
         let id = self.next;
-        if self.open() < self.max && self.has_room_for_client() {
-            self.clients.insert(id);
+        if (self.open() < self.max && self.has_room_for_client()) || self.displace() {
+            self.clients.insert(id, None);
             self.next += 1;
             return Some(Accepted::Client(id));
         }
@@ -87,7 +96,7 @@ impl<S> Slots<S> {
 
     /// The connection is internal to the cluster, and keeps its slot.
     pub(super) fn identify(&mut self, id: Id) {
-        if self.clients.remove(&id) || self.trials.remove(&id).is_some() {
+        if self.remove_client(id) || self.trials.remove(&id).is_some() {
             self.internal.insert(id);
         }
     }
@@ -95,18 +104,18 @@ impl<S> Slots<S> {
     /// The connection is used to manage the cluster. It has the slot of a client, or half of the reserve at most, because monitors may hold
     /// many such connections.
     pub(super) fn manage(&mut self, id: Id) {
-        if !self.clients.contains(&id) && self.internal.len() < self.reserved / 2 {
+        if !self.clients.contains_key(&id) && self.internal.len() < self.reserved / 2 {
             self.identify(id);
         }
     }
 
     /// Marks a connection as a client's, and returns whether there is a slot for it. If not, it makes room for the next connection.
     pub(super) fn admit(&mut self, id: Id) -> bool {
-        let has_room = self.has_room_for_client();
+        let has_room = self.trials.contains_key(&id) && (self.has_room_for_client() || self.displace());
         match self.trials.get_mut(&id) {
             Some(_) if has_room => {
                 self.trials.remove(&id);
-                self.clients.insert(id);
+                self.clients.insert(id, None);
             }
             Some(trial) => trial.replaceable_at = Time(0),
             None => {}
@@ -114,14 +123,36 @@ impl<S> Slots<S> {
         self.holds(id)
     }
 
+    /// An idle connection offers its slot. Returns false unless it is the slot of a client.
+    pub(super) fn offer(&mut self, id: Id, signal: S) -> bool {
+        let Some(offer) = self.clients.get_mut(&id) else {
+            return false;
+        };
+        let key = self.offers.last_key_value().map_or(0, |(last, _)| last + 1);
+        assert!(
+            offer.replace(key).is_none(),
+            "a connection has one offer at a time"
+        );
+        self.offers.insert(key, (id, signal));
+        true
+    }
+
+    /// The connection is no longer idle. Returns whether it still has its slot.
+    pub(super) fn withdraw(&mut self, id: Id) -> bool {
+        if let Some(key) = self.clients.get_mut(&id).and_then(Option::take) {
+            self.offers.remove(&key);
+        }
+        self.holds(id)
+    }
+
     /// Whether the connection has a slot that it keeps.
     pub(super) fn holds(&self, id: Id) -> bool {
-        self.clients.contains(&id) || self.internal.contains(&id)
+        self.clients.contains_key(&id) || self.internal.contains(&id)
     }
 
     /// The connection has ended. Returns whether it still had a slot.
     pub(super) fn release(&mut self, id: Id) -> bool {
-        self.clients.remove(&id) || self.internal.remove(&id) || self.trials.remove(&id).is_some()
+        self.remove_client(id) || self.internal.remove(&id) || self.trials.remove(&id).is_some()
     }
 
     /// Number of connections.
@@ -132,6 +163,25 @@ impl<S> Slots<S> {
     /// Number of connections that are known to be internal to the cluster.
     pub(super) fn internal(&self) -> usize {
         self.internal.len()
+    }
+
+    /// Number of idle connections that have lost their slot.
+    pub(super) fn displaced(&self) -> u64 {
+        self.displaced
+    }
+
+    /// Frees the slot that was offered first, if any.
+    fn displace(&mut self) -> bool {
+        let Some((_, (id, _signal))) = self.offers.pop_first() else {
+            return false;
+        };
+        self.clients.remove(&id);
+        self.displaced += 1;
+        true
+    }
+
+    fn remove_client(&mut self, id: Id) -> bool {
+        self.withdraw(id) && self.clients.remove(&id).is_some()
     }
 
     fn has_room_for_client(&self) -> bool {
@@ -227,6 +277,25 @@ mod tests {
         slots.accept(LATER + TRIAL_MIN, Rc::clone(&signals[3]));
         slots.accept(LATER + TRIAL_MIN, Rc::clone(&signals[3]));
         assert!(signals[..3].iter().all(|signal| Rc::strong_count(signal) == 1));
+    }
+
+    #[test]
+    fn new_clients_take_the_slots_of_idle_clients_in_the_order_of_their_offers() {
+        let mut slots = Slots::new(5, 1);
+        for _ in 0..5 {
+            slots.accept(Time(0), ());
+        }
+        assert!(!slots.offer(4, ()), "it is on trial");
+        assert!([3, 2, 1, 0].into_iter().all(|id| slots.offer(id, ())));
+        assert!(slots.withdraw(3) && slots.release(2));
+        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(5)));
+        assert_eq!(slots.displaced(), 0, "a slot was free");
+        assert_eq!(slots.accept(Time(0), ()), Some(Accepted::Client(6)));
+        assert!(!slots.withdraw(1) && slots.holds(0));
+        assert!(slots.admit(4) && !slots.holds(0));
+        assert_eq!(slots.accept(Time(0), ()), Some(on_trial(7, false)));
+        assert!(!slots.admit(7) && slots.holds(3));
+        assert_eq!((slots.open(), slots.displaced()), (5, 2));
     }
 
     #[test]

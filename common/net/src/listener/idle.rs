@@ -1,0 +1,148 @@
+//! Connections of HTTP/1 on which no request has begun. They stay for longer than the pools of clients keep them, because a request that
+//! crosses the closing has an unknown outcome. But they give their slot to a new connection if the port is full.
+
+use std::convert::Infallible;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use tokio::sync::oneshot;
+use tokio::time::{Instant, Sleep, sleep};
+
+use super::Port;
+use super::slots::Id;
+
+/// An idle connection is closed after this time. Common pools and load balancers keep theirs for 60 to 90 s.
+pub(super) const IDLE_MAX: Duration = Duration::from_mins(2);
+/// After a response, a connection keeps its slot for at least this long. So busy connections never take the lock of the port.
+pub(super) const IDLE_MIN: Duration = Duration::from_secs(1);
+
+/// The time until the first byte of a request.
+pub(super) struct Idle {
+    ends: Instant,
+    /// Until the next attempt to offer the slot, and after the offer until `ends`.
+    timer: Pin<Box<Sleep>>,
+    /// Ends when another connection has taken the slot.
+    offer: Option<oneshot::Receiver<Infallible>>,
+}
+
+impl Idle {
+    /// The connection offers its slot after `keeps_slot`.
+    pub(super) fn new(keeps_slot: Duration) -> Self {
+        let timer = Box::pin(sleep(keeps_slot));
+        Self {
+            ends: timer.deadline() + IDLE_MAX.saturating_sub(keeps_slot),
+            timer,
+            offer: None,
+        }
+    }
+
+    /// Ready when the connection has to close. While it `is_writing` the rest of a response, it offers nothing.
+    pub(super) fn poll(
+        &mut self,
+        context: &mut Context<'_>,
+        port: &Port,
+        id: Id,
+        is_writing: bool,
+    ) -> Poll<()> {
+        loop {
+            if let Some(offer) = &mut self.offer
+                && Pin::new(offer).poll(context).is_ready()
+            {
+                return Poll::Ready(());
+            }
+            ready!(self.timer.as_mut().poll(context));
+            let now = Instant::now();
+            if now >= self.ends {
+                return Poll::Ready(());
+            }
+            let (signal, offer) = oneshot::channel();
+            self.offer = (!is_writing && port.with(|slots| slots.offer(id, signal))).then_some(offer);
+            let next = if self.offer.is_some() {
+                self.ends
+            } else {
+                now + IDLE_MIN
+            };
+            self.timer.as_mut().reset(next);
+        }
+    }
+
+    /// A request begins. Returns whether the connection still has its slot.
+    pub(super) fn end(self, port: &Port, id: Id) -> bool {
+        self.offer.is_none() || port.with(|slots| slots.withdraw(id))
+    }
+}
+
+/// The timer for hyper's server of HTTP/1. It never expires, because hyper would count idle time towards its limit for headers. It only
+/// tells the connection when the server waits for headers: hyper holds a sleep for exactly that time, and uses the timer for nothing else.
+#[derive(Debug, Clone, Default)]
+pub struct RequestTimer {
+    /// Counts each beginning and each end of a wait, so it is odd during one.
+    changes: Arc<AtomicU64>,
+}
+
+struct Waiting(RequestTimer);
+
+impl hyper::rt::Timer for RequestTimer {
+    fn sleep(&self, _: Duration) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.changes.fetch_add(1, Ordering::Relaxed);
+        Box::pin(Waiting(self.clone()))
+    }
+
+    fn sleep_until(&self, _: std::time::Instant) -> Pin<Box<dyn hyper::rt::Sleep>> {
+        self.sleep(Duration::MAX)
+    }
+}
+
+impl hyper::rt::Sleep for Waiting {}
+
+impl Future for Waiting {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<()> {
+        Poll::Pending
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        self.0.changes.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// What a server of HTTP/1 does with a connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Activity {
+    AwaitsRequest,
+    Answers,
+}
+
+/// A connection's view of its [`RequestTimer`].
+pub(super) struct Server {
+    pub(super) timer: RequestTimer,
+    seen: u64,
+}
+
+impl Server {
+    /// The wait for the first request is no change: it began when the connection was accepted.
+    pub(super) fn new() -> Self {
+        let timer = RequestTimer::default();
+        Self { timer, seen: 1 }
+    }
+
+    /// What the server has begun since the last call, if anything.
+    pub(super) fn change(&mut self) -> Option<Activity> {
+        let changes = self.timer.changes.load(Ordering::Relaxed);
+        if changes <= self.seen {
+            return None;
+        }
+        self.seen = changes;
+        Some(if changes.is_multiple_of(2) {
+            Activity::Answers
+        } else {
+            Activity::AwaitsRequest
+        })
+    }
+}
