@@ -29,6 +29,8 @@ step_tools() {
   azurite_blob
   webhook_libraries
   http_clients
+  http_libraries
+  openapi_generator
   prometheus_tools
   base_image
 }
@@ -104,6 +106,29 @@ http_clients() {
     extract_package nginx
     ln -sf "$PWD/target/ci/nginx/usr/sbin/nginx" target/ci/tools/bin
   fi
+}
+
+# Libraries that read event streams.
+http_libraries() {
+  local directory=target/ci/http-libraries
+  if [ -d $directory/node_modules/eventsource ]; then return; fi
+  /usr/bin/python3 -m venv $directory/python
+  $directory/python/bin/pip install --quiet httpx==0.29.0 httpx-sse==0.4.3 requests==2.34.2
+  npm install --silent --no-audit --no-fund --ignore-scripts --prefix $directory eventsource@4.1.1 event-source-polyfill@1.0.31
+}
+
+# The generator of clients, and the libraries that the project file of its Java client asks for.
+openapi_generator() {
+  local directory=$PWD/target/ci/http-libraries plugin=org.apache.maven.plugins:maven-dependency-plugin:3.8.1
+  if ! type javac mvn &>/dev/null; then
+    apt-get -qq update
+    DEBIAN_FRONTEND=noninteractive apt-get -qq install -y --no-install-recommends default-jdk-headless maven >/dev/null
+  fi
+  if [ -d "$directory/jars" ]; then return; fi
+  mvn --quiet --batch-mode $plugin:copy -Dartifact=org.openapitools:openapi-generator-cli:7.27.0 -Dmdep.stripVersion -DoutputDirectory="$directory"
+  java -jar "$directory/openapi-generator-cli.jar" generate -i node/http-api/src/openapi.json -g java -o "$directory/project" \
+    --global-property supportingFiles=pom.xml >/dev/null
+  mvn --quiet --batch-mode --file "$directory/project" $plugin:copy-dependencies -DincludeScope=compile -DoutputDirectory="$directory/jars"
 }
 
 prometheus_tools() {

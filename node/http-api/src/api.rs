@@ -6,9 +6,11 @@ use std::sync::Arc;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{ALLOW, CACHE_CONTROL, X_CONTENT_TYPE_OPTIONS};
+use axum::http::header::{
+    ALLOW, CACHE_CONTROL, IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE, X_CONTENT_TYPE_OPTIONS,
+};
 use axum::http::request::Parts;
-use axum::http::{HeaderName, HeaderValue, Method, StatusCode, Version};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Version};
 use axum::response::Response;
 use axum::routing::{get, post};
 use raftlog_access::{Guard, Pass};
@@ -37,7 +39,7 @@ This is a node of the Raft Log Replicator. This port serves gRPC, and these requ
 
 POST /v1/operations        append the body; ?subject=S&unchanged_since=N&wait=executed
 POST /v1/submissions       append several operations as a whole, in JSON
-GET  /v1/operations        read them; ?from=N&subject=S&prefix=P&follow=true
+GET  /v1/operations        read them; ?from=N&subject=S&prefix=P, and follow=true or page=true
 GET  /v1/operations/INDEX  the bytes of one operation
 POST /v1/query             query the executor
 GET  /v1/status            the status of this node
@@ -104,7 +106,7 @@ impl Api {
     pub(crate) async fn answer(self, request: Request) -> Response {
         let asked = match (request.method(), request.uri().path()) {
             (&Method::POST, OPERATIONS | SUBMISSIONS) => Asked::Submission,
-            (&Method::GET, OPERATIONS) if read::wants_events(request.headers()) => Asked::EventStream,
+            (&Method::GET, OPERATIONS) => read::asked(request.uri(), request.headers()),
             _ => Asked::Other,
         };
         let is_head = request.method() == Method::HEAD;
@@ -115,7 +117,7 @@ impl Api {
             }
             Err(problem) => (None, Err(problem)),
         };
-        let refuse = |problem: Problem| (problem.status_for(asked), problem.response(asked));
+        let refuse = |problem: Problem| (problem.status_for(&asked), problem.response(&asked));
         let (status, mut response) = routed.map_or_else(refuse, |mut routed| {
             let Some(problem) = routed.extensions_mut().remove() else {
                 return (routed.status(), routed);
@@ -167,13 +169,26 @@ impl Api {
                 "the header grpc-timeout is only for gRPC: use the parameter timeout",
             ));
         }
-        // The most frequent request passes by the router, as it does for gRPC.
-        if request.method() == Method::POST && request.uri().path() == OPERATIONS {
-            return submit::operation(State(Arc::clone(&self.0.shared)), request).await;
+        if request.method() == Method::POST {
+            refuse_preconditions(request.headers())?;
+            // The most frequent request passes by the router, as it does for gRPC.
+            if request.uri().path() == OPERATIONS {
+                return submit::operation(State(Arc::clone(&self.0.shared)), request).await;
+            }
         }
         let Ok(response) = self.0.router.clone().oneshot(request).await;
         Ok(response)
     }
+}
+
+/// A client that sends a precondition of HTTP relies on it, so its request must not take effect without one.
+fn refuse_preconditions(headers: &HeaderMap) -> Result<(), Problem> {
+    let is_precondition = |name: &&HeaderName| [IF_MATCH, IF_NONE_MATCH, IF_UNMODIFIED_SINCE].contains(name);
+    headers.keys().find(is_precondition).map_or(Ok(()), |name| {
+        Err(Problem::invalid(format!(
+            "the header {name} is not supported: to append on a condition, give a subject and unchanged_since, which is 0 for a new subject"
+        )))
+    })
 }
 
 fn router(shared: Arc<Shared>) -> Router {

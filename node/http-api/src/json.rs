@@ -1,5 +1,6 @@
 //! How bytes and times appear in JSON.
 
+use std::io;
 use std::time::{Duration, UNIX_EPOCH};
 
 use axum::body::Body;
@@ -10,9 +11,13 @@ use base64::display::Base64Display;
 use base64::engine::general_purpose::STANDARD;
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
+use serde_json::ser::Formatter;
 
 /// The end of the year 9999, beyond which RFC 3339 has no times.
 const MICROS_MAX: u64 = 253_402_300_799_999_999;
+
+/// JSON allows these characters in strings, but some clients end a line at them, such as those that use Python's `splitlines`.
+pub(crate) const UNICODE_LINE_ENDS: [char; 3] = ['\u{85}', '\u{2028}', '\u{2029}'];
 
 /// Unix time in microseconds. It appears as RFC 3339 with six decimals, and 0 as null.
 pub(crate) struct Time(pub(crate) u64);
@@ -47,9 +52,37 @@ pub(crate) fn add_bytes<M: SerializeMap>(
     }
 }
 
+/// Compact JSON that also escapes [`UNICODE_LINE_ENDS`].
+struct OneLine;
+
+impl Formatter for OneLine {
+    fn write_string_fragment<W: ?Sized + io::Write>(
+        &mut self,
+        writer: &mut W,
+        mut text: &str,
+    ) -> io::Result<()> {
+        if !text.is_ascii() {
+            let mut characters = text.chars();
+            while let Some(end) = characters.find(|it| UNICODE_LINE_ENDS.contains(it)) {
+                let rest = characters.as_str();
+                let before = &text[..text.len() - rest.len() - end.len_utf8()];
+                write!(writer, "{before}\\u{:04x}", u32::from(end))?;
+                text = rest;
+            }
+        }
+        writer.write_all(text.as_bytes())
+    }
+}
+
+/// Appends a value, without anything that could end a line.
+pub(crate) fn write(text: &mut Vec<u8>, value: &impl Serialize) {
+    let written = value.serialize(&mut serde_json::Serializer::with_formatter(text, OneLine));
+    written.expect("the names of all members are strings");
+}
+
 /// Appends a value and a newline.
 pub(crate) fn write_line(text: &mut Vec<u8>, value: &impl Serialize) {
-    serde_json::to_writer(&mut *text, value).expect("the names of all members are strings");
+    write(text, value);
     text.push(b'\n');
 }
 
@@ -72,6 +105,17 @@ pub(crate) fn typed(content_type: &'static str, body: impl Into<Body>) -> Respon
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_line_end_is_escaped() {
+        let mut text = Vec::new();
+        write(
+            &mut text,
+            &serde_json::json!({"\u{2029}": "é\u{85}\u{2028}…\n\x1c\u{85}z"}),
+        );
+        let expected = ["{\"", "2029\":\"é", "0085", "2028…\\n", "001c", "0085z\"}"].join("\\u");
+        assert_eq!(String::from_utf8(text).unwrap(), expected);
+    }
 
     #[test]
     fn times_have_six_decimals() {

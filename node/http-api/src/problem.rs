@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use tonic::{Code, Status};
 use tonic_types::StatusExt as _;
 
-use crate::json;
+use crate::{json, read};
 
 /// A problem repeats at most this many characters that a client has sent.
 const QUOTED_MAX: usize = 160;
@@ -28,10 +28,13 @@ pub(crate) struct Problem {
 }
 
 /// The kind of request that a problem answers.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Asked {
     Submission,
-    EventStream,
+    EventStream {
+        /// The ID after which it is to resume.
+        last_id: Option<String>,
+    },
     Other,
 }
 
@@ -79,8 +82,8 @@ impl Problem {
     }
 
     /// The status for this kind of request, which an event stream hides if it is temporary.
-    pub(crate) fn status_for(&self, asked: Asked) -> StatusCode {
-        if asked == Asked::Submission && self.is_uncertain {
+    pub(crate) fn status_for(&self, asked: &Asked) -> StatusCode {
+        if *asked == Asked::Submission && self.is_uncertain {
             StatusCode::GATEWAY_TIMEOUT
         } else {
             self.status
@@ -91,7 +94,7 @@ impl Problem {
         [StatusCode::TOO_MANY_REQUESTS, StatusCode::SERVICE_UNAVAILABLE].contains(&self.status)
     }
 
-    fn document(&self, asked: Asked) -> Value {
+    fn document(&self, asked: &Asked) -> Value {
         let status = self.status_for(asked);
         let metadata = self.metadata.iter().map(|(name, value)| {
             let index = value.parse::<u64>().ok().filter(|_| name.ends_with("index"));
@@ -103,7 +106,7 @@ impl Problem {
         document["status"] = json!(status.as_u16());
         document["reason"] = json!(self.reason);
         document["detail"] = json!(self.detail);
-        if asked == Asked::Submission {
+        if *asked == Asked::Submission {
             document["appended"] = json!(if self.is_uncertain { "unknown" } else { "no" });
             if self.is_uncertain {
                 document["detail"] = json!(format!("{} (over HTTP: the same Idempotency-Key)", self.detail));
@@ -112,21 +115,29 @@ impl Problem {
         document
     }
 
-    /// The end of an event stream. A browser reconnects after it, and gives up if it then gets another status than 200.
+    /// The end of an event stream. A browser reconnects after it, and gives up if it then gets another status than 200. Both events
+    /// have a name, so that no client takes them for an operation.
     pub(crate) fn last_event(&self) -> Vec<u8> {
         if self.is_temporary() {
-            let comment = format!("{}: {}", self.reason, self.detail).replace(['\r', '\n'], " ");
-            return format!(": {comment}\nretry: 1000\n\n").into_bytes();
+            let could_end_line = |it: char| it.is_control() || json::UNICODE_LINE_ENDS.contains(&it);
+            let comment = format!("{}: {}", self.reason, self.detail).replace(could_end_line, " ");
+            return format!(": {comment}\nevent: reconnect\ndata:\nretry: 1000\n\n").into_bytes();
         }
         let mut event = b"event: problem\ndata: ".to_vec();
-        json::write_line(&mut event, &self.document(Asked::EventStream));
+        json::write_line(&mut event, &self.document(&Asked::Other));
         event.push(b'\n');
         event
     }
 
-    pub(crate) fn response(&self, asked: Asked) -> Response {
-        if asked == Asked::EventStream && self.is_temporary() {
-            return json::typed("text/event-stream", self.last_event());
+    pub(crate) fn response(&self, asked: &Asked) -> Response {
+        if let Asked::EventStream { last_id } = asked
+            && self.is_temporary()
+        {
+            let position = last_id.as_deref().map(read::position_event).unwrap_or_default();
+            return json::typed(
+                read::EVENT_STREAM,
+                [position.into_bytes(), self.last_event()].concat(),
+            );
         }
         let status = self.status_for(asked);
         let mut response = json::response(status, &self.document(asked));
@@ -189,7 +200,7 @@ mod tests {
     #[test]
     fn submission_is_said_not_to_be_appended_only_if_its_reason_guarantees_that() {
         for reason in reason::NOTHING_APPENDED {
-            let document = problem(reason, &[]).document(Asked::Submission);
+            let document = problem(reason, &[]).document(&Asked::Submission);
             assert_eq!(document["appended"], "no", "{reason}");
             assert_ne!(document["status"], 504, "{reason}");
         }
@@ -201,9 +212,9 @@ mod tests {
         ];
         let uncertain = uncertain.map(|reason| problem(reason, &[]));
         for problem in uncertain.iter().chain([&Status::internal("no reason").into()]) {
-            assert_eq!(problem.document(Asked::Submission)["appended"], "unknown");
+            assert_eq!(problem.document(&Asked::Submission)["appended"], "unknown");
             for (asked, status, retry_after) in [(Asked::Submission, 504, false), (Asked::Other, 503, true)] {
-                let response = problem.response(asked);
+                let response = problem.response(&asked);
                 assert_eq!(response.status(), status, "{problem:?}");
                 assert_eq!(response.headers().contains_key(RETRY_AFTER), retry_after);
             }
@@ -213,7 +224,7 @@ mod tests {
     #[test]
     fn indexes_are_numbers_and_tell_dropped_operations_from_future_operations() {
         let failed = problem(reason::CONDITION_FAILED, &[("subject", "42"), ("index", "7")]);
-        let document = failed.document(Asked::Submission);
+        let document = failed.document(&Asked::Submission);
         assert_eq!(
             (&document["subject"], &document["index"]),
             (&json!("42"), &json!(7))
@@ -226,10 +237,14 @@ mod tests {
     #[test]
     fn event_streams_retry_only_after_temporary_problems() {
         let temporary = problem(reason::NO_LEADER, &[]);
-        assert_eq!(temporary.last_event(), b": NO_LEADER: two lines\nretry: 1000\n\n");
-        assert_eq!(temporary.response(Asked::EventStream).status(), 200);
+        assert_eq!(
+            temporary.last_event(),
+            b": NO_LEADER: two lines\nevent: reconnect\ndata:\nretry: 1000\n\n"
+        );
+        let events = Asked::EventStream { last_id: None };
+        assert_eq!(temporary.response(&events).status(), 200);
         let permanent = problem(reason::FORBIDDEN, &[]);
         assert!(permanent.last_event().starts_with(b"event: problem\ndata: {"));
-        assert_eq!(permanent.response(Asked::EventStream).status(), 403);
+        assert_eq!(permanent.response(&events).status(), 403);
     }
 }

@@ -9,12 +9,17 @@ use super::id;
 use crate::json::{self, Time};
 use raftlog_net::budget::Share;
 
+/// Without the charset, some clients decode text as Latin-1.
+pub(crate) const EVENT_STREAM: &str = "text/event-stream; charset=utf-8";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) enum Format {
     /// A line of JSON for each operation.
     Lines,
     /// Server-sent events.
     Events,
+    /// The elements of a JSON array, each after a comma.
+    Page,
     /// Only the bytes of the operation.
     Data,
 }
@@ -22,8 +27,9 @@ pub(super) enum Format {
 impl Format {
     pub(super) fn content_type(self) -> &'static str {
         match self {
-            Self::Lines => "application/x-ndjson",
-            Self::Events => "text/event-stream",
+            Self::Lines => "application/x-ndjson; charset=utf-8",
+            Self::Events => EVENT_STREAM,
+            Self::Page => "application/json",
             Self::Data => "application/octet-stream",
         }
     }
@@ -34,6 +40,8 @@ pub(super) struct Batch {
     text: Vec<u8>,
     /// The index of each operation, and where it begins in the text.
     starts: Vec<(u64, usize)>,
+    /// The last operation is not the last of its submission.
+    pub(super) submission_continues: bool,
     pub(super) searched_through: u64,
     pub(super) commit_index: u64,
     pub(super) token: String,
@@ -53,6 +61,9 @@ impl Serialize for Line<'_> {
         object.serialize_entry("headers", &self.0.headers)?;
         object.serialize_entry("submitter", &self.0.submitter)?;
         json::add_bytes(&mut object, ["data", "data_base64"], &self.0.data)?;
+        if self.0.submission_continues {
+            object.serialize_entry("submission_continues", &true)?;
+        }
         object.end()
     }
 }
@@ -73,6 +84,10 @@ impl Batch {
                     json::write_line(&mut text, &Line(operation));
                     text.push(b'\n');
                 }
+                Format::Page => {
+                    text.push(b',');
+                    json::write(&mut text, &Line(operation));
+                }
                 Format::Data => text.extend_from_slice(&operation.data),
             }
         }
@@ -81,6 +96,10 @@ impl Batch {
         Self {
             text,
             starts,
+            submission_continues: message
+                .operations
+                .last()
+                .is_some_and(|it| it.submission_continues),
             searched_through: message.searched_through.unwrap_or_default(),
             commit_index: message.commit_index,
             token: message.resume_token,
@@ -101,6 +120,20 @@ impl Batch {
     /// `None` without operations.
     pub(super) fn last_index(&self) -> Option<u64> {
         self.starts.last().map(|(index, _)| *index)
+    }
+
+    /// The index of each operation, and the length of its text.
+    pub(super) fn lengths(&self) -> impl Iterator<Item = (u64, usize)> {
+        let ends = self
+            .starts
+            .iter()
+            .skip(1)
+            .map(|(_, at)| *at)
+            .chain([self.text.len()]);
+        self.starts
+            .iter()
+            .zip(ends)
+            .map(|((index, start), end)| (*index, end - start))
     }
 
     /// The text of at most `limit` operations above the index `after` and up to `to`, and their number.

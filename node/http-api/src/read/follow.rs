@@ -13,7 +13,7 @@ use tonic::Status;
 
 use super::batch::{Batch, Format};
 use super::feed::{Group, Subscription};
-use super::id::{self, Position};
+use super::id::{self, Position, position_event};
 use super::outlet::{Outlet, Stop};
 use super::selection::Selection;
 use super::upstream::{Budgets, Upstream};
@@ -35,6 +35,8 @@ struct Follower {
     to: u64,
     /// The number of operations that the client still wants.
     limit: u64,
+    /// The ID after which an event stream has resumed, until its first batch.
+    resumed: Option<String>,
     /// The watch of this response alone. It ends when `after` has reached the start of the subscription.
     own: Option<Upstream>,
     subscription: Option<Subscription>,
@@ -46,6 +48,7 @@ pub(super) async fn start(
     reader: Arc<dyn Reader>,
     pass: Pass,
 ) -> Result<Response, Problem> {
+    let resumed = selection.resumed.as_ref().map(Position::id);
     let position = match (selection.resumed.take(), selection.last) {
         (Some(position), _) => position,
         (None, Some(_)) => Position::after(before_last(&selection, &*reader, &shared.budgets).await?),
@@ -65,6 +68,7 @@ pub(super) async fn start(
         after,
         to: selection.to.unwrap_or(u64::MAX),
         limit: selection.limit.unwrap_or(u64::MAX),
+        resumed,
         own: Some(own),
         subscription: None,
     };
@@ -116,21 +120,25 @@ async fn before_last(selection: &Selection, reader: &dyn Reader, budgets: &Budge
 impl Follower {
     async fn run(mut self, outlet: &mut Outlet) -> Result<(), Stop> {
         loop {
-            let batch = self.next(outlet).await?;
+            let batch = self.next(outlet).await;
+            if let (Err(_), Some(id)) = (&batch, self.resumed.take()) {
+                outlet.write(position_event(&id).as_bytes()).await;
+            }
+            let batch = batch?;
             let (text, count) = batch.part(self.after, self.to, self.limit);
             self.after = self.after.max(batch.searched_through);
             self.limit -= count;
             let is_done = self.limit == 0 || self.after >= self.to;
             let is_idle =
                 batch.last_index().is_none() && self.group.view.format == Format::Events && !is_done;
-            let idle = is_idle.then(|| format!("id: {}\n\n", id::of_idle(&batch.token, self.after)));
+            let idle = is_idle.then(|| position_event(&id::of_idle(&batch.token, self.after)));
             let writing = outlet.write_held(idle.as_ref().map_or(text, String::as_bytes), &batch.share);
             leave_if_late(&mut self.subscription, batch.encoded_at, writing).await?;
             if is_done {
                 // A browser reconnects with the last ID, and only gets its 204 if that has reached `to`.
                 let lacks_id = self.limit > 0 && batch.part(self.to - 1, self.to, 1).1 == 0;
                 if lacks_id && self.group.view.format == Format::Events {
-                    let last = format!("id: {}\n\n", id::of_idle(&batch.token, self.to));
+                    let last = position_event(&id::of_idle(&batch.token, self.to));
                     outlet.write_held(last.as_bytes(), &batch.share).await?;
                 }
                 return Ok(());

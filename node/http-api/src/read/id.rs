@@ -27,9 +27,15 @@ impl Position {
         Self { after, token }
     }
 
-    /// The replicator checks the rest of a token.
+    /// The ID that resumes here.
+    pub(super) fn id(&self) -> String {
+        of_idle(&self.token, self.after)
+    }
+
+    /// The replicator checks the rest of a token. A response may repeat it, so it has no control characters.
     pub(super) fn parse(id: &str) -> Option<Self> {
-        let of_token = index_of(id).map(|after| Self {
+        let is_printable = id.bytes().all(|byte| byte.is_ascii_graphic());
+        let of_token = index_of(id).filter(|_| is_printable).map(|after| Self {
             after,
             token: id.to_owned(),
         });
@@ -60,6 +66,13 @@ pub(super) fn of_idle(token: &str, after: u64) -> String {
     }
 }
 
+/// An event that only moves the client's position. Without data, some clients would ignore its ID. Without a name, they would take it for
+/// an operation. A stream that fails before its first event repeats the client's ID in one, because some clients keep only the ID of the
+/// latest event, even if it has none.
+pub(crate) fn position_event(id: &str) -> String {
+    format!("id: {id}\nevent: position\ndata:\n\n")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,7 +97,14 @@ mod tests {
         ] {
             assert_eq!(Position::parse(&id).unwrap().after, after, "{id}");
         }
-        for id in ["", "x", "-1", &TOKEN[..49], &format!("1.{}", "é".repeat(24))] {
+        for id in [
+            "",
+            "x",
+            "-1",
+            &TOKEN[..49],
+            &TOKEN.replace("ff", "\n\n"),
+            &format!("1.{}", "é".repeat(24)),
+        ] {
             assert_eq!(Position::parse(id), None, "{id}");
         }
     }

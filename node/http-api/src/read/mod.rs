@@ -1,24 +1,27 @@
 //! `GET /v1/operations` and `GET /v1/operations/INDEX`.
 //!
 //! A response is a task that takes messages from the replicator (`upstream`), encodes each as a `batch`, and writes it to the client
-//! (`outlet`). `selection` is what the client asks for. `follow` goes on at the end of the log, where responses with the same filter share
-//! the batches of a `feed`. `id` has the positions from which event streams resume. `held` sends results like operations.
+//! (`outlet`). `selection` is what the client asks for, also by `accept`. `page` bounds a read. `follow` goes on at the end of the log, where
+//! responses with the same filter share the batches of a `feed`. `id` has the positions from which event streams resume. `held` sends
+//! results like operations.
 
+mod accept;
 mod batch;
 mod feed;
 mod follow;
 mod held;
 mod id;
 mod outlet;
+mod page;
 mod selection;
 mod upstream;
 
 use std::sync::Arc;
 
 use axum::extract::State;
-use axum::http::header::{ACCEPT, CONTENT_LENGTH};
+use axum::http::header::CONTENT_LENGTH;
 use axum::http::request::Parts;
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::{HeaderValue, StatusCode};
 use axum::response::Response;
 use raftlog_access::Pass;
 use raftlog_proto::{reason, v1};
@@ -27,31 +30,30 @@ use crate::api::{Shared, address};
 use crate::backend::{Reader, Reading};
 use crate::parameters::{self, Parameters};
 use crate::problem::Problem;
+pub(crate) use batch::EVENT_STREAM;
 use batch::{Batch, Format};
 pub(crate) use feed::Groups;
 pub(crate) use held::held;
+pub(crate) use id::position_event;
 use outlet::{Outlet, Stop};
+use page::Page;
 use selection::Selection;
+pub(crate) use selection::asked;
 pub(crate) use upstream::Budgets;
 use upstream::Upstream;
 
 const READ: &str = "/raftlog.v1.OperationLog/Read";
 const WATCH: &str = "/raftlog.v1.OperationLog/Watch";
 pub(crate) const PARAMETERS: &[&str] = &[
-    "from", "to", "limit", "last", "subject", "prefix", "follow", "stale",
+    "from", "to", "limit", "last", "subject", "prefix", "follow", "stale", "page",
 ];
 pub(crate) const SINGLE_PARAMETERS: &[&str] = &["stale"];
 
-/// Whether a request accepts server-sent events.
-pub(crate) fn wants_events(headers: &HeaderMap) -> bool {
-    let values = headers
-        .get_all(ACCEPT)
-        .iter()
-        .filter_map(|value| value.to_str().ok());
-    let mut types = values
-        .flat_map(|value| value.split(','))
-        .filter_map(|it| it.split(';').next());
-    types.any(|name| name.trim().eq_ignore_ascii_case("text/event-stream"))
+/// How much of a read a response has.
+enum Extent {
+    /// All messages. The response is only complete if they have searched through this index.
+    Through(u64),
+    Page(Page),
 }
 
 pub(crate) async fn operations(
@@ -61,7 +63,7 @@ pub(crate) async fn operations(
     let selection = Selection::of(&request);
     let follows = selection.as_ref().is_ok_and(|selection| selection.follows);
     let pass = shared.admit(if follows { WATCH } else { READ }, &request).await?;
-    let selection = selection?;
+    let mut selection = selection?;
     let reading = if follows {
         Reading::Following
     } else {
@@ -72,11 +74,14 @@ pub(crate) async fn operations(
         return follow::start(&shared, selection, reader, pass).await;
     }
 
+    let format = selection.view.format;
+    let page = (format == Format::Page).then(|| Page::of(&mut selection));
     let mut read = selection.read();
-    let mut upstream = Upstream::read(&*reader, &read, Format::Lines, &shared.budgets).await?;
+    let mut upstream = Upstream::read(&*reader, &read, format, &shared.budgets).await?;
     let mut first = upstream.next().await?;
-    if selection.limit.is_some() {
-        return Ok(respond(first, upstream, 0, reader, pass));
+    if page.is_some() || selection.limit.is_some() {
+        let extent = page.map_or(Extent::Through(0), Extent::Page);
+        return Ok(respond(first, upstream, extent, reader, pass));
     }
     // The header precedes the operations, but only the last message says where a read has ended.
     let to = selection.to.unwrap_or(u64::MAX);
@@ -89,13 +94,13 @@ pub(crate) async fn operations(
         Some((_, end)) => {
             drop((first, upstream));
             read.to_index = end;
-            upstream = Upstream::read(&*reader, &read, Format::Lines, &shared.budgets).await?;
+            upstream = Upstream::read(&*reader, &read, format, &shared.budgets).await?;
             first = upstream.next().await?;
             end
         }
     };
     let due = if first.is_some() { through } else { 0 };
-    let mut response = respond(first, upstream, due, reader, pass);
+    let mut response = respond(first, upstream, Extent::Through(due), reader, pass);
     response
         .headers_mut()
         .insert("raftlog-searched-through", through.into());
@@ -126,17 +131,21 @@ pub(crate) async fn operation(
         let detail = format!("index {index} is not committed yet: follow the log, or read later");
         return Err(Problem::new(StatusCode::NOT_FOUND, reason::OUT_OF_RANGE, detail));
     };
-    let length = batch.text().len();
-    let mut response = respond(Some(batch), upstream, index, reader, pass);
-    response.headers_mut().insert(CONTENT_LENGTH, length.into());
+    let (length, continues) = (batch.text().len(), batch.submission_continues);
+    let mut response = respond(Some(batch), upstream, Extent::Through(index), reader, pass);
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_LENGTH, length.into());
+    if continues {
+        headers.insert("raftlog-submission-continues", HeaderValue::from_static("true"));
+    }
     Ok(response)
 }
 
-/// Sends the messages of a read. The response is only complete if they have searched through the index `due`.
+/// Sends the messages of a read.
 fn respond(
     first: Option<Batch>,
     mut upstream: Upstream,
-    due: u64,
+    extent: Extent,
     reader: Arc<dyn Reader>,
     pass: Pass,
 ) -> Response {
@@ -144,6 +153,10 @@ fn respond(
     tokio::spawn(async move {
         let interruption = outlet.interruption(&pass);
         let sending = async {
+            let due = match extent {
+                Extent::Through(due) => due,
+                Extent::Page(page) => return page.send(first, &mut upstream, &mut outlet).await,
+            };
             let (mut next, mut searched_through) = (first, 0);
             while let Some(batch) = next {
                 outlet.write_held(batch.text(), &batch.share).await?;

@@ -1,13 +1,18 @@
 //! The operations that `GET /v1/operations` asks for.
 
 use axum::http::request::Parts;
+use axum::http::{HeaderMap, Uri};
 use raftlog_proto::{FILTERS_MAX, v1};
 
 use super::batch::Format;
 use super::id::Position;
-use super::{PARAMETERS, wants_events};
+use super::{PARAMETERS, accept};
 use crate::parameters::{Parameters, wrong};
-use crate::problem::Problem;
+use crate::problem::{Asked, Problem};
+
+/// What polyfills of `EventSource` add to the URL of an event stream: the last ID under one of two names, and the size of their buffer,
+/// which is ignored.
+const POLYFILL_PARAMETERS: [&str; 3] = ["evs_last_event_id", "lastEventId", "evs_buffer_size_limit"];
 
 #[derive(Debug)]
 pub(super) struct Selection {
@@ -20,7 +25,7 @@ pub(super) struct Selection {
     pub(super) last: Option<u64>,
     pub(super) follows: bool,
     stale: bool,
-    /// From `Last-Event-ID`.
+    /// From the last ID of an event stream.
     pub(super) resumed: Option<Position>,
 }
 
@@ -34,14 +39,16 @@ pub(super) struct View {
 
 impl Selection {
     pub(super) fn of(request: &Parts) -> Result<Self, Problem> {
-        let parameters = Parameters::of(&request.uri, PARAMETERS)?;
-        let is_events = wants_events(&request.headers);
-        let follows = parameters.flag("follow")? || is_events;
+        let (parameters, format) = parameters_and_format(&request.uri, &request.headers)?;
+        let follows = parameters.flag("follow")? || format == Format::Events;
+        if follows && format == Format::Page {
+            return Err(Problem::invalid("give page or follow, not both"));
+        }
         let [subjects, prefixes] = ["subject", "prefix"].map(|name| parameters.all(name).map(str::to_owned));
         let view = View {
             subjects: subjects.collect(),
             prefixes: prefixes.collect(),
-            format: if is_events { Format::Events } else { Format::Lines },
+            format,
         };
         if view.subjects.iter().chain(&view.prefixes).any(String::is_empty) {
             return Err(Problem::invalid(
@@ -53,15 +60,7 @@ impl Selection {
                 "give at most {FILTERS_MAX} subjects and prefixes"
             )));
         }
-        let id = request
-            .headers
-            .get("last-event-id")
-            .filter(|id| is_events && !id.is_empty());
-        let resumed = id.map(|id| {
-            let position = id.to_str().ok().and_then(Position::parse);
-            position
-                .ok_or_else(|| Problem::invalid("Last-Event-ID has to be the id of an event, or an index"))
-        });
+        let resumed = (format == Format::Events).then(|| resumed(&parameters, &request.headers));
         let selection = Self {
             view,
             from: parameters.number("from", 0)?.unwrap_or_default().max(1),
@@ -70,7 +69,7 @@ impl Selection {
             last: parameters.number("last", (!follows).into())?,
             follows,
             stale: parameters.flag("stale")?,
-            resumed: resumed.transpose()?,
+            resumed: resumed.transpose()?.flatten(),
         };
         if selection.limit.is_some() && selection.last.is_some() {
             return Err(Problem::invalid("give limit or last, not both"));
@@ -92,6 +91,55 @@ impl Selection {
             limit: self.limit.unwrap_or_default(),
             last: self.last.unwrap_or_default(),
         }
+    }
+}
+
+fn parameters_and_format<'a>(uri: &'a Uri, headers: &HeaderMap) -> Result<(Parameters<'a>, Format), Problem> {
+    let (parameters, format) = if accept::prefers_events(headers) {
+        let known = [PARAMETERS, &POLYFILL_PARAMETERS].concat();
+        (Parameters::of(uri, &known)?, Format::Events)
+    } else {
+        (Parameters::of(uri, PARAMETERS)?, Format::Lines)
+    };
+    if !parameters.flag("page")? {
+        return Ok((parameters, format));
+    }
+    // A page must not ignore a last ID.
+    Ok((Parameters::of(uri, PARAMETERS)?, Format::Page))
+}
+
+/// Where an event stream resumes. The header comes first: a client that reconnects sets it, and keeps the URL with which it began.
+fn resumed(parameters: &Parameters<'_>, headers: &HeaderMap) -> Result<Option<Position>, Problem> {
+    let [first, second, _] = POLYFILL_PARAMETERS;
+    let header = headers
+        .get("last-event-id")
+        .map(|id| String::from_utf8_lossy(id.as_bytes()));
+    let given = [
+        ("Last-Event-ID", header.as_deref()),
+        (first, parameters.text(first)?),
+        (second, parameters.text(second)?),
+    ];
+    let Some((name, Some(id))) = given
+        .into_iter()
+        .find(|(_, id)| id.is_some_and(|id| !id.is_empty()))
+    else {
+        return Ok(None);
+    };
+    let invalid = || Problem::invalid(format!("{name} has to be the id of an event, or an index"));
+    Position::parse(id).map(Some).ok_or_else(invalid)
+}
+
+/// The kind of a request to read, for its problems.
+pub(crate) fn asked(uri: &Uri, headers: &HeaderMap) -> Asked {
+    match parameters_and_format(uri, headers) {
+        Ok((parameters, Format::Events)) => Asked::EventStream {
+            last_id: resumed(&parameters, headers)
+                .ok()
+                .flatten()
+                .as_ref()
+                .map(Position::id),
+        },
+        _ => Asked::Other,
     }
 }
 

@@ -215,7 +215,7 @@ async fn read(mut body: Incoming, first: u64, count: usize) -> Result<Vec<Instan
             .rposition(|&byte| byte == b'\n')
             .map_or(0, |end| end + 1);
         let lines = str::from_utf8(&unread[..whole]).map_err(Failure::new)?.lines();
-        for data in lines.filter_map(|line| line.strip_prefix("data:")) {
+        for data in lines.filter_map(|line| line.strip_prefix("data: ")) {
             if !serde_json::from_str(data).is_ok_and(|it: Operation| it.index == next) {
                 return Err(Failure::new(format!(
                     "a stream has {data} instead of operation {next}"

@@ -20,6 +20,11 @@ use tokio::time::timeout;
 pub(crate) type Headers<'a> = &'a [(&'a str, &'a str)];
 pub(crate) const EVENTS: (&str, &str) = ("accept", "text/event-stream");
 
+/// The event that has only a position, without the empty line that ends it.
+pub(crate) fn position(id: &str) -> String {
+    format!("id: {id}\nevent: position\ndata:")
+}
+
 /// With HTTP/1.1, each request has a connection of its own. With HTTP/2, clones share one.
 #[derive(Clone)]
 pub(crate) struct Http {

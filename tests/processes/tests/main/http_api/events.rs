@@ -3,9 +3,10 @@
 use futures::future::join_all;
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
+use serde_json::json;
 use tokio::io::AsyncReadExt as _;
 
-use super::client::{EVENTS, Http, metric, raw, rest};
+use super::client::{EVENTS, Http, metric, position, raw, rest};
 use super::stable;
 
 #[test_support::test]
@@ -18,8 +19,12 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
         Http::at(cluster.address(leader)),
     );
     let mut first = here.events("last=1", None).await;
-    assert_eq!(first.headers["content-type"], "text/event-stream");
-    assert_eq!(first.message().await, "id: 0", "an empty log has a position too");
+    assert_eq!(first.headers["content-type"], "text/event-stream; charset=utf-8");
+    assert_eq!(
+        first.message().await,
+        position("0"),
+        "an empty log has a position too"
+    );
     let three = r#"{"operations":[{"data":"1","subject":"a"},{"data":"2\n\n"},{"data":"3","subject":"a"}]}"#;
     there.ask("POST /v1/submissions", &[], three).await.json(200);
     let mut ids = vec!["0".to_owned()];
@@ -29,8 +34,20 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
         ids.push(id);
     }
     for (id, expected) in ids.iter().zip(1..=3) {
-        let mut resumed = there.events("from=3&last=1", Some(id)).await;
+        let mut resumed = there.events("from=3&last=1&lastEventId=", Some(id)).await;
         assert_eq!(resumed.operation().await.1, expected, "{id}");
+        // As polyfills send it. The URL of a client that reconnects may still have the ID with which it began.
+        for (parameters, header) in [
+            (format!("last=0&lastEventId={id}"), None),
+            (
+                format!("lastEventId=3&evs_buffer_size_limit=262144&evs_last_event_id={id}"),
+                None,
+            ),
+            ("lastEventId=3".to_owned(), Some(&**id)),
+        ] {
+            let mut resumed = there.events(&parameters, header).await;
+            assert_eq!(resumed.operation().await.1, expected, "{parameters}");
+        }
     }
     assert_eq!(
         there.events("subject=a", Some(&ids[1])).await.operation().await.1,
@@ -43,7 +60,7 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
     for parameters in ["last=0", "subject=none"] {
         assert_eq!(
             there.events(parameters, None).await.message().await,
-            format!("id: {}", ids[3])
+            position(&ids[3])
         );
     }
     assert_eq!(there.events("to=3", Some(&ids[3])).await.status, 204);
@@ -51,14 +68,10 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
     let mut bounded = there.events("subject=a&to=2", None).await;
     assert_eq!(bounded.operation().await.1, 1);
     let last = bounded.message().await;
+    let id = last.lines().next().unwrap().strip_prefix("id: ").unwrap();
+    assert_eq!(last, position(id));
     assert_eq!(bounded.until("\n").await.unwrap(), None);
-    assert_eq!(
-        there
-            .events("subject=a&to=2", last.strip_prefix("id: "))
-            .await
-            .status,
-        204
-    );
+    assert_eq!(there.events("subject=a&to=2", Some(id)).await.status, 204);
     let other_past = |id: &str| format!("{}{}", &id[..34], "0".repeat(16));
     for (id, status, reason) in [
         (&*other_past(&ids[2]), 410, "OTHER_PAST"),
@@ -68,6 +81,8 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
             .ask("GET /v1/operations", &[EVENTS, ("last-event-id", id)], "")
             .await;
         refused.problem(status, reason);
+        let line = format!("GET /v1/operations?lastEventId={id}");
+        there.ask(&line, &[EVENTS], "").await.problem(status, reason);
     }
 
     // A position beyond the log is checked when the log reaches it.
@@ -107,12 +122,43 @@ async fn event_streams_resume_at_any_node_and_never_look_complete_after_a_failur
     assert!(first.last_message().await.ends_with("\nretry: 1000"));
     assert!(lines.until("\n").await.is_err() && multiplexed.until("\n").await.is_err());
     assert!(rest(old).await.is_err(), "HTTP/1.0 has no other way to tell");
-    let mut refused = here.events("", None).await;
-    assert!(refused.status == 200 && refused.last_message().await.ends_with("\nretry: 1000"));
+    let mut refused = here.events("", Some(&ids[2])).await;
+    assert_eq!(
+        (refused.status, refused.message().await),
+        (200, position(&ids[2]))
+    );
+    assert!(
+        refused
+            .last_message()
+            .await
+            .ends_with("\nevent: reconnect\ndata:\nretry: 1000")
+    );
 
     let mut last = there.events("", None).await;
     let (exit, message) = tokio::join!(cluster.node(leader).terminate(), last.last_message());
     assert!(exit.success() && message.contains("STOPPING"), "{message}");
+}
+
+#[test_support::test]
+async fn every_id_resumes_after_its_operation_within_and_across_messages_of_the_replicator() {
+    let cluster = Cluster::start(Options::quick().of(1)).await;
+    let http = Http::at(cluster.address(1)).with_http2().await;
+    let operations =
+        ["a", "b", "a", "a", "b"].map(|subject| json!({"subject": subject, "data": ".".repeat(60_000)}));
+    for _ in 0..4 {
+        let submission = json!({"operations": operations}).to_string();
+        http.ask("POST /v1/submissions", &[], submission).await.json(200);
+    }
+    for (filter, count) in [("", 20), ("subject=a", 12)] {
+        let mut stream = http.events(filter, None).await;
+        let mut previous = stream.operation().await;
+        for _ in 1..count {
+            let next = stream.operation().await;
+            let mut resumed = http.events(&format!("limit=1&{filter}"), Some(&previous.0)).await;
+            assert_eq!(resumed.operation().await, next, "after {previous:?}");
+            previous = next;
+        }
+    }
 }
 
 #[test_support::test]

@@ -1,18 +1,19 @@
 //! Clients that are slow, endless or many stay within the memory that docs/reference/http-api.md states, and displace nobody.
 
+use std::net::Ipv4Addr;
 use std::time::Duration;
 
 use futures::future::join_all;
 use processes::address::Address;
 use processes::api;
-use processes::cluster::Cluster;
+use processes::cluster::{Cluster, Host};
 use processes::wait::eventually;
 use raftlog_net::listener::raise_descriptor_limit;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use test_support::requirements;
-use tokio::io::AsyncWriteExt as _;
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::client::{Http, Open, metric, raw, rest};
+use super::client::{Http, Open, metric, position, raw, rest};
 use super::stable;
 
 const STREAMS: u64 = 4_096;
@@ -59,7 +60,7 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
         let open = async |_| {
             let http = if round < CONNECTIONS / 64 { &http1 } else { &http2 };
             let mut stream = http.events("", None).await;
-            assert_eq!(stream.message().await, "id: 0");
+            assert_eq!(stream.message().await, position("0"));
             stream
         };
         streams.extend(join_all((0..64).map(open)).await);
@@ -111,6 +112,51 @@ async fn slow_and_endless_clients_and_4096_streams_take_bounded_memory_and_displ
     drop((streams, stalled, slow_bodies));
     let status = cluster.status(leader).await.unwrap();
     assert_eq!((status.term, status.last_index), (term, 3));
+}
+
+#[test_support::test]
+async fn idle_connections_give_their_slots_to_new_clients() {
+    /// The slots of clients, with 128 file descriptors.
+    const SLOTS: u64 = 28;
+    let prlimit = requirements::binary("prlimit");
+    let mut options = stable(1);
+    let host = Host {
+        address: Ipv4Addr::LOCALHOST,
+        peer_address: Ipv4Addr::LOCALHOST,
+        launcher: vec![prlimit.display().to_string(), "--nofile=128:128".to_owned()],
+    };
+    options.hosts.insert(1, host);
+    let cluster = Cluster::start(options).await;
+    let at = cluster.address(1);
+    let mut events = Http::at(at).events("", None).await;
+    let mut idle = Vec::new();
+    for _ in 0..2 * SLOTS {
+        let admitted = eventually("a slot", async || {
+            let (mut stream, mut status) = (raw(at, b"GET / HTTP/1.1\r\n\r\n").await, [0; 12]);
+            stream
+                .read_exact(&mut status)
+                .await
+                .map_err(|error| error.to_string())?;
+            (status == *b"HTTP/1.1 200")
+                .then_some(stream)
+                .ok_or_else(String::new)
+        });
+        idle.push(admitted.await);
+    }
+    assert!(
+        metric(
+            &cluster,
+            1,
+            "raftlog_connections_displaced_total{port=\"clients\"}"
+        )
+        .await
+            >= SLOTS
+    );
+    let mut last = idle.pop().unwrap();
+    last.write_all(format!("{POST}Content-Length: 1\r\n\r\nx").as_bytes())
+        .await
+        .unwrap();
+    assert_eq!(events.operation().await.1, 1, "a stream is not idle");
 }
 
 async fn malformed_and_endless_requests(at: Address) {

@@ -1,16 +1,17 @@
-//! The HTTP API of nodes: its requests and errors here, and `events`, `http2`, `pages` and `limits`.
+//! The HTTP API of nodes: its requests and errors here, and `events`, `http2`, `pages`, `paging` and `limits`.
 
 pub(crate) mod client;
 mod events;
 mod http2;
 mod limits;
 mod pages;
+mod paging;
 
 use processes::cluster::{Cluster, Options};
 use processes::wait::eventually;
 use serde_json::{Value, json};
 
-use client::{Headers, Http, metric};
+use client::{EVENTS, Headers, Http, metric};
 
 /// Elections that a busy host does not cause.
 fn stable(nodes: u32) -> Options {
@@ -35,6 +36,7 @@ async fn requests_work_through_a_follower_and_say_what_was_appended() {
     submit(&http).await;
     for http in [http.clone(), Http::at(cluster.address(leader)).with_http2().await] {
         read(&http).await;
+        submission_ends(&http).await;
         refuse(&http).await;
     }
     assert_eq!(
@@ -152,6 +154,11 @@ async fn read(http: &Http) {
             "{parameters}"
         );
     }
+    let generated = [(
+        "accept",
+        "application/x-ndjson,text/event-stream,application/problem+json",
+    )];
+    assert_eq!(http.ask("GET /v1/operations", &generated, "").await.lines(), all);
     let bytes = http.get("/v1/operations/3").await;
     assert_eq!((bytes.status, &bytes.body[..]), (200, &[255, 0][..]));
     assert_eq!(bytes.headers["content-type"], "application/octet-stream");
@@ -173,6 +180,31 @@ async fn read(http: &Http) {
             .unwrap()
             .contains("POST /v1/operations")
     );
+}
+
+/// Only operation 2 is not the last of its submission.
+async fn submission_ends(http: &Http) {
+    let page = http.get("/v1/operations?page=true").await.json(200);
+    let events = http.ask("GET /v1/operations?to=4", &[EVENTS], "").await;
+    let events = str::from_utf8(&events.body).unwrap().lines();
+    let events = events.filter_map(|line| serde_json::from_str(line.strip_prefix("data: ")?).ok());
+    for operations in [
+        http.get("/v1/operations").await.lines(),
+        http.get("/v1/operations?follow=true&to=4").await.lines(),
+        page["operations"].as_array().unwrap().clone(),
+        events.collect(),
+    ] {
+        let continues: Vec<_> = operations
+            .iter()
+            .map(|it| it.get("submission_continues"))
+            .collect();
+        assert_eq!(continues, [None, Some(&json!(true)), None, None]);
+    }
+    for (index, expected) in [(2, Some("true")), (3, None)] {
+        let headers = http.get(&format!("/v1/operations/{index}")).await.headers;
+        let continues = headers.get("raftlog-submission-continues");
+        assert_eq!(continues.map(|it| it.to_str().unwrap()), expected);
+    }
 }
 
 /// Appends nothing.
@@ -220,8 +252,27 @@ async fn refuse(http: &Http) {
             .await;
         assert_eq!(answer.problem(status, reason)["appended"], "no", "{path}");
     }
+    for (path, body) in [
+        ("operations", "x"),
+        ("submissions", r#"{"operations":[{"data":"x"}]}"#),
+        ("query", "last"),
+    ] {
+        for header in [
+            ("if-match", "\"4\""),
+            ("if-none-match", "*"),
+            ("if-unmodified-since", "Thu, 01 Jan 2026 00:00:00 GMT"),
+        ] {
+            let answer = http.ask(&format!("POST /v1/{path}"), &[header], body).await;
+            let detail = answer.problem(400, invalid)["detail"].to_string();
+            assert!(
+                detail.contains(header.0) && detail.contains("unchanged_since"),
+                "{detail}"
+            );
+        }
+    }
     for parameters in
-        "subjects=a subject= prefix limit=0 last=0 limit=1&last=1 from=3&to=2 follow=1".split(' ')
+        "lastEventId=1 page=1 subjects=a subject= prefix limit=0 last=0 limit=1&last=1 from=3&to=2 follow=1"
+            .split(' ')
     {
         http.get(&format!("/v1/operations?{parameters}"))
             .await

@@ -1,12 +1,16 @@
-//! The HTTP API with clients that are not our own: a browser, a proxy, and tools that read the OpenAPI document. They run the examples of
-//! the guide.
+//! The HTTP API with clients that are not our own: a browser, a proxy, libraries, and tools that read the OpenAPI document. They run the
+//! examples of the guide.
 
+mod libraries;
 mod nginx;
 mod openapi;
 mod pages;
 
 use processes::cluster::Cluster;
-use processes::{events, manual};
+use processes::process::{self, Finished};
+use processes::{binaries, events, manual};
+use std::path::{Path, PathBuf};
+use test_support::requirements;
 
 /// The address of the first node in the examples.
 const NODE: &str = "http://localhost:5001";
@@ -16,6 +20,30 @@ fn example(language: &str, word: &str) -> String {
     let mut blocks = manual::blocks("docs/guides/http.md", language).into_iter();
     let found = blocks.find(|block| block.contains(word));
     found.unwrap_or_else(|| panic!("the guide has no example with {word}"))
+}
+
+/// Runs a tool in a directory, and checks that it succeeds.
+async fn run_in(directory: &Path, tool: &Path, arguments: &[&str]) -> Finished {
+    let [directory, tool] = [directory, tool].map(|path| path.to_str().unwrap());
+    let all = [&["-c", r#"cd "$0" && exec "$@""#, directory, tool], arguments].concat();
+    let finished = process::run(Path::new("/bin/sh"), &all, b"").await;
+    assert_eq!(
+        finished.code,
+        0,
+        "{tool}: {}\n{}",
+        finished.text(),
+        finished.stderr.join("\n")
+    );
+    finished
+}
+
+/// A path among the clients that `.ci/tools.sh` installs. Without it, the test is skipped.
+fn installed(name: &str) -> PathBuf {
+    let path = binaries::workspace().join("target/ci/http-libraries").join(name);
+    if !path.exists() {
+        requirements::skip(&format!("{} is missing: run .ci/run tools", path.display()));
+    }
+    path
 }
 
 /// The data of all operations, read by gRPC.

@@ -1,29 +1,83 @@
 //! Tools that know only the OpenAPI document.
 
-use super::{NODE, example, log};
+use super::{NODE, example, installed, log, run_in};
 use processes::cluster::{Cluster, Options};
-use processes::process::{self, Finished};
-use processes::seed;
+use processes::{http, seed};
 use std::fs;
 use std::path::Path;
 use test_support::requirements;
 
 /// The number of random requests for each operation of the API, next to the boundary cases. Each run has another seed.
 const EXAMPLES: &str = "20";
+/// What `generated.go` and `Generated.java` print.
+const PRINTED: &str = "appended 1 2 2\nCONDITION_FAILED 2\n1 true true\n2 false false\ncommitted 2\n";
+/// Saves most of the time of a short run of Java.
+const QUICK_START: &str = "-XX:TieredStopAtLevel=1";
 
-/// Runs a tool in a directory, and checks that it succeeds.
-async fn run_in(directory: &Path, tool: &Path, arguments: &[&str]) -> Finished {
-    let [directory, tool] = [directory, tool].map(|path| path.to_str().unwrap());
-    let all = [&["-c", r#"cd "$0" && exec "$@""#, directory, tool], arguments].concat();
-    let finished = process::run(Path::new("/bin/sh"), &all, b"").await;
-    assert_eq!(
-        finished.code,
-        0,
-        "{tool}: {}\n{}",
-        finished.text(),
-        finished.stderr.join("\n")
+/// Generates a client into `client`, from the document of a new cluster. Returns the cluster and its URL.
+async fn generate(directory: &Path, language: &str, flags: &[&str]) -> (Cluster, String) {
+    let (java, generator) = (
+        requirements::binary("java"),
+        installed("openapi-generator-cli.jar"),
     );
-    finished
+    let cluster = Cluster::start(Options::with_default_timings().of(1)).await;
+    let document = http::get(cluster.port(1), "/openapi.json").await.unwrap();
+    fs::write(directory.join("openapi.json"), document.body).unwrap();
+    let start = [QUICK_START, "-jar", generator.to_str().unwrap(), "generate"];
+    let arguments = [
+        &start[..],
+        &["-i", "openapi.json", "-o", "client", "-g", language],
+        flags,
+    ]
+    .concat();
+    let log = run_in(directory, &java, &arguments).await.text();
+    assert!(!log.contains(" ERROR "), "{log}");
+    let url = format!("http://{}", cluster.address(1));
+    (cluster, url)
+}
+
+#[test_support::test]
+async fn a_generated_go_client_submits_and_reads() {
+    let go = requirements::binary("go");
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path();
+    let (_cluster, url) = generate(directory, "go", &["-p", "withGoMod=false"]).await;
+    fs::write(
+        directory.join("go.mod"),
+        "module example.org/generated\n\ngo 1.23\n",
+    )
+    .unwrap();
+    fs::write(directory.join("main.go"), include_str!("generated.go")).unwrap();
+    assert_eq!(run_in(directory, &go, &["run", ".", &url]).await.text(), PRINTED);
+}
+
+#[test_support::test]
+async fn a_generated_java_client_submits_and_reads() {
+    let [javac, java] = ["javac", "java"].map(requirements::binary);
+    let classes = format!("{}/*:classes", installed("jars").display());
+    let temporary = tempfile::tempdir().unwrap();
+    let directory = temporary.path();
+    let (_cluster, url) = generate(directory, "java", &[]).await;
+    fs::write(directory.join("Generated.java"), include_str!("Generated.java")).unwrap();
+    let quick_start = format!("-J{QUICK_START}");
+    let flags = [
+        &*quick_start,
+        "-encoding",
+        "UTF-8",
+        "-d",
+        "classes",
+        "-cp",
+        &classes,
+    ];
+    let sources = ["-sourcepath", "client/src/main/java", "Generated.java"];
+    run_in(directory, &javac, &[&flags[..], &sources].concat()).await;
+    let printed = run_in(
+        directory,
+        &java,
+        &[QUICK_START, "-cp", &classes, "Generated", &url],
+    )
+    .await;
+    assert_eq!(printed.text(), PRINTED);
 }
 
 #[test_support::test]
@@ -51,7 +105,7 @@ async fn schemathesis_finds_no_departure_from_the_document() {
 }
 
 #[test_support::test]
-async fn a_generated_typescript_client_compiles_and_submits() {
+async fn a_generated_typescript_client_submits_and_reads() {
     let [generator, tsc, node] = ["openapi-typescript", "tsc", "node"].map(requirements::binary);
     let installed = generator.canonicalize().unwrap();
     let modules = installed
@@ -82,6 +136,8 @@ async fn a_generated_typescript_client_compiles_and_submits() {
         "client.ts",
     ];
     run_in(directory, &tsc, &flags).await;
-    assert_eq!(run_in(directory, &node, &["client.js"]).await.text(), "1\n");
-    assert_eq!(log(&cluster).await, ["hello"]);
+    assert_eq!(
+        run_in(directory, &node, &["client.js"]).await.text(),
+        "1\n1 hello\n2 world\n"
+    );
 }

@@ -1,0 +1,73 @@
+//! `page=true`: the first operations of a read as one JSON document, for clients that parse a response as a whole. The document is written
+//! as the operations arrive, so it takes no more memory than lines do.
+
+use super::batch::Batch;
+use super::outlet::{Outlet, Stop};
+use super::selection::Selection;
+use super::upstream::Upstream;
+
+const OPERATIONS_MAX: u64 = 1_000;
+/// Maximum bytes of JSON of the operations, unless the first alone has more.
+const BYTES_MAX: usize = 4 << 20;
+
+/// A page that is being filled.
+pub(super) struct Page {
+    /// The number of operations that the page may still take.
+    remaining: u64,
+    bytes: usize,
+    searched_through: u64,
+    /// The first operation that the page could not take.
+    next: Option<u64>,
+}
+
+impl Page {
+    /// Also changes the selection to one operation more than the page takes, which shows whether another page follows.
+    pub(super) fn of(selection: &mut Selection) -> Self {
+        let remaining = selection.limit.unwrap_or(u64::MAX).min(OPERATIONS_MAX);
+        selection.limit = selection.last.is_none().then_some(remaining + 1);
+        Self {
+            remaining,
+            bytes: 0,
+            searched_through: selection.from - 1,
+            next: None,
+        }
+    }
+
+    pub(super) async fn send(
+        mut self,
+        mut received: Option<Batch>,
+        upstream: &mut Upstream,
+        outlet: &mut Outlet,
+    ) -> Result<(), Stop> {
+        outlet.write(br#"{"operations":["#).await;
+        while let Some(batch) = received {
+            outlet.write_held(self.take(&batch), &batch.share).await?;
+            if self.next.is_some() {
+                break;
+            }
+            drop(batch);
+            outlet.ready().await;
+            received = upstream.next().await?;
+        }
+        let (next, through) = (serde_json::Value::from(self.next), self.searched_through);
+        let end = format!("],\"next\":{next},\"searched_through\":{through}}}\n");
+        outlet.write(end.as_bytes()).await;
+        Ok(())
+    }
+
+    /// The text of the operations that fit.
+    fn take<'a>(&mut self, batch: &'a Batch) -> &'a [u8] {
+        let before = self.bytes;
+        self.searched_through = self.searched_through.max(batch.searched_through);
+        for (index, length) in batch.lengths() {
+            if self.remaining == 0 || (self.bytes > 0 && self.bytes + length > BYTES_MAX) {
+                (self.next, self.searched_through) = (Some(index), index.saturating_sub(1));
+                break;
+            }
+            self.remaining -= 1;
+            self.bytes += length;
+        }
+        let text = &batch.text()[..self.bytes - before];
+        text.strip_prefix(b",").filter(|_| before == 0).unwrap_or(text)
+    }
+}
