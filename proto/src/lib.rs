@@ -23,6 +23,9 @@ pub const DESCRIPTORS: &[u8] = include_bytes!("generated/descriptors.bin");
 /// The `domain` of every `google.rpc.ErrorInfo`.
 pub const ERROR_DOMAIN: &str = "raftlog.io";
 
+/// The metadata key with which `GetStatus` asks for another member. Its value is the member ID in hexadecimal digits.
+pub const STATUS_OF_MEMBER: &str = "raftlog-status-of";
+
 /// The longest operation, in bytes.
 pub const OPERATION_BYTES_MAX: usize = 1 << 20;
 

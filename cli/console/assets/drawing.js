@@ -1,7 +1,7 @@
 // Draws the members in a circle, with the links of the leader or of a candidate to the others, and the executor of each.
 
 import { change, draw, find, write } from './dom.js';
-import { nameOf } from './words.js';
+import { isDown, nameOf } from './words.js';
 
 // The leader counts on members that have answered within this time.
 const CONTACT_MAX_MS = 2_000;
@@ -21,6 +21,8 @@ export const placeOf = (member) => places.get(member.address);
 export const isLeading = (cluster, member) => member.error === null && member.role === 'leader' && member.node === cluster.leader;
 
 const isElecting = (member) => member.error === null && member.role.includes('candidate');
+
+const silenceOf = (member) => (member.hidden ? 'out of sight' : 'no answer');
 
 function arrange(members) {
   places.clear();
@@ -61,7 +63,7 @@ function build(members) {
 }
 
 function classOf(cluster, member) {
-  if (member.error !== null) return 'away';
+  if (member.error !== null) return member.hidden ? 'unseen' : 'away';
   const executes = member.executed === null || !member.executes ? ' idle' : '';
   if (isLeading(cluster, member)) return `leader${executes}`;
   return (isElecting(member) ? 'electing' : 'following') + executes;
@@ -72,7 +74,7 @@ function linksOf(cluster) {
   const leader = cluster.members.find((member) => isLeading(cluster, member));
   const sources = leader ? [leader] : cluster.members.filter(isElecting);
   return sources.flatMap((source) => cluster.members.filter((member) => member !== source).map((member) => {
-    const isHeard = member.error === null && (member.contact_milliseconds ?? 0) <= CONTACT_MAX_MS;
+    const isHeard = !isDown(member) && (member.contact_milliseconds ?? 0) <= CONTACT_MAX_MS;
     const kind = leader ? 'heartbeat' : 'vote';
     return { from: placeOf(source), to: placeOf(member), kind: isHeard ? kind : 'lost' };
   }));
@@ -101,10 +103,10 @@ export function showMembers(cluster) {
     const isAnswering = member.error === null;
     change(group, { class: classOf(cluster, member) });
     write(name, String(member.node ?? '?'));
-    write(role, isAnswering ? member.role : 'no answer');
+    write(role, isAnswering ? member.role : silenceOf(member));
     write(term, isAnswering ? `term ${member.term}` : '');
   });
   showLinks(cluster);
   find('drawing').setAttribute('aria-label', members
-    .map((member) => `${nameOf(member)}: ${member.error === null ? `${member.role} in term ${member.term}` : 'no answer'}`).join(', '));
+    .map((member) => `${nameOf(member)}: ${member.error === null ? `${member.role} in term ${member.term}` : silenceOf(member)}`).join(', '));
 }

@@ -1,7 +1,7 @@
 // Lists elections and failures since the page was opened.
 
 import { find, make } from './dom.js';
-import { duration, nameOf } from './words.js';
+import { duration, isDown, nameOf } from './words.js';
 
 const EVENTS_MAX = 50;
 
@@ -34,8 +34,8 @@ function members(before, now) {
   for (const member of now.members) {
     const earlier = before.members.find((other) => isSame(other, member));
     if (!earlier) events.push(`${nameOf(member)} was added`);
-    else if (earlier.error === null && member.error !== null) events.push(`${nameOf(member)} does not answer`);
-    else if (earlier.error !== null && member.error === null) events.push(`${nameOf(member)} answers again`);
+    else if (!isDown(earlier) && isDown(member)) events.push(`${nameOf(member)} does not answer`);
+    else if (isDown(earlier) && !isDown(member)) events.push(`${nameOf(member)} answers again`);
   }
   for (const member of before.members) {
     if (!now.members.some((other) => isSame(other, member))) events.push(`${nameOf(member)} was removed`);

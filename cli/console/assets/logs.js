@@ -2,7 +2,7 @@
 
 import { draw, find, make, write } from './dom.js';
 import { rateSince } from './history.js';
-import { bytes, count, nameOf, number } from './words.js';
+import { bytes, count, isDown, nameOf, number } from './words.js';
 
 const CELLS = 24;
 
@@ -65,7 +65,7 @@ export function showLogs(cluster) {
   cluster.members.forEach((member, position) => {
     const item = list.children[position];
     const [name, bar, numbers] = item.children;
-    const isBad = member.error !== null || !member.ready;
+    const isBad = member.error === null ? !member.ready : isDown(member);
     name.className = isBad ? 'bad' : '';
     numbers.className = isBad ? 'numbers bad' : 'numbers';
     write(name, nameOf(member) + (member.node !== null && member.node === cluster.leader ? ' (leader)' : ''));

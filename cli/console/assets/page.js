@@ -27,7 +27,9 @@ function showSummary(cluster) {
   write(find('id'), cluster.name === null ? '' : id ?? '');
   write(find('leader'), title);
   const verdict = `${cluster.unavailable ? 'Unavailable: ' : ''}${count(problems, 'problem')}`;
-  write(find('health'), problems === 0 ? 'Nothing is wrong' : verdict);
+  const hidden = cluster.members.filter((member) => member.hidden).length;
+  const fine = `Nothing is wrong${hidden === 0 ? '' : `; ${count(hidden, 'node')} not checked`}`;
+  write(find('health'), problems === 0 ? fine : verdict);
   find('health').className = problems === 0 ? '' : 'bad';
   document.title = `${problems === 0 ? '' : `(${problems}) `}${name} · ${title}`;
 }

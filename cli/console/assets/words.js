@@ -6,6 +6,9 @@ export const count = (value, noun) => `${number(value)} ${noun}${value === 1 ? '
 
 export const nameOf = (member) => (member.node === null ? member.address : `Node ${member.node}`);
 
+// A member that is only out of sight is not down.
+export const isDown = (member) => member.error !== null && !member.hidden;
+
 export const nodes = (numbers) => (numbers.length ? numbers.map((node) => `node ${node}`).join(', ') : 'no node');
 
 export function bytes(value) {

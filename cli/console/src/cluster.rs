@@ -38,6 +38,8 @@ pub struct Member {
     pub address: String,
     /// Why there is no status; `None` if the member answers. Without a status, all later fields are empty.
     pub error: Option<String>,
+    /// It has no status only because it cannot be reached from here: nothing shows that it is down.
+    pub hidden: bool,
     /// Node number; `None` if it is not known.
     pub node: Option<u32>,
     /// Such as `leader` or `pre-candidate`.

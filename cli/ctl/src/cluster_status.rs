@@ -68,6 +68,43 @@ impl From<ProbeError> for NoStatus {
     }
 }
 
+/// What is known of a member that gives no status here, and that nothing shows to be down.
+#[derive(Clone, Copy, Debug, Serialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Hidden {
+    /// It has completed a call as leader, through a follower.
+    Leads,
+    /// A follower still hears from it as leader, after it should have noticed its end.
+    HeardByFollower,
+    AnswersLeader,
+    Unknown,
+}
+
+impl Hidden {
+    pub(crate) const ALL: [Self; 4] = [
+        Self::Leads,
+        Self::HeardByFollower,
+        Self::AnswersLeader,
+        Self::Unknown,
+    ];
+
+    pub(crate) fn leads(self) -> bool {
+        matches!(self, Self::Leads | Self::HeardByFollower)
+    }
+
+    /// What was checked, as a clause that fits any number of members.
+    pub(crate) fn describe(self) -> &'static str {
+        match self {
+            Self::Leads => "only its leadership was confirmed, through a follower",
+            Self::HeardByFollower => {
+                "only a follower's contact with it was checked; confirming the leader needs the permission submit or read"
+            }
+            Self::AnswersLeader => "only contact with the leader was checked",
+            Self::Unknown => "nothing else was checked",
+        }
+    }
+}
+
 /// The response of an endpoint.
 #[derive(Clone, Debug, Serialize, PartialEq, Eq)]
 pub(crate) struct NodeView {
@@ -84,11 +121,23 @@ pub(crate) struct NodeView {
     /// Another member lists it, and it is not among the endpoints.
     #[serde(skip)]
     pub(crate) is_found: bool,
+    /// The endpoint that has passed on the status, if `endpoint` cannot be reached from here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) through: Option<String>,
+    /// Present if the member is out of sight, and not down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) hidden: Option<Hidden>,
     #[serde(skip_serializing_if = "Option::is_none", flatten)]
     pub(crate) status: Option<View>,
 }
 
 impl NodeView {
+    /// Replaces the error with the status that another endpoint has passed on.
+    pub(crate) fn receive(&mut self, status: NodeStatus, through: &Endpoint) {
+        (self.unreachable, self.unreachable_node, self.unreachable_member) = (None, None, None);
+        (self.status, self.through) = (Some(view(status)), Some(through.to_string()));
+    }
+
     /// Why there is no status, in one line.
     pub(crate) fn error(&self) -> &str {
         self.unreachable
@@ -244,11 +293,16 @@ pub(crate) async fn fetch(client: &Client, timeout: Duration, origin: Origin) ->
         };
         answers.retain(|(endpoint, status)| status.is_ok() || is_member(endpoint));
     }
-    let is_asked = |address: &Endpoint| answers.iter().any(|(endpoint, _)| endpoint == address);
+    // An endpoint that leads to a member with another number, as a port-forward may, says nothing about the member that advertises it.
+    let is_asked = |address: &Endpoint, member: &Member| {
+        let is_another = |status: &NodeStatus| status.cluster_id != 0 && status.node != member.node;
+        let mut answers = answers.iter();
+        answers.any(|(endpoint, status)| endpoint == address && !status.as_ref().is_ok_and(is_another))
+    };
     let mut members: Vec<(Endpoint, Member)> = Vec::new();
     for member in &others {
         if let Ok(address) = Endpoint::parse(&member.client_address)
-            && !is_asked(&address)
+            && !is_asked(&address, member)
         {
             members.push((address, member.clone()));
         }
@@ -279,7 +333,7 @@ pub(crate) async fn fetch_distinct(client: &Client, timeout: Duration, origin: O
     distinct(fetch(client, timeout, origin).await)
 }
 
-fn distinct(mut nodes: Vec<NodeView>) -> Vec<NodeView> {
+pub(crate) fn distinct(mut nodes: Vec<NodeView>) -> Vec<NodeView> {
     let mut seen = BTreeSet::new();
     nodes.retain(|node| {
         let view = node.status.as_ref();
@@ -389,6 +443,8 @@ fn node_view((endpoint, status): Answer) -> NodeView {
         unreachable_node: None,
         unreachable_member: None,
         is_found: false,
+        through: None,
+        hidden: None,
         status,
     }
 }
@@ -540,6 +596,8 @@ pub(crate) mod tests {
             unreachable_node: None,
             unreachable_member: None,
             is_found: false,
+            through: None,
+            hidden: None,
             status: Some(status),
         }
     }
@@ -554,6 +612,8 @@ pub(crate) mod tests {
             unreachable_node: None,
             unreachable_member: None,
             is_found: false,
+            through: None,
+            hidden: None,
             status: None,
         }
     }

@@ -26,6 +26,7 @@ mod released;
 mod replicators;
 mod run;
 mod saved_clusters;
+mod survey;
 mod text;
 mod traced;
 mod usage;

@@ -50,7 +50,7 @@ pub(crate) fn serving_nodes(nodes: &[NodeView]) -> Vec<Endpoint> {
     let serves = |view: &View| !view.cluster_id.is_empty() && view.feature_level_max >= EVENT_STORE_LEVEL;
     let serving = nodes
         .iter()
-        .filter(|node| node.status.as_ref().is_some_and(serves));
+        .filter(|node| node.through.is_none() && node.status.as_ref().is_some_and(serves));
     serving
         .filter_map(|node| Endpoint::parse(&node.endpoint).ok())
         .collect()

@@ -37,6 +37,7 @@ use crate::grpc::download::DOWNLOADS_MAX;
 use crate::grpc::forward::Forwarder;
 use crate::grpc::health::Health;
 use crate::grpc::limits::Limits;
+use crate::grpc::member_status::MemberStatuses;
 use crate::grpc::operations::OperationsService;
 use crate::grpc::raft::{RaftService, VERIFICATIONS_MAX};
 use crate::grpc::serve::{self, Services};
@@ -411,6 +412,7 @@ fn services(
         config: Arc::clone(&config),
         core: core.clone(),
         forwarder: Arc::clone(&forwarder),
+        members: Arc::new(MemberStatuses::new(core.clone(), addresses.dialer.clone())),
         limits: Limits::new(&metrics),
         metrics: metrics.clone(),
         stories,

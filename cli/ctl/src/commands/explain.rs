@@ -10,13 +10,15 @@ use tokio::task::JoinSet;
 
 use crate::{
     attributes::Attributes,
-    cluster_status::{self, NodeView},
+    cluster_status::NodeView,
     common::Common,
     diagnosis::{Finding, Location, Situation, dead_letters, findings, locate, notes},
     failure::Failure,
     flags::duration,
     output::Output,
-    parking, replicators, text,
+    parking, replicators,
+    survey::Survey,
+    text,
 };
 
 #[derive(Clone, Debug, Args)]
@@ -47,8 +49,7 @@ struct Explanation {
 
 /// Prints what is wrong, and where the operation is if an index is given. Fails if anything is wrong.
 pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), Failure> {
-    let client = common.client(Options::default())?;
-    let nodes = cluster_status::fetch_distinct(&client, arguments.timeout, common.origin).await;
+    let nodes = Survey::new(common, arguments.timeout)?.nodes().await;
     let situation = Situation::new(&nodes);
     let operation = match arguments.index {
         None => None,

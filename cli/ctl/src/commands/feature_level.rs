@@ -3,17 +3,18 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, Subcommand};
-use raftlog_client::{Client, Options};
+use raftlog_client::Options;
 use serde::Serialize;
 
 use crate::{
-    cluster_status::{self, EVENT_STORE_LEVEL},
+    cluster_status::EVENT_STORE_LEVEL,
     common::Common,
     diagnosis::{self, Situation},
     failure::{Failure, REFUSED},
     feature_status::LevelWait,
     flags::duration,
     output::{Output, table},
+    survey::Survey,
     text,
 };
 
@@ -66,7 +67,7 @@ struct Raised {
 pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result<(), Failure> {
     match arguments.command {
         None => {
-            let levels = fetch(common, &common.client(Options::default())?)
+            let levels = fetch(&Survey::new(common, ANSWER_TIMEOUT)?)
                 .await
                 .ok_or_else(|| {
                     Failure::failed(
@@ -84,8 +85,8 @@ pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result
     }
 }
 
-async fn fetch(common: &Common, client: &Client) -> Option<Levels> {
-    let nodes = cluster_status::fetch_distinct(client, ANSWER_TIMEOUT, common.origin).await;
+async fn fetch(survey: &Survey) -> Option<Levels> {
+    let nodes = survey.nodes().await;
     let situation = Situation::new(&nodes);
     let leader = situation.leading().map(|leader| &leader.features);
     // The later of these know better.
@@ -154,7 +155,7 @@ async fn raise(common: &Common, timeout: Duration) -> Result<(), Failure> {
         ..Options::default()
     })?;
     // Such a node does not know the call.
-    let members = fetch(common, &client)
+    let members = fetch(&Survey::new(common, ANSWER_TIMEOUT)?)
         .await
         .map(|levels| levels.members)
         .unwrap_or_default();

@@ -6,16 +6,16 @@ use std::{
 };
 
 use clap::Args;
-use raftlog_client::Options;
 use serde::Serialize;
 
 use crate::{
-    cluster_status::{self, NodeView, View},
+    cluster_status::{NodeView, View},
     common::{Common, Origin},
     diagnosis::{self, Finding, Impact, Situation},
     failure::Failure,
     flags::duration,
     output::Output,
+    survey::Survey,
 };
 
 /// Time limit for the answer of each node.
@@ -57,6 +57,8 @@ struct Health {
     term: u64,
     ready: usize,
     asked: usize,
+    /// Those of `asked` that are out of sight, so that it is unknown whether they are ready.
+    unchecked: usize,
     /// One line each.
     problems: Vec<String>,
     /// Findings that do not make the result unhealthy; one line each.
@@ -72,16 +74,16 @@ struct Health {
 
 /// Prints the health of the cluster, and fails unless it is sufficient.
 pub(crate) async fn run(common: &Common, arguments: &HealthArgs) -> Result<(), Failure> {
-    let client = common.client(Options::default())?;
     let wait = arguments.wait_limit().unwrap_or_default();
     let answer_timeout = if arguments.wait {
         ANSWER_TIMEOUT
     } else {
         arguments.timeout.unwrap_or(ANSWER_TIMEOUT)
     };
+    let survey = Survey::new(common, answer_timeout)?;
     let deadline = Instant::now() + wait;
     let health = loop {
-        let nodes = cluster_status::fetch_distinct(&client, answer_timeout, common.origin).await;
+        let nodes = survey.nodes().await;
         let health = if common.origin == Origin::Chosen && is_local_check(&nodes) {
             evaluate_locally(&nodes)
         } else {
@@ -127,8 +129,12 @@ fn render(health: &Health) -> String {
         || "no leader".to_owned(),
         |node| format!("node {node} leads term {}", health.term),
     );
+    let unchecked = match health.unchecked {
+        0 => String::new(),
+        nodes => format!(", {nodes} not checked"),
+    };
     let mut lines = vec![format!(
-        "{}: {leader}, {} of {} nodes ready",
+        "{}: {leader}, {} of {} nodes ready{unchecked}",
         state(health),
         health.ready,
         health.asked
@@ -203,6 +209,7 @@ fn judge(nodes: &[NodeView], is_problem: impl Fn(&Finding) -> bool) -> Health {
         term: situation.term,
         ready: views.iter().filter(|view| view.ready).count(),
         asked: nodes.len(),
+        unchecked: nodes.iter().filter(|node| node.hidden.is_some()).count(),
         problems,
         remarks: lines(false),
         notes: diagnosis::notes(&situation)
@@ -234,7 +241,7 @@ mod tests {
 
     use super::*;
     use crate::cluster_status::tests::{healthy, unreachable};
-    use crate::cluster_status::{Silence, UnreachableMember};
+    use crate::cluster_status::{Hidden, Silence, UnreachableMember};
     use crate::diagnosis::tests::{
         changed, executor, failure, found, leaderless, not_ready, out_of_reach, with,
     };
@@ -343,12 +350,32 @@ mod tests {
             [leader].into_iter().chain((2..=5).map(hidden)).collect()
         };
         let killed = found(1, Silence::Refused, "refused");
+        let behind_a_follower = |follower, leader| {
+            let others = (3..=5).map(|node| (node, Hidden::Unknown));
+            let others = [(1, leader)]
+                .into_iter()
+                .chain(others)
+                .map(|(node, known)| NodeView {
+                    hidden: Some(known),
+                    ..hidden(node)
+                });
+            others.chain([follower]).collect()
+        };
+        let full = changed(2, |view| view.disk_full = true);
         for (nodes, expected) in [
             (led([10, 5_000, 20, 30], &[]), (true, true, Some(1))),
             (led([10, 61_000, 5_001, 30], &[]), (false, true, Some(1))),
             (led([10, 10, 10, 10], &[2, 3, 4]), (false, false, Some(1))),
-            // A follower names the leader, but does not prove a ready majority.
-            (vec![healthy(2), hidden(1), hidden(3)], (true, false, Some(1))),
+            (
+                behind_a_follower(healthy(2), Hidden::Leads),
+                (true, true, Some(1)),
+            ),
+            (behind_a_follower(full, Hidden::Leads), (false, false, Some(1))),
+            (
+                behind_a_follower(healthy(2), Hidden::Unknown),
+                (false, false, None),
+            ),
+            (vec![healthy(2), hidden(1), hidden(3)], (false, false, None)),
             (vec![healthy(2), killed, hidden(3)], (false, false, None)),
         ] {
             let health = evaluate(&nodes);

@@ -4,17 +4,18 @@ use std::time::Duration;
 
 use clap::Args;
 use indicatif::BinaryBytes;
-use raftlog_client::{Endpoint, Options};
+use raftlog_client::Endpoint;
 use serde::Serialize;
 
 use crate::{
-    cluster_status::{self, NodeView, View},
+    cluster_status::{Hidden, NodeView, View},
     common::Common,
     diagnosis::{self, Situation},
     executor_status::ExecutorView,
     failure::Failure,
     flags::duration,
     output::{Output, fitting_table, table, terminal_width},
+    survey::Survey,
     text,
 };
 
@@ -34,8 +35,7 @@ struct Status {
 
 /// Prints the status of each node. Fails only if no node answers.
 pub(crate) async fn run(common: &Common, arguments: &StatusArgs) -> Result<(), Failure> {
-    let client = common.client(Options::default())?;
-    let nodes = cluster_status::fetch(&client, arguments.timeout, common.origin).await;
+    let nodes = Survey::new(common, arguments.timeout)?.endpoints().await;
     let has_answer = nodes.iter().any(|node| node.status.is_some());
     let notes = notes(&nodes);
     let status = Status { nodes, notes };
@@ -111,15 +111,16 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
     let (mut rows, mut notes) = (Vec::new(), Vec::new());
     for node in nodes {
         let Some(view) = &node.status else {
-            let error = node.error();
-            notes.push(format!("{}: {error}", node.endpoint));
+            if node.hidden.is_none() {
+                notes.push(format!("{}: {}", node.endpoint, node.error()));
+            }
             let mut row = vec!["-".to_owned(); TERMINAL_TITLES.len()];
             row.splice(
                 0..3,
                 [
                     number(node.unreachable_node.map(u64::from)),
                     node.endpoint.clone(),
-                    "unreachable".to_owned(),
+                    silent_role(node).to_owned(),
                 ],
             );
             rows.push(row);
@@ -237,13 +238,25 @@ fn yes_or_no(is_ready: bool) -> String {
     if is_ready { "yes" } else { "no" }.to_owned()
 }
 
+/// The role of a node without a status.
+fn silent_role(node: &NodeView) -> &'static str {
+    match node.hidden {
+        None => "unreachable",
+        Some(Hidden::Leads | Hidden::HeardByFollower) => "leader",
+        Some(Hidden::AnswersLeader | Hidden::Unknown) => "unknown",
+    }
+}
+
 fn unreachable_row(node: &NodeView) -> Vec<String> {
-    let error = node.error();
+    let (ready, reason) = match node.hidden {
+        None => ("no", node.error().to_owned()),
+        Some(hidden) => ("-", format!("out of sight: {}", hidden.describe())),
+    };
     let member = number(node.unreachable_node.map(u64::from));
     [
         &member,
         &node.endpoint,
-        "unreachable",
+        silent_role(node),
         "-",
         "-",
         "-",
@@ -252,8 +265,8 @@ fn unreachable_row(node: &NodeView) -> Vec<String> {
         "-",
         "-",
         "-",
-        "no",
-        error,
+        ready,
+        &reason,
     ]
     .map(str::to_owned)
     .to_vec()

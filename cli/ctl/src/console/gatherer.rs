@@ -2,17 +2,18 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use raftlog_client::{Client, Options};
 use raftlog_console::{Cluster, Details, Finding, Member, Operation, Source};
 
 use super::{operations::Operations, reads::Reads};
 use crate::{
     attributes,
-    cluster_status::{self, NodeView, View},
+    cluster_status::{NodeView, View},
     common::Common,
     diagnosis::{self, Impact, Situation, State},
     failure::Failure,
-    parking, text,
+    parking,
+    survey::Survey,
+    text,
 };
 
 /// Time limit for the answer of each node and replicator. A paused node delays the page by this time.
@@ -22,7 +23,7 @@ pub(super) const ANSWER_TIMEOUT: Duration = Duration::from_millis(900);
 const CONTENT_BYTES_MAX: usize = 64 << 10;
 
 pub(super) struct Gatherer {
-    client: Client,
+    survey: Survey,
     common: Common,
     operations: Operations,
     reads: Reads,
@@ -31,7 +32,7 @@ pub(super) struct Gatherer {
 impl Gatherer {
     pub(super) fn new(common: &Common) -> Result<Self, Failure> {
         Ok(Self {
-            client: common.client(Options::default())?,
+            survey: Survey::new(common, ANSWER_TIMEOUT)?,
             common: common.clone(),
             operations: Operations::new(common)?,
             reads: Reads::new(common),
@@ -39,7 +40,7 @@ impl Gatherer {
     }
 
     async fn nodes(&self) -> Vec<NodeView> {
-        cluster_status::fetch_distinct(&self.client, ANSWER_TIMEOUT, self.common.origin).await
+        self.survey.nodes().await
     }
 }
 
@@ -65,6 +66,13 @@ impl Source for Gatherer {
             next: finding.next,
         });
         let contacts = contacts(&situation);
+        let is_behind_one_address = self.common.endpoints.len() == 1 && nodes.len() > 1;
+        let members = nodes.iter().map(|node| {
+            let own = is_behind_one_address
+                .then(|| own_address(node, &situation))
+                .flatten();
+            member(node, own.unwrap_or(&node.endpoint).clone(), &contacts)
+        });
         Cluster {
             name: self.common.name.clone(),
             id: situation.clusters.first().map(|&id| id.to_owned()),
@@ -74,7 +82,7 @@ impl Source for Gatherer {
             voters: situation.voters,
             read_microseconds: read.and_then(|duration| u64::try_from(duration.as_micros()).ok()),
             findings: findings.collect(),
-            members: nodes.iter().map(|node| member(node, &contacts)).collect(),
+            members: members.collect(),
             operations,
             unreadable,
         }
@@ -144,8 +152,18 @@ fn contacts(situation: &Situation<'_>) -> BTreeMap<String, u64> {
         .collect()
 }
 
-fn member(node: &NodeView, contacts: &BTreeMap<String, u64>) -> Member {
-    let address = node.endpoint.clone();
+/// An address that stays with a member while a load balancer changes its backend. The page tells members apart by their addresses.
+fn own_address<'a>(node: &'a NodeView, situation: &Situation<'_>) -> Option<&'a String> {
+    let (client, peer) = match (&node.status, &node.unreachable_member) {
+        (Some(view), _) => (&view.client_address, &view.peer_address),
+        (None, member) => member.as_ref().map(|it| (&it.client_address, &it.peer_address))?,
+    };
+    let listed = situation.members.first()?.members.iter();
+    let is_shared = listed.filter(|member| member.client_address == *client).count() > 1;
+    Some(if is_shared { peer } else { client })
+}
+
+fn member(node: &NodeView, address: String, contacts: &BTreeMap<String, u64>) -> Member {
     match &node.status {
         Some(view) => Member {
             contact_milliseconds: contacts.get(&view.member_id).copied(),
@@ -153,7 +171,11 @@ fn member(node: &NodeView, contacts: &BTreeMap<String, u64>) -> Member {
         },
         None => Member {
             address,
-            error: Some(node.error().to_owned()),
+            error: Some(match node.hidden {
+                None => node.error().to_owned(),
+                Some(hidden) => format!("out of sight: {}", hidden.describe()),
+            }),
+            hidden: node.hidden.is_some(),
             node: node.unreachable_node,
             ..Member::default()
         },
@@ -164,6 +186,7 @@ fn answering(address: String, view: &View) -> Member {
     Member {
         address,
         error: None,
+        hidden: false,
         node: Some(view.node),
         role: view.role.to_owned(),
         term: view.term,

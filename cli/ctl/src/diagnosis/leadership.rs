@@ -120,7 +120,7 @@ fn different_clusters(situation: &Situation<'_>) -> Option<Finding> {
             "Requests may reach any of these clusters; the rest of this report is about cluster {own}"
         ),
         next:
-            "give the addresses of a single cluster with --endpoints, or choose it with `raftctl context use`"
+            "give the addresses of a single cluster with --endpoints, or choose it with `raftctl context use NAME`"
                 .to_owned(),
     })
 }
@@ -158,6 +158,19 @@ fn no_leader(situation: &Situation<'_>) -> Finding {
             cause: format!("No leader answers: node {leader}, which was elected in term {}, is silent", situation.term),
             consequence: "Unless only this host is cut off from it, writes wait until the others have elected a new leader".to_owned(),
             next: "wait with `raftctl health --wait --available`; if it does not end, check the network from here to that node".to_owned(),
+        }
+    } else if situation.nodes.iter().any(|node| node.hidden.is_some()) {
+        Finding {
+            problem: "no-leader-known",
+            impact: Impact::Unavailable,
+            nodes: numbers(&situation.members),
+            cause: format!(
+                "No leader is known to {}, and the other members cannot be reached from here",
+                words::nodes(&numbers(&situation.members))
+            ),
+            consequence: "Writes through this address wait, although the others may have a leader".to_owned(),
+            next: "wait with `raftctl health --wait`; if it does not end, run `raftctl explain` where it reaches all members"
+                .to_owned(),
         }
     } else {
         Finding {

@@ -6,7 +6,7 @@ use crate::{
     cluster_status::{NodeView, Silence, UnreachableMember, View},
     diagnosis::{
         finding::{Finding, Impact},
-        situation::{Situation, Writes, hears_leader, reasons_except},
+        situation::{Situation, hears_leader, reasons_except},
         words,
     },
 };
@@ -50,6 +50,7 @@ fn silent(situation: &Situation<'_>) -> Vec<Finding> {
     // The leader hears from members that cannot be reached from here, for example through a port-forward.
     let silent = situation.nodes.iter().filter(|node| {
         node.status.is_none()
+            && node.hidden.is_none()
             && (silence(node) == Some(Silence::OtherNode) || !situation.answers_leader(node))
     });
     let is_explained = |node: &&NodeView| {
@@ -127,11 +128,7 @@ fn describe(
     }
     Finding {
         problem: problem(kind),
-        impact: if situation.writes() == Writes::Unknown {
-            Impact::Notice
-        } else {
-            Impact::Degraded
-        },
+        impact: Impact::Degraded,
         nodes: numbers,
         cause,
         consequence: situation.reserve(),

@@ -12,18 +12,24 @@ mod members;
 mod operation;
 mod parking;
 mod security;
+mod sight;
 mod situation;
 mod space;
 #[cfg(test)]
 pub(crate) mod tests;
 mod words;
 
-pub(crate) use features::{findings as feature_findings, holdback, notes};
+pub(crate) use features::{findings as feature_findings, holdback};
 pub(crate) use finding::{Finding, Impact};
 pub(crate) use operation::{Location, State, locate};
 pub(crate) use security::SECURITY_FILES;
-pub(crate) use situation::Situation;
+pub(crate) use situation::{Situation, fails_to_reach};
 pub(crate) use words::continued;
+
+/// What is worth knowing although nothing is wrong. Each is a sentence without its period.
+pub(crate) fn notes(situation: &Situation<'_>) -> Vec<String> {
+    [sight::notes(situation), features::notes(situation)].concat()
+}
 
 /// All that is wrong, the most important first.
 pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
@@ -31,6 +37,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     // Without a cluster, the states of its members say nothing more.
     if situation.has_members() {
         findings.extend(members::findings(situation));
+        findings.extend(sight::findings(situation));
         findings.extend(space::findings(situation));
         findings.extend(execution::findings(situation));
         findings.extend(parking::findings(situation));

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use raftlog_proto::v1::{Member, NotReadyKind};
 
 use crate::{
-    cluster_status::{NodeView, Silence, View},
+    cluster_status::{Hidden, NodeView, View},
     diagnosis::words,
     text,
 };
@@ -17,7 +17,7 @@ const CONTACT_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Writes {
     Continue,
-    /// A member hears from the leader, and too few can be reached from here to know more.
+    /// The leader answers a member, and gives no status here.
     Unknown,
     NoLeader,
     /// The leader has not noticed yet that it has lost its majority.
@@ -77,7 +77,11 @@ impl<'a> Situation<'a> {
         let recency = |view: &&View| (view.term, view.role == "leader");
         let latest = current().max_by_key(recency).or(members.first().copied());
         let hearing = current().filter(|view| hears_leader(view)).max_by_key(recency);
-        let is_confirmed = |view: &&View| view.role == "leader" || is_out_of_sight(nodes);
+        let leads_out_of_sight = |leader: Option<u32>| {
+            let mut hidden = nodes.iter().filter(|node| node.hidden.is_some_and(Hidden::leads));
+            hidden.any(|node| node.unreachable_node == leader)
+        };
+        let is_confirmed = |view: &&View| view.role == "leader" || leads_out_of_sight(view.leader);
         let is_absent = |leader: &u32| !members.iter().any(|view| view.node == *leader);
         Self {
             nodes,
@@ -132,7 +136,13 @@ impl<'a> Situation<'a> {
     /// Whether writes continue, and a majority of the voters is ready for clients.
     pub(crate) fn is_available(&self) -> bool {
         let unready = self.voters_here().filter(|view| !view.ready);
-        self.writes() == Writes::Continue && self.working_voters() - unready.count() >= self.majority()
+        let is_impaired = |view: &&View| view.disk_full || view.log_full || view.disk_stalled;
+        let is_writable = match self.writes() {
+            // Disks and logs tend to fill up on all members at once.
+            Writes::Unknown => !self.members.iter().any(is_impaired),
+            writes => writes == Writes::Continue,
+        };
+        is_writable && self.working_voters() - unready.count() >= self.majority()
     }
 
     pub(crate) fn has_members(&self) -> bool {
@@ -144,11 +154,12 @@ impl<'a> Situation<'a> {
         self.voters / 2 + 1
     }
 
-    /// The number of voters that answer, here or to the leader, without those that are cut off from an existing leader.
+    /// The number of voters that answer, here or to the leader, or are out of sight, without those that are cut off from an existing leader.
     pub(crate) fn working_voters(&self) -> usize {
         let elsewhere = self.nodes.iter().filter(|node| {
             let member = node.unreachable_member.as_ref();
-            member.is_some_and(|member| member.voter) && self.answers_leader(node)
+            member.is_some_and(|member| member.voter) && (node.hidden.is_some() || self.answers_leader(node))
+                || node.hidden.is_some_and(Hidden::leads)
         });
         self.voters_here().count() + elsewhere.count()
     }
@@ -245,28 +256,8 @@ impl<'a> Situation<'a> {
     }
 }
 
-/// Whether raftctl runs outside the network of the members, as through a single published port: all endpoints answer, no address that
-/// members advertise leads to them, and nothing shows that one of them is down.
-fn is_out_of_sight(nodes: &[NodeView]) -> bool {
-    let views = || nodes.iter().filter_map(|node| node.status.as_ref());
-    let is_hidden = |node: &NodeView| {
-        let (Some(member), Some(error)) = (&node.unreachable_member, &node.unreachable) else {
-            return false;
-        };
-        ![Silence::Refused, Silence::Pod].contains(&error.kind)
-            && !views().any(|view| fails_to_reach(view, member))
-    };
-    nodes.iter().any(|node| node.is_found)
-        && nodes.iter().all(|node| {
-            if node.is_found {
-                is_hidden(node)
-            } else {
-                node.status.is_some()
-            }
-        })
-}
-
-fn fails_to_reach(view: &View, member: &Member) -> bool {
+/// Whether a node says that it cannot reach a member.
+pub(crate) fn fails_to_reach(view: &View, member: &Member) -> bool {
     let id = text::id(member.member_id);
     view.unreachable_members.iter().any(|other| other.member_id == id)
 }

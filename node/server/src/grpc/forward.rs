@@ -48,7 +48,7 @@ pub(crate) fn is_from_node(headers: &HeaderMap) -> bool {
 }
 
 /// A request whose metadata name the node that forwards it and the member that it is for, and its timeout.
-fn request<T>(message: T, by: NodeNumber, to: MemberId, timeout: Option<Duration>) -> Request<T> {
+pub(super) fn request<T>(message: T, by: NodeNumber, to: MemberId, timeout: Option<Duration>) -> Request<T> {
     let mut request = Request::new(message);
     let metadata = request.metadata_mut();
     metadata.insert(FORWARDED_BY, AsciiMetadataValue::from(by));

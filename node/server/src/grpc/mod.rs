@@ -4,7 +4,8 @@
 //! - `serve` opens the ports for the services `operations`, `cluster` and `raft`, with their `health`. `callers` keeps clients from taking
 //!   the connections that are reserved for nodes. `intake` reads the messages of clients as far as memory allows, and `shortcut`
 //!   passes short submissions by the router.
-//! - `append`, `submit_stream` with `runs`, `query`, `feature_level`, `parked`, `status_watch` and `download` implement single methods.
+//! - `append`, `submit_stream` with `runs`, `query`, `feature_level`, `parked`, `member_status`, `status_watch` and `download` implement
+//!   single methods.
 //! - `operation`, `deadline`, `limits`, `forward` and `refusal` are shared: validation, deadlines, requests in progress, forwarding to
 //!   the leader, and errors. `sessions` binds sessions to their clients.
 
@@ -20,6 +21,7 @@ mod forward_stream;
 pub(crate) mod health;
 pub(crate) mod intake;
 pub(crate) mod limits;
+pub(crate) mod member_status;
 pub(crate) mod operation;
 pub(crate) mod operations;
 pub(crate) mod origin;

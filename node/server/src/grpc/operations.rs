@@ -20,6 +20,7 @@ use crate::config::Config;
 use crate::grpc::deadline;
 use crate::grpc::forward::{Forwarder, Needed};
 use crate::grpc::limits::Limits;
+use crate::grpc::member_status::MemberStatuses;
 use crate::grpc::operation;
 use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
@@ -42,6 +43,7 @@ pub(crate) struct OperationsService {
     pub(crate) config: Arc<Config>,
     pub(crate) core: Handle,
     pub(crate) forwarder: Arc<Forwarder>,
+    pub(crate) members: Arc<MemberStatuses>,
     pub(crate) limits: Limits,
     pub(crate) metrics: Metrics,
     pub(crate) stories: Stories,
@@ -423,8 +425,11 @@ impl Operations for OperationsService {
 
     async fn get_status(
         &self,
-        _: Request<v1::GetStatusRequest>,
+        request: Request<v1::GetStatusRequest>,
     ) -> Result<Response<v1::GetStatusResponse>, Status> {
+        if let Some(other) = self.members.requested(request.metadata()).await.transpose() {
+            return self.answer(other.map(|status| v1::GetStatusResponse { status: Some(status) }));
+        }
         let status = self.core.status().await;
         let status = wire::status_to_wire(
             &status,

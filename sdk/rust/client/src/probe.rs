@@ -1,9 +1,21 @@
-//! Why a node gives no status, as a type: raftctl diagnoses a cluster from it. This is no stable interface.
+//! The calls and errors from which raftctl diagnoses a cluster. This is no stable interface.
 
-use std::io;
+use std::{io, time::Duration};
 
+use raftlog_proto::{
+    STATUS_OF_MEMBER, reason,
+    v1::{GetStatusRequest, NodeStatus, QueryRequest, SubmitStreamHeader, SubmitStreamRequest},
+};
 use raftlog_text::causes;
 use thiserror::Error;
+use tonic::{Request, Status, metadata::AsciiMetadataValue};
+
+use crate::{
+    Client, Endpoint,
+    client::{FailedAttempt, operations},
+    connection::Connection,
+    error::{is_denied, reason_of},
+};
 
 /// The cause of a failed attempt to reach a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -17,6 +29,8 @@ pub enum Cause {
     Untrusted,
     /// Another kind of server listens at the address.
     NotANode,
+    /// The node answers, and gets no status from the member that it was asked for.
+    MemberSilent,
     /// Only the message tells.
     Other,
 }
@@ -46,14 +60,117 @@ pub struct ProbeError {
     pub message: String,
 }
 
+/// A call that changes nothing, and that a follower of any version completes only with its leader.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LeaderCall {
+    /// A stream of no operations. It needs the permission `submit`.
+    EmptyStream,
+    /// An empty query. It needs the permission `read`.
+    Query,
+}
+
+/// What a [`LeaderCall`] says about the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Confirmation {
+    /// A leader has answered.
+    Confirmed,
+    /// No leader has answered, for this reason.
+    Failed(String),
+    /// The caller lacks the permission.
+    Denied,
+    /// The call has failed for another reason.
+    Unknown,
+}
+
+impl Client {
+    /// Asks the node at `through` for the status of another member. Nodes up to version 0.2.0 answer with their own.
+    #[doc(hidden)]
+    pub async fn probe_member(
+        &self,
+        through: &Endpoint,
+        member_id: u64,
+        timeout: Duration,
+    ) -> Result<NodeStatus, ProbeError> {
+        let mut request = Request::new(GetStatusRequest {});
+        request.set_timeout(timeout);
+        if let Ok(id) = AsciiMetadataValue::try_from(format!("{member_id:016x}")) {
+            request.metadata_mut().insert(STATUS_OF_MEMBER, id);
+        }
+        let failed = |FailedAttempt { cause, message, .. }| ProbeError { cause, message };
+        let fetch = async {
+            let channel = self.connect(through, timeout).await.map_err(failed)?;
+            match operations(channel.without_token()).get_status(request).await {
+                Ok(response) => Ok(response.into_inner().status.unwrap_or_default()),
+                Err(status) if reason_of(&status) == reason::FORWARD_BROKEN => Err(ProbeError {
+                    cause: Cause::MemberSilent,
+                    message: status.message().to_owned(),
+                }),
+                Err(status) => Err(failed(self.attempt_failed(through, &status))),
+            }
+        };
+        let answer = tokio::time::timeout(timeout, fetch).await;
+        answer.unwrap_or_else(|_| Err(failed(FailedAttempt::timed_out())))
+    }
+
+    /// Finds out whether a leader answers the node at `through`, with a single attempt.
+    #[doc(hidden)]
+    pub async fn confirm_leader(
+        &self,
+        through: &Endpoint,
+        call: LeaderCall,
+        timeout: Duration,
+    ) -> Confirmation {
+        let Ok(channel) = self.connect(through, timeout).await else {
+            return Confirmation::Unknown;
+        };
+        let status = match tokio::time::timeout(timeout, call.make(channel, timeout)).await {
+            Ok(Ok(())) => return Confirmation::Confirmed,
+            Ok(Err(status)) => status,
+            Err(_) => {
+                return Confirmation::Failed(format!("no leader answers within {} ms", timeout.as_millis()));
+            }
+        };
+        match reason_of(&status).as_str() {
+            _ if is_denied(status.code()) => Confirmation::Denied,
+            reason::NO_LEADER | reason::FORWARD_BROKEN | reason::TIMED_OUT => {
+                Confirmation::Failed(status.message().to_owned())
+            }
+            // A node turns to its executor only after the leader has confirmed the read.
+            reason::INVALID_QUERY | reason::OUT_OF_RANGE | reason::RESULT_TOO_LONG | reason::NOT_EXECUTED => {
+                Confirmation::Confirmed
+            }
+            _ => Confirmation::Unknown,
+        }
+    }
+}
+
+impl LeaderCall {
+    async fn make(self, channel: Connection, timeout: Duration) -> Result<(), Status> {
+        match self {
+            Self::EmptyStream => {
+                let header = tokio_stream::once(SubmitStreamRequest {
+                    header: Some(SubmitStreamHeader::default()),
+                    ..SubmitStreamRequest::default()
+                });
+                let mut answers = operations(channel).submit_stream(header).await?.into_inner();
+                answers.message().await.map(drop)
+            }
+            Self::Query => {
+                let mut request = Request::new(QueryRequest::default());
+                // The node has to say in time whether it waits for the leader or for its executor.
+                request.set_timeout(timeout * 3 / 4);
+                operations(channel).query(request).await.map(drop)
+            }
+        }
+    }
+}
+
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use tokio::net::TcpSocket;
 
     use super::*;
-    use crate::{Client, Endpoint, Options};
+    use crate::Options;
 
     #[tokio::test]
     async fn closed_port_and_silent_server_are_told_apart() {

@@ -43,6 +43,7 @@ mod log_lines;
 mod members;
 mod minority;
 mod one_address;
+mod out_of_sight;
 mod outage;
 mod overload;
 mod parked;

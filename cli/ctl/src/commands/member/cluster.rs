@@ -72,18 +72,29 @@ fn newest_with_leader(statuses: &[NodeStatus]) -> Option<&NodeStatus> {
         .max_by_key(|status| status.term)
 }
 
-/// The status of the leader with the highest term, requested from the address that a follower reports if necessary.
+/// The status of the leader with the highest term. If necessary, it is requested at the address that a follower reports, and then through
+/// the endpoints.
 async fn find_leader(client: &Client, statuses: &[NodeStatus]) -> Option<NodeStatus> {
     let leads = |status: &&NodeStatus| status.role() == Role::Leader;
     if let Some(leader) = statuses.iter().filter(leads).max_by_key(|status| status.term) {
         return Some(leader.clone());
     }
     let follower = newest_with_leader(statuses)?;
-    let address = &follower.leader.as_ref()?.client_address;
-    let endpoint = Endpoint::parse(address).ok()?;
-    let status = client.status_of(&endpoint, ANSWER_TIMEOUT).await.ok()?;
-    let is_leader = status.cluster_id == follower.cluster_id && status.role() == Role::Leader;
-    is_leader.then_some(status)
+    let leader = follower.leader.as_ref()?;
+    let is_leader =
+        |status: &NodeStatus| status.cluster_id == follower.cluster_id && status.role() == Role::Leader;
+    if let Ok(endpoint) = Endpoint::parse(&leader.client_address)
+        && let Ok(status) = client.status_of(&endpoint, ANSWER_TIMEOUT).await
+        && is_leader(&status)
+    {
+        return Some(status);
+    }
+    let mut requests = JoinSet::new();
+    for endpoint in client.endpoints() {
+        let (client, id) = (client.clone(), leader.member_id);
+        requests.spawn(async move { client.probe_member(&endpoint, id, ANSWER_TIMEOUT).await });
+    }
+    requests.join_all().await.into_iter().flatten().find(is_leader)
 }
 
 #[cfg(test)]

@@ -86,7 +86,7 @@ pub(super) async fn save(common: &Common, file: &Path, timeout: Duration) -> Res
             Err(DownloadError::Replaced(why)) => {
                 return Err(Failure::failed(format!(
                     "cannot save {}: {endpoint} replaced the snapshot {attempts} times during the download ({why}); use a faster \
-                     connection, or copy the newest file 'snapshot-*' from its data directory",
+                     connection and no load balancer, or copy the newest file 'snapshot-*' from its data directory",
                     file.display()
                 )));
             }

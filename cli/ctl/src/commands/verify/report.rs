@@ -230,7 +230,8 @@ impl Report {
             format!(" (and {more} more)")
         };
         Some(format!(
-            "not everything could be compared: {first}{others}; try again when all nodes and replicators are running"
+            "not everything could be compared: {first}{others}; try again when all nodes and replicators are running and can be \
+             reached from here"
         ))
     }
 

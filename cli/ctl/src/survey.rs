@@ -1,0 +1,267 @@
+//! The status of all members, also of those that cannot be reached from here, as behind a load balancer or a port-forward.
+//!
+//! A member is not down because raftctl cannot reach it, and a leader is not alive because a follower names it. So a node that answers is
+//! asked for the status of the others. Nodes up to version 0.2.0 do not pass it on; through them, a call confirms the leader.
+
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicBool, Ordering},
+    time::Duration,
+};
+
+use raftlog_client::{
+    Client, Endpoint, Options,
+    probe::{Cause, Confirmation, LeaderCall},
+};
+use raftlog_proto::v1::{Member, NotReadyKind};
+use tokio::task::JoinSet;
+
+use crate::{
+    cluster_status::{self, Hidden, NoStatus, NodeView, Silence, View},
+    common::{Common, Origin},
+    diagnosis::{Situation, fails_to_reach},
+    failure::Failure,
+};
+
+/// With the default election timeout, a follower has noticed after this time that its leader is gone.
+const NOTICED_WITHIN: Duration = Duration::from_millis(3_100);
+
+/// Gathers the status of a cluster, once or repeatedly.
+pub(crate) struct Survey {
+    client: Client,
+    origin: Origin,
+    /// Time limit for each answer.
+    timeout: Duration,
+    /// Each call, and whether it was denied. It is not repeated then, as each denial is a line in the audit log.
+    calls: [(LeaderCall, AtomicBool); 2],
+}
+
+/// What is known so far.
+struct Gathered {
+    nodes: Vec<NodeView>,
+    /// No member answers at the address that it advertises, so the errors at those addresses say nothing about members.
+    is_outside: bool,
+    /// Numbers of the nodes that another member has just failed to reach for raftctl.
+    down: BTreeSet<u32>,
+}
+
+impl Survey {
+    pub(crate) fn new(common: &Common, timeout: Duration) -> Result<Self, Failure> {
+        Ok(Self {
+            client: common.client(Options::default())?,
+            origin: common.origin,
+            timeout,
+            calls: [LeaderCall::EmptyStream, LeaderCall::Query].map(|call| (call, AtomicBool::new(false))),
+        })
+    }
+
+    /// A view of each endpoint, and of each other member.
+    pub(crate) async fn endpoints(&self) -> Vec<NodeView> {
+        let mut gathered = self.gather().await;
+        if let Some((leader, follower)) = gathered.doubtful_leader() {
+            match self.confirm(&follower).await {
+                Confirmation::Confirmed => gathered.hide_leader(leader, Hidden::Leads),
+                Confirmation::Failed(why) => gathered.fail(leader, format!("through {follower}, {why}")),
+                _ if self.origin != Origin::Forwarded && gathered.may_lead(leader) => {
+                    tokio::time::sleep(NOTICED_WITHIN.max(self.timeout)).await;
+                    gathered = self.gather().await;
+                    if let Some((leader, _)) = gathered.doubtful_leader()
+                        && gathered.may_lead(leader)
+                    {
+                        gathered.hide_leader(leader, Hidden::HeardByFollower);
+                    }
+                }
+                _ => {}
+            }
+        }
+        gathered.hide_others();
+        gathered.quote_reports();
+        gathered.nodes
+    }
+
+    /// Like [`Survey::endpoints`], for commands that count nodes: a node appears once.
+    pub(crate) async fn nodes(&self) -> Vec<NodeView> {
+        cluster_status::distinct(self.endpoints().await)
+    }
+
+    /// Asks the endpoints, then the members that they list, and then a member for those that are silent.
+    async fn gather(&self) -> Gathered {
+        let nodes = cluster_status::fetch(&self.client, self.timeout, self.origin).await;
+        let mut gathered = Gathered {
+            is_outside: self.origin != Origin::Forwarded && !nodes.iter().any(is_at_own_address),
+            nodes,
+            down: BTreeSet::new(),
+        };
+        let Some((through, silent)) = gathered.silent_members() else {
+            return gathered;
+        };
+        let mut requests = JoinSet::new();
+        for member in silent.clone() {
+            let (client, through, timeout) = (self.client.clone(), through.clone(), self.timeout);
+            requests.spawn(async move {
+                let answer = client.probe_member(&through, member.member_id, timeout).await;
+                (member.node, answer)
+            });
+        }
+        for (node, answer) in requests.join_all().await {
+            match answer {
+                // An old node answers with its own status. Behind a load balancer, it may be any of the silent members.
+                Ok(status) => {
+                    let member = silent.iter().find(|member| member.member_id == status.member_id);
+                    let mut nodes = gathered.nodes.iter_mut();
+                    if let Some(node) = member.and_then(|member| nodes.find(|node| lacks(node, member))) {
+                        node.receive(status, &through);
+                    }
+                }
+                Err(error) if error.cause == Cause::MemberSilent => gathered.fail(node, error.message),
+                Err(_) => {}
+            }
+        }
+        gathered
+    }
+
+    /// Makes a call at a follower that only a leader can complete.
+    async fn confirm(&self, follower: &Endpoint) -> Confirmation {
+        for (call, is_denied) in &self.calls {
+            if is_denied.load(Ordering::Relaxed) {
+                continue;
+            }
+            match self.client.confirm_leader(follower, *call, self.timeout).await {
+                Confirmation::Denied => is_denied.store(true, Ordering::Relaxed),
+                Confirmation::Unknown => {}
+                known => return known,
+            }
+        }
+        Confirmation::Unknown
+    }
+}
+
+impl Gathered {
+    /// The endpoint of a member that answers, and the members to ask it for.
+    fn silent_members(&self) -> Option<(Endpoint, Vec<Member>)> {
+        let situation = Situation::new(&self.nodes);
+        let mut current = situation.members.iter().copied();
+        let asked = situation
+            .leading()
+            .or_else(|| current.find(|view| !view.has_reason(NotReadyKind::Removed)))?;
+        // Where the advertised addresses are in use, one that leads to another node is a mistake to report.
+        let is_misplaced = |node: &NodeView| !self.is_outside && silence(node) == Some(Silence::OtherNode);
+        let is_silent = |member: &&Member| {
+            let mut nodes = self.nodes.iter();
+            nodes.any(|node| lacks(node, member) && !is_misplaced(node))
+        };
+        let silent = asked.members.iter().filter(is_silent).cloned().collect();
+        Some((self.endpoint_of(asked)?, silent))
+    }
+
+    /// The number of a leader of which there is only the word of a follower, and an endpoint of that follower.
+    fn doubtful_leader(&self) -> Option<(u32, Endpoint)> {
+        let situation = Situation::new(&self.nodes);
+        let leader = situation.silent_leader.filter(|node| !self.down.contains(node))?;
+        let follower = situation
+            .members
+            .iter()
+            .find(|view| view.leader == Some(leader))?;
+        Some((leader, self.endpoint_of(follower)?))
+    }
+
+    /// Whether nothing speaks against that leader but its silence here, which it shares with all members that are no endpoints.
+    fn may_lead(&self, leader: u32) -> bool {
+        let found = || self.nodes.iter().filter(|node| node.is_found);
+        found().all(|node| node.status.is_none() || node.through.is_some())
+            && found().any(|node| node.unreachable_node == Some(leader) && !self.is_reported(node))
+    }
+
+    /// Whether a member says that it cannot reach this one.
+    fn is_reported(&self, node: &NodeView) -> bool {
+        node.unreachable_member.as_ref().is_some_and(|member| {
+            let mut views = self.nodes.iter().filter_map(|node| node.status.as_ref());
+            self.down.contains(&member.node) || views.any(|view| fails_to_reach(view, member))
+        })
+    }
+
+    fn endpoint_of(&self, view: &View) -> Option<Endpoint> {
+        let node = self
+            .nodes
+            .iter()
+            .find(|node| node.status.as_ref() == Some(view))?;
+        Endpoint::parse(node.through.as_ref().unwrap_or(&node.endpoint)).ok()
+    }
+
+    fn silent(&mut self, number: u32) -> impl Iterator<Item = &mut NodeView> {
+        let nodes = self.nodes.iter_mut();
+        nodes.filter(move |node| node.unreachable_node == Some(number))
+    }
+
+    fn fail(&mut self, number: u32, why: String) {
+        self.down.insert(number);
+        if self.is_outside {
+            let error = NoStatus::new(Silence::Failed, why);
+            for node in self.silent(number) {
+                node.unreachable = Some(error.clone());
+            }
+        }
+    }
+
+    /// Replaces the errors at addresses that are out of sight with those of members that fail to reach the same nodes.
+    fn quote_reports(&mut self) {
+        let views = self.nodes.iter().filter_map(|node| node.status.as_ref());
+        let reports = views.flat_map(|view| {
+            view.unreachable_members.iter().map(|it| {
+                let why = format!("node {} fails at {}: {}", view.node, it.peer_address, it.message);
+                (it.node, why)
+            })
+        });
+        let reports: Vec<_> = reports.filter(|(node, _)| !self.down.contains(node)).collect();
+        for (node, why) in reports {
+            self.fail(node, why);
+        }
+    }
+
+    fn hide_leader(&mut self, leader: u32, hidden: Hidden) {
+        for node in self.silent(leader) {
+            node.hidden = Some(hidden);
+        }
+    }
+
+    /// Tells the remaining silent members that are out of sight from those that are down.
+    fn hide_others(&mut self) {
+        let situation = Situation::new(&self.nodes);
+        let is_outside = self.is_outside || self.nodes.iter().any(|node| node.hidden.is_some());
+        let judge = |node: &NodeView| {
+            if node.unreachable_member.is_none() || node.hidden.is_some() {
+                node.hidden
+            } else if situation.leading().is_some() {
+                let is_misplaced = !is_outside && silence(node) == Some(Silence::OtherNode);
+                (situation.answers_leader(node) && !is_misplaced).then_some(Hidden::AnswersLeader)
+            } else {
+                (is_outside && !self.is_reported(node)).then_some(Hidden::Unknown)
+            }
+        };
+        let judged: Vec<_> = self.nodes.iter().map(judge).collect();
+        for (node, hidden) in self.nodes.iter_mut().zip(judged) {
+            node.hidden = hidden;
+        }
+    }
+}
+
+/// Whether the view stands for that member, and has no status.
+fn lacks(node: &NodeView, member: &Member) -> bool {
+    match &node.unreachable_member {
+        Some(listed) => listed.member_id == member.member_id,
+        None => node.unreachable_node == Some(member.node) && node.endpoint == member.client_address,
+    }
+}
+
+fn silence(node: &NodeView) -> Option<Silence> {
+    node.unreachable.as_ref().map(|error| error.kind)
+}
+
+/// Whether a node answers at the address that it advertises. That of a load balancer, which other members advertise too, does not count.
+fn is_at_own_address(node: &NodeView) -> bool {
+    node.status.as_ref().is_some_and(|view| {
+        let shares_it =
+            |member: &Member| member.client_address == view.client_address && member.node != view.node;
+        node.endpoint == view.client_address && !view.members.iter().any(shares_it)
+    })
+}

@@ -1,0 +1,118 @@
+//! `GetStatus` for another member, so that a client that reaches one node sees the whole cluster.
+//!
+//! The call needs no permission. So it goes only to members of the configuration, one hop, on one connection for each.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use raftlog_proto::v1::{self, operations_client::OperationsClient};
+use raftlog_proto::{STATUS_OF_MEMBER, error, reason};
+use raftlog_raft::ids::MemberId;
+use raftlog_raft::membership::{Configuration, Member};
+use raftlog_text::root_cause;
+use raftlog_tls::Settings;
+use tokio::sync::Semaphore;
+use tonic::metadata::MetadataMap;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::grpc::{deadline, forward, refusal};
+use crate::handle::Handle;
+use crate::peers::connect::{self, Dialer};
+
+/// Maximum number of calls that wait for other members.
+const CALLS_MAX: usize = 64;
+/// The longest wait for a member.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// Requests the status of other members for clients.
+pub(crate) struct MemberStatuses {
+    core: Handle,
+    dialer: Dialer,
+    calls: Semaphore,
+    connections: Mutex<BTreeMap<MemberId, Connection>>,
+}
+
+struct Connection {
+    address: String,
+    settings: Arc<Settings>,
+    channel: Channel,
+}
+
+impl MemberStatuses {
+    pub(crate) fn new(core: Handle, dialer: Dialer) -> Self {
+        Self {
+            core,
+            dialer,
+            calls: Semaphore::new(CALLS_MAX),
+            connections: Mutex::default(),
+        }
+    }
+
+    /// The status of the member that the metadata name. `None` if they name no other member that serves the call: this node then answers
+    /// with its own status, as earlier versions do.
+    pub(crate) async fn requested(&self, metadata: &MetadataMap) -> Result<Option<v1::NodeStatus>, Status> {
+        let own = self.core.published();
+        let wanted = metadata.get(STATUS_OF_MEMBER).and_then(|id| id.to_str().ok());
+        let wanted = wanted.and_then(|id| MemberId::new(u64::from_str_radix(id, 16).ok()?));
+        let wanted = wanted.filter(|id| *id != own.member_id);
+        let Some(member) = wanted.and_then(|id| own.configuration.member(id)) else {
+            return Ok(None);
+        };
+        let _call = self.calls.try_acquire().map_err(|_| refusal::backpressure())?;
+        // Half, so that the caller learns that it is the member that is silent, also over a slow link.
+        let limit = deadline::of(metadata).map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / 2));
+        let request = forward::request(v1::GetStatusRequest {}, own.node, member.id, None);
+        let failed = |why: &str| {
+            // The connection may lead to a host that is gone.
+            self.connections().remove(&member.id);
+            let message = format!(
+                "node {} gets no status from it at {}: {why}",
+                own.node, member.peer_address
+            );
+            error::status(Code::Unavailable, reason::FORWARD_BROKEN, message)
+        };
+        let mut client = OperationsClient::new(self.channel(member, &own.configuration)?);
+        match tokio::time::timeout(limit, client.get_status(request)).await {
+            Ok(Ok(response)) => match response.into_inner().status {
+                Some(status) if status.member_id == member.id.get() => Ok(Some(status)),
+                _ => Err(failed("another node answers there")),
+            },
+            // The first released version serves clients only at its other port.
+            Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(None),
+            Ok(Err(status)) => Err(failed(&root_cause(&status))),
+            Err(_) => Err(failed(&format!("no answer within {} ms", limit.as_millis()))),
+        }
+    }
+
+    /// The connection to a member, which opens on first use.
+    fn channel(&self, member: &Member, configuration: &Configuration) -> Result<Channel, Status> {
+        let settings = self.dialer.settings();
+        let mut connections = self.connections();
+        connections.retain(|&id, known| {
+            let listed = configuration.member(id);
+            listed.is_some_and(|listed| listed.peer_address == known.address)
+                && Arc::ptr_eq(&known.settings, &settings)
+        });
+        if let Some(known) = connections.get(&member.id) {
+            return Ok(known.channel.clone());
+        }
+        let address = member.peer_address.clone();
+        let channel = connect::connect_lazy(&address, &settings, WAIT_MAX).map_err(|why| {
+            let message = format!("cannot connect to node {} at {address}: {why}", member.node);
+            error::status(Code::Unavailable, reason::FORWARD_BROKEN, message)
+        })?;
+        let connection = Connection {
+            address,
+            settings,
+            channel: channel.clone(),
+        };
+        connections.insert(member.id, connection);
+        Ok(channel)
+    }
+
+    fn connections(&self) -> MutexGuard<'_, BTreeMap<MemberId, Connection>> {
+        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,219 @@
+//! raftctl behind a port-forward or a load balancer: the addresses that the members advertise lead nowhere.
+
+use std::fs;
+use std::time::SystemTime;
+
+use processes::binaries;
+use processes::certificates::Certificates;
+use processes::cluster::{Cluster, Options};
+use processes::process::{self, Finished, Process};
+use processes::released::{Released, Version};
+use processes::wait::eventually;
+use serde_json::Value;
+use test_support::requirements;
+
+use crate::console;
+
+const RULES: &str = "
+peers: require
+clients: allow
+rules:
+  - {who: {commonName: writer}, may: [submit]}
+  - {who: {commonName: reader}, may: [read]}
+";
+
+/// Three nodes that advertise unused ports to clients.
+async fn start(options: Options, release: Option<&Released>) -> Cluster {
+    let mut cluster = Cluster::prepare(options.of(3).with_node_flags(&["--advertise", "NOWHERE"])).await;
+    for number in 1..=3_u16 {
+        let (node, nowhere) = (number.into(), format!("127.0.0.1:{}", cluster.spare_port(number)));
+        cluster
+            .node(node)
+            .change_arguments(|flag| flag.replace("NOWHERE", &nowhere));
+        if let Some(release) = release {
+            cluster.node(node).install_from(&release.path("raft-node"));
+            cluster
+                .replicator(node)
+                .install_from(&release.path("raft-replicator"));
+        }
+    }
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+    cluster
+}
+
+/// Runs raftctl with the flags of a caller.
+async fn raftctl(caller: &[String], line: &str) -> Finished {
+    let arguments: Vec<&str> = caller.iter().map(String::as_str).chain(line.split(' ')).collect();
+    process::run(binaries::path("raftctl"), &arguments, b"").await
+}
+
+async fn json(caller: &[String], line: &str) -> Value {
+    let finished = raftctl(caller, &format!("{line} -o json")).await;
+    serde_json::from_str(&finished.text()).expect("-o json is JSON")
+}
+
+fn at(port: u16) -> Vec<String> {
+    vec!["--endpoints".to_owned(), format!("127.0.0.1:{port}")]
+}
+
+/// Waits until the cluster is healthy for a caller, and returns the report.
+async fn healthy(caller: &[String]) -> Value {
+    let report = json(caller, "health --wait --timeout 20s").await;
+    assert!(
+        report["healthy"] == true && report["available"] == true,
+        "{report}"
+    );
+    report
+}
+
+/// On a busy host, the others may have elected a leader by now.
+async fn expect_not_named(caller: &[String], killed: u32) {
+    let report = json(caller, "health").await;
+    assert_ne!(report["leader"], killed, "{report}");
+    assert!(
+        report["available"] == false || report["leader"].is_u64(),
+        "{report}"
+    );
+}
+
+#[test_support::test]
+async fn one_follower_shows_all_members_to_a_caller_without_permissions() {
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = Certificates::create(directory.path());
+    let mut cluster = start(secured(&certificates, "5s..6s"), None).await;
+    let leader = cluster.leader().await;
+    let others = cluster.others(&[leader]);
+    let caller = at(cluster.port(others[0]));
+    let report = healthy(&caller).await;
+    assert!(report["leader"] == leader && report["ready"] == 3, "{report}");
+    raftctl(&caller, "explain")
+        .await
+        .expect(0, &["nodes 1, 2 and 3 are ready"]);
+    raftctl(&caller, "member list").await.expect(0, &["leader"]);
+    let roles = raftctl(&caller, "status -o raw").await.text();
+    assert!(
+        roles.lines().count() == 3 && roles.contains(&format!("{leader} leader")),
+        "{roles}"
+    );
+
+    cluster.replicator(others[1]).kill().await;
+    eventually("the member without a replicator to be reported", async || {
+        let report = json(&caller, "health").await;
+        let is_reported = report["available"] == true && report["findings"][0]["nodes"][0] == others[1];
+        is_reported.then_some(()).ok_or(report.to_string())
+    })
+    .await;
+    cluster.node(leader).kill().await;
+    expect_not_named(&caller, leader).await;
+}
+
+fn secured(certificates: &Certificates, election_timeout: &str) -> Options {
+    certificates.write("access.yaml", RULES);
+    let mut options = Options::with_timings(election_timeout, "100ms");
+    options.node_flags.extend(certificates.flags());
+    let access = certificates.path("access.yaml").display().to_string();
+    options.with_node_flags(&["--access", &access])
+}
+
+/// The election timeout is shorter than the default, which callers without permissions rely on.
+async fn released_follower_confirms_its_leader(version: Version) {
+    let release = Released::unpack(version);
+    let directory = tempfile::tempdir().unwrap();
+    let certificates = Certificates::create(directory.path());
+    let mut cluster = start(secured(&certificates, "2500ms..2900ms"), Some(&release)).await;
+    let leader = cluster.leader().await;
+    let anonymous = at(cluster.port(cluster.others(&[leader])[0]));
+    let [writer, reader] = ["writer", "reader"].map(|name| {
+        let _ = certificates.client(name, SystemTime::now());
+        let files = [
+            ("cacert", "peer-ca.crt".to_owned()),
+            ("cert", format!("client-{name}.crt")),
+            ("key", format!("client-{name}.key")),
+        ];
+        let flags = files.map(|(flag, file)| format!("--{flag}={}", certificates.path(&file).display()));
+        [&anonymous[..], &flags].concat()
+    });
+    let check = async |caller: &[String], known: &str| {
+        let report = json(caller, "health").await;
+        let expected = report["healthy"] == true && report["leader"] == leader && report["unchecked"] == 2;
+        assert!(
+            expected && report["notes"].to_string().contains(known),
+            "{report}"
+        );
+    };
+    tokio::join!(
+        check(&writer, "was confirmed"),
+        check(&reader, "was confirmed"),
+        check(&anonymous, "needs the permission"),
+    );
+    raftctl(&reader, "explain").await.expect(0, &["Nothing is wrong"]);
+    let table = raftctl(&writer, "status").await.text();
+    assert!(
+        table.contains("out of sight") && !table.contains("unreachable"),
+        "{table}"
+    );
+    assert_eq!(cluster.status(leader).await.unwrap().last_index, 0);
+
+    cluster.node(leader).kill().await;
+    tokio::join!(
+        expect_not_named(&writer, leader),
+        expect_not_named(&reader, leader),
+        expect_not_named(&anonymous, leader),
+    );
+}
+
+#[test_support::test]
+async fn follower_of_version_0_1_confirms_its_leader() {
+    released_follower_confirms_its_leader(Version::V0_1).await;
+}
+
+#[test_support::test]
+async fn follower_of_version_0_2_confirms_its_leader() {
+    released_follower_confirms_its_leader(Version::V0_2).await;
+}
+
+#[test_support::test]
+async fn page_keeps_its_members_while_a_load_balancer_changes_its_backend() {
+    let nginx = requirements::binary("nginx");
+    let cluster = start(Options::quick(), None).await;
+    let (directory, port) = (tempfile::tempdir().unwrap(), cluster.spare_port(0));
+    let servers: String = (1..=3)
+        .map(|node| format!("server {};", cluster.address(node)))
+        .collect();
+    let configuration = format!(
+        "daemon off; master_process off; pid nginx.pid; events {{}}
+        http {{
+            access_log off; client_body_temp_path body; proxy_temp_path proxy;
+            fastcgi_temp_path fastcgi; scgi_temp_path scgi; uwsgi_temp_path uwsgi;
+            upstream nodes {{ {servers} }}
+            server {{ listen 127.0.0.1:{port} http2; location / {{ grpc_pass grpc://nodes; }} }}
+        }}"
+    );
+    fs::write(directory.path().join("nginx.conf"), configuration).unwrap();
+    let prefix = directory.path().to_str().unwrap();
+    let _nginx = Process::spawn(
+        "nginx",
+        &nginx,
+        &["-p", prefix, "-c", "nginx.conf", "-e", "stderr"],
+    );
+    let caller = at(port);
+    for _ in 0..3 {
+        assert_eq!(healthy(&caller).await["ready"], 3);
+    }
+    let arguments = [&caller[..], &["ui", "--port", "0"].map(str::to_owned)].concat();
+    let mut ui = Process::spawn("ui", binaries::path("raftctl"), &arguments);
+    let page = console::address_of_page(&mut ui).await;
+    eventually("the page to show each member at its own address", async || {
+        let state = console::state(&page).await?;
+        let is_shown = |number: u16| {
+            let address = format!("127.0.0.1:{}", cluster.spare_port(number));
+            let mut members = state["members"].as_array().into_iter().flatten();
+            members.any(|it| it["node"] == number && it["address"] == *address && it["ready"] == true)
+        };
+        let is_fine =
+            (1..=3).all(is_shown) && state["findings"][0].is_null() && state["unreadable"].is_null();
+        is_fine.then_some(()).ok_or(state.to_string())
+    })
+    .await;
+}
