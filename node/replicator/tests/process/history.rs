@@ -145,6 +145,29 @@ async fn operations_are_dropped_at_the_retention_limits_and_not_before() {
     }
 }
 
+/// The window of the client takes one operation, and a part of the second.
+#[test_support::test]
+async fn lag_includes_the_message_that_a_client_does_not_take() {
+    let directory = tempfile::tempdir().unwrap();
+    let program = start(directory.path(), &[]);
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    let (mut stalled, mut other) = (watch(&program, from(1)).await, watch(&program, from(1)).await);
+    let mut log = Log::default();
+    for last in 1..=2 {
+        feed(&mut node, &mut log, 1).await;
+        read_to(other.as_mut().unwrap(), last).await;
+    }
+    let lag = || metric(&program, "watch_lag_operations{quantile=\"1\"}");
+    assert!(lag() >= 1);
+    read_to(stalled.as_mut().unwrap(), 2).await;
+    let caught_up = async {
+        while lag() > 0 {
+            tokio::task::yield_now().await;
+        }
+    };
+    timeout(LONG, caught_up).await.expect("all is sent");
+}
+
 #[test_support::test]
 async fn a_watch_that_never_reads_is_overtaken_and_affects_no_other() {
     let directory = tempfile::tempdir().unwrap();

@@ -189,8 +189,7 @@ impl Sending {
                 caught_up = Some(Instant::now());
             }
             self.next = last.index + 1;
-            if let Some(watch) = &self.watch {
-                watch.set_next(self.next);
+            if self.watch.is_some() {
                 self.token = self.token_at(last);
             }
             // The published index may lag slightly behind the core.
@@ -216,7 +215,10 @@ impl Sending {
             let step = matches.step(self.outlet.lane()).await?;
             self.next = matches.next();
             if let Some(watch) = &self.watch {
-                watch.set_next(self.next);
+                watch.set_next(match &step {
+                    Step::Send(selection, _) => selection.span.first,
+                    Step::Passed | Step::Idle => self.next,
+                });
             }
             let is_due = matches.is_done() || silence_max.is_some_and(|max| sent_at.elapsed() >= max);
             let operations = match (step, end) {
@@ -273,7 +275,8 @@ impl Sending {
         let is_overtaken = |last: &OperationPosition| last.index >= next && matters(last);
         tokio::select! {
             biased;
-            flushed = self.outlet.flush() => flushed,
+            // Only now: the operations of a message that the client does not take are its lag.
+            flushed = self.outlet.flush() => flushed.inspect(|()| self.watch.iter().for_each(|watch| watch.set_next(next))),
             Ok(first) = async { dropped.wait_for(is_overtaken).await.map(|last| last.index.saturating_add(1)) } => {
                 Err(dropped_status(next, first))
             }

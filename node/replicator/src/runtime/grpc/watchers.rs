@@ -78,7 +78,7 @@ raftlog_metrics::declare! {
         overtaken: Counter = "raft_replicator_watchers_overtaken",
         /// Watches that ended because the replicator had lost contact with the leader, so that they continue at another replicator
         without_contact: Counter = "raftlog_replicator_watchers_without_contact",
-        /// Committed operations that a watch has not received yet, as quantiles over all watches; 1 is the slowest watch
+        /// Committed operations that are not sent to a watch yet, as quantiles over all watches; 1 is the slowest watch. Operations that wait unread in the buffers of a client count as sent
         lags: Family<Quantile, Gauge> = "raft_replicator_watch_lag_operations",
     }
 }
@@ -124,9 +124,9 @@ pub(in crate::runtime) struct Watch {
 pub(in crate::runtime) struct WatchStatus {
     /// Address of the client; `null` if it is unknown.
     peer: Option<String>,
-    /// The next operation that the client will get.
+    /// The first operation that the connection has not taken.
     next_index: OperationIndex,
-    /// Number of committed operations that the client has not got yet.
+    /// Number of committed operations from `next_index` on. The client may not have read earlier ones either.
     lag: u64,
 }
 
@@ -280,7 +280,7 @@ impl Watchers {
 }
 
 impl Watch {
-    /// Records the next operation that the client will get.
+    /// Records the first operation that the connection has not taken.
     pub(in crate::runtime) fn set_next(&self, next: OperationIndex) {
         self.next.store(next.0, Ordering::Relaxed);
     }
