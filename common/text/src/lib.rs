@@ -1,4 +1,4 @@
-//! Turns errors, and text from other processes, into parts of one-line messages.
+//! Turns errors, and text from other processes, into parts of one-line messages, and splits files into lines.
 
 use std::error::Error;
 use std::io;
@@ -14,6 +14,12 @@ pub fn one_line(text: &str, chars_max: usize) -> String {
         line.push('…');
     }
     line
+}
+
+/// The lines of a file that a person has saved: they end with LF, CRLF or CR, and may follow a byte-order mark.
+pub fn lines(text: &str) -> impl Iterator<Item = &str> {
+    let text = text.strip_prefix('\u{feff}').unwrap_or(text);
+    text.lines().flat_map(|line| line.split('\r'))
 }
 
 /// An error and its causes, from the outermost to the innermost.
@@ -41,6 +47,13 @@ mod tests {
         assert_eq!(one_line(" a\r\n\tb\u{1b}[2J\u{2028}c\n", 9), "a b [2J c");
         assert_eq!(one_line("äöüäöü", 4), "äöü…");
         assert_eq!(one_line("a", 0), "");
+    }
+
+    #[test]
+    fn lines_are_the_same_on_all_systems() {
+        for text in ["a\n\nb\n", "a\r\n\r\nb\r\n", "a\r\rb", "\u{feff}a\r\rb\n"] {
+            assert_eq!(lines(text).collect::<Vec<_>>(), ["a", "", "b"], "{text:?}");
+        }
     }
 
     #[test]

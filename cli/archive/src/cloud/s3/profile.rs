@@ -133,9 +133,13 @@ impl Profile {
         // The AWS tools work without this file.
         let config = self.config.as_ref().and_then(|path| read(path).ok());
         Ok(Contents {
-            config: config.unwrap_or_default(),
+            config: raftlog_text::lines(&config.unwrap_or_default())
+                .flat_map(|line| [line, "\n"])
+                .collect(),
             // The AWS CLI accepts indented keys, and the SDK does not.
-            credentials: credentials.lines().flat_map(|line| [line.trim(), "\n"]).collect(),
+            credentials: raftlog_text::lines(&credentials)
+                .flat_map(|line| [line.trim(), "\n"])
+                .collect(),
         })
     }
 

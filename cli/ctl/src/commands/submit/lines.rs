@@ -1,6 +1,6 @@
 //! Reads operations from lines.
 
-use std::io::{self, BufRead, Read as _};
+use std::io::{self, BufRead, Cursor, Read as _};
 
 use bytes::Bytes;
 use raftlog_proto::OPERATION_BYTES_MAX;
@@ -10,9 +10,16 @@ use super::plain_text::{self, REMOVED_BYTES_MAX};
 /// Reading of a line stops at this length, which is too long even without the bytes that are removed.
 const LINE_BYTES_LIMIT: usize = OPERATION_BYTES_MAX + REMOVED_BYTES_MAX + 1;
 
+const CR_ADVICE: &str =
+    r"convert the line ends with `tr '\r' '\n'`, or add --raw if carriage returns belong to the operations";
+
 /// Reads an operation from each line, without the end of the line. Skips and counts empty lines.
 pub(crate) struct Lines<R> {
     reader: R,
+    /// Bytes that were read to find out how lines end, and come before those of `reader`.
+    ahead: Cursor<Vec<u8>>,
+    /// The byte that ends a line: LF, or CR if the input begins with CR line ends.
+    end: u8,
     /// Only LF ends a line, and all other bytes belong to operations.
     is_raw: bool,
     /// Whether lines end with CRLF, which the first line of a file decides.
@@ -35,6 +42,8 @@ impl<R: BufRead> Lines<R> {
     pub(crate) fn new(reader: R, is_raw: bool) -> Self {
         Self {
             reader,
+            ahead: Cursor::default(),
+            end: b'\n',
             is_raw,
             has_crlf: None,
             has_marks: false,
@@ -48,6 +57,11 @@ impl<R: BufRead> Lines<R> {
         self.empty
     }
 
+    /// Whether CR alone ends the lines, which tools such as `tail` do not know.
+    pub(crate) fn has_cr_ends(&self) -> bool {
+        self.end == b'\r'
+    }
+
     /// Reads the next operation; `None` at the end.
     pub(crate) fn next(&mut self) -> Result<Option<Line>, String> {
         loop {
@@ -58,7 +72,7 @@ impl<R: BufRead> Lines<R> {
                 return Ok(None);
             };
             self.line += 1;
-            let is_terminated = operation.pop_if(|last| *last == b'\n').is_some();
+            let is_terminated = operation.pop_if(|last| *last == self.end).is_some();
             let is_cut_off = operation.len() == LINE_BYTES_LIMIT;
             if !self.is_raw && !is_cut_off {
                 self.clean(&mut operation, is_terminated)?;
@@ -96,6 +110,16 @@ impl<R: BufRead> Lines<R> {
                 self.line
             ));
         }
+        if !is_terminated && self.has_crlf == Some(true) {
+            // A shell removes the last LF of a file.
+            line.pop_if(|last| *last == b'\r');
+        }
+        if self.has_cr_ends() && line.contains(&b'\n') || !is_terminated && line.contains(&b'\r') {
+            return Err(format!(
+                "line {} ends differently than the lines before it: {CR_ADVICE}",
+                self.line
+            ));
+        }
         if !is_terminated {
             return Ok(());
         }
@@ -118,12 +142,31 @@ impl<R: BufRead> Lines<R> {
         Ok(())
     }
 
-    /// Reads a line with its newline, or the beginning of a line that is too long; `None` at the end.
+    /// Reads a line with its end, or the beginning of a line that is too long; `None` at the end.
     fn read_line(&mut self) -> io::Result<Option<Vec<u8>>> {
         let mut line = Vec::new();
         let limit = u64::try_from(LINE_BYTES_LIMIT).unwrap_or(u64::MAX);
-        let read = (&mut self.reader).take(limit).read_until(b'\n', &mut line)?;
+        let input = (&mut self.ahead).chain(&mut self.reader);
+        let read = input.take(limit).read_until(self.end, &mut line)?;
+        if self.line == 0 && !self.is_raw && !self.has_cr_ends() && self.is_cr_file(&line)? {
+            (self.end, self.ahead) = (b'\r', Cursor::new(line));
+            return self.read_line();
+        }
         Ok((read > 0).then_some(line))
+    }
+
+    /// Whether the first line is really several that end with CR. Fails for a single line with CR in it and LF at its end, which may be both.
+    fn is_cr_file(&mut self, first: &[u8]) -> io::Result<bool> {
+        let Some(text) = first.strip_suffix(b"\n") else {
+            return Ok(first.contains(&b'\r'));
+        };
+        let has_cr = text.strip_suffix(b"\r").unwrap_or(text).contains(&b'\r');
+        if has_cr && self.reader.fill_buf()?.is_empty() {
+            return Err(io::Error::other(format!(
+                "it has CR line ends and a final LF: {CR_ADVICE}"
+            )));
+        }
+        Ok(false)
     }
 }
 
@@ -182,6 +225,10 @@ mod tests {
             "a\n\n\u{e9}\n",
             "a\r\n\r\n\u{e9}\r\n",
             "a\r\n\r\n\u{e9}",
+            "a\r\n\r\n\u{e9}\r",
+            "a\r\r\u{e9}\r",
+            "a\r\r\u{e9}",
+            "\u{feff}a\r\r\u{e9}\r",
             "\u{feff}a\n\n\u{e9}\n",
             "\u{feff}a\r\n\r\n\u{e9}\r\n",
             // Joined files, of which some are empty.
@@ -214,6 +261,8 @@ mod tests {
                 1,
                 "line 2 has a byte-order mark",
             ),
+            (b"a\rb\n", 0, "cannot read standard input: it has CR line ends"),
+            (b"a\nb\rc\r", 1, "line 2 ends differently"),
             (b"a\r\nb\n", 1, "line 2 ends with LF"),
             (b"a\nb\r\n", 1, "line 2 ends with CRLF"),
         ] {
@@ -222,6 +271,15 @@ mod tests {
             let error = error.unwrap();
             assert!(error.starts_with(part) && error.contains("--raw"), "{error}");
         }
+    }
+
+    #[test]
+    fn cr_ends_lines_beyond_the_length_of_an_operation_and_stays_within_lines_that_end_with_lf() {
+        let line = [&[b'x'; 999][..], b"\r"].concat();
+        let (all, _, error) = operations(&line.repeat(3_000), false);
+        assert!(all.iter().all(|(_, operation)| operation.len() == 999));
+        assert_eq!((all.len(), error), (3_000, None));
+        assert_eq!(operations(b"a\rb\nc\n", false).0[0], (1, b"a\rb".to_vec()));
     }
 
     #[test]

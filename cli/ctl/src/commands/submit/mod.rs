@@ -37,7 +37,7 @@ pub(crate) struct SubmitArgs {
     /// Submit the whole content of FILE as one operation, with its line ends; `-` is standard input
     #[arg(long, value_name = "FILE", conflicts_with = "stdin")]
     file: Option<PathBuf>,
-    /// Accept all bytes in --stdin and --file, also those that are not text. Otherwise a byte-order mark is removed, CRLF ends a
+    /// Accept all bytes in --stdin and --file, also those that are not text. Otherwise a byte-order mark is removed, CRLF or CR ends a
     /// line if it ends every line, and UTF-16 and NUL bytes are rejected
     #[arg(long)]
     raw: bool,

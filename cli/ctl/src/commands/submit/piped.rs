@@ -6,6 +6,10 @@ use std::{
     fs::File,
     io::{BufReader, stdin},
     os::fd::AsFd as _,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     thread,
     time::Instant,
 };
@@ -53,6 +57,8 @@ struct Tally {
     /// Number of runs of consecutive indexes.
     runs: u64,
     empty_lines: u64,
+    /// CR alone ends the lines of the input.
+    has_cr_ends: bool,
 }
 
 impl Tally {
@@ -106,7 +112,8 @@ pub(super) async fn run(
     let bar = progress_bar();
     let tally = RefCell::new(Tally::default());
     let started = Instant::now();
-    let lines = read_stdin(is_raw)?;
+    let has_cr_ends = Arc::new(AtomicBool::new(false));
+    let lines = read_stdin(is_raw, Arc::clone(&has_cr_ends))?;
     let result = if options.is_plain() {
         let (sender, receiver) = session.into_stream();
         pump(lines, sender, receiver, &tally, &bar, &mut signals).await
@@ -119,7 +126,10 @@ pub(super) async fn run(
         groups.append(&session, &tally, &bar, &mut signals).await?
     };
     bar.finish_and_clear();
-    let tally = tally.into_inner();
+    let tally = Tally {
+        has_cr_ends: has_cr_ends.load(Ordering::Relaxed),
+        ..tally.into_inner()
+    };
     let with_options = |failure: Failure| {
         if options.is_plain() {
             failure
@@ -194,7 +204,12 @@ fn interrupted(signal: &str, tally: &Tally, is_raw: bool) -> Failure {
 fn resume(tally: &Tally, is_raw: bool) -> String {
     let raw = if is_raw { " --raw" } else { "" };
     let next = tally.last_line + 1;
-    format!("to continue, run `tail -n +{next} FILE | raftctl submit --stdin{raw}`")
+    let rest = if tally.has_cr_ends {
+        format!("tr '\\r' '\\n' < FILE | tail -n +{next}")
+    } else {
+        format!("tail -n +{next} FILE")
+    };
+    format!("to continue, run `{rest} | raftctl submit --stdin{raw}`")
 }
 
 /// Sends lines and receives answers concurrently, until all are answered or an error occurs. After a signal, it sends no more lines
@@ -358,7 +373,7 @@ impl Groups<'_> {
 }
 
 /// Reads standard input on a separate thread, as it blocks.
-fn read_stdin(is_raw: bool) -> Result<mpsc::Receiver<Input>, Failure> {
+fn read_stdin(is_raw: bool, has_cr_ends: Arc<AtomicBool>) -> Result<mpsc::Receiver<Input>, Failure> {
     let (sender, receiver) = mpsc::channel(QUEUE);
     let read = move || {
         let mut lines = Lines::new(BufReader::with_capacity(256 << 10, stdin()), is_raw);
@@ -373,6 +388,7 @@ fn read_stdin(is_raw: bool) -> Result<mpsc::Receiver<Input>, Failure> {
                 ),
                 Err(message) => (Input::Failed(message), false),
             };
+            has_cr_ends.store(lines.has_cr_ends(), Ordering::Relaxed);
             if sender.blocking_send(input).is_err() || !has_more {
                 return;
             }

@@ -19,7 +19,7 @@ const OWN: [&str; 7] = [
 pub(super) fn of_lines(contents: &[u8]) -> Result<HeaderMap, String> {
     let text = std::str::from_utf8(contents).map_err(|_| "it is not UTF-8")?;
     let mut headers = HeaderMap::new();
-    for (line, number) in text.lines().map(str::trim).zip(1..) {
+    for (line, number) in raftlog_text::lines(text).map(str::trim).zip(1..) {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }

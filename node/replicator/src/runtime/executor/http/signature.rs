@@ -32,7 +32,7 @@ impl Secrets {
         const FORM: &str = "whsec_ and base64, such as the output of `echo whsec_$(openssl rand -base64 32)`";
         let text = std::str::from_utf8(contents).map_err(|_| "it is not UTF-8")?;
         let (mut keys, mut texts) = (Vec::new(), Vec::new());
-        let lines = text.lines().zip(1..);
+        let lines = raftlog_text::lines(text).zip(1..);
         for (line, number) in lines.filter(|(line, _)| !line.trim_start().starts_with('#')) {
             for word in line.split_whitespace() {
                 let text = word.strip_prefix(PREFIX).unwrap_or_default();
