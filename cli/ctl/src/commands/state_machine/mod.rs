@@ -3,6 +3,7 @@
 mod checks;
 mod input;
 mod instance;
+mod json_line;
 mod kills;
 mod reference;
 mod report;
@@ -34,7 +35,7 @@ pub(crate) struct TestArgs {
     /// File with an operation on each line. Include operations whose results depend on the state, and invalid operations
     #[arg(long, env = "RAFTCTL_TEST_OPERATIONS", value_name = "FILE")]
     operations: PathBuf,
-    /// Each line of --operations is JSON with `operation`, `subject` and `headers`, as `raftctl watch -o json` prints it
+    /// Each line of --operations is JSON, as in the output of `raftctl watch -o json`, in reads over HTTP, and in dead letters
     #[arg(long, env = "RAFTCTL_TEST_JSON_LINES")]
     json_lines: bool,
     /// File with a query on each line, whose answers are compared as well
