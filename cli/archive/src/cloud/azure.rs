@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::{HeaderValue, StatusCode};
+use http::{HeaderValue, StatusCode, Uri};
 use object_store::azure::{AzureConfigKey as Key, MicrosoftAzure, MicrosoftAzureBuilder};
 
 use super::{
@@ -71,14 +71,14 @@ fn field(variable: Variable<'_>, name: &str) -> Option<(&'static str, String)> {
 fn account(options: &BucketOptions, variable: Variable<'_>) -> Result<(String, String), Error> {
     let (origin, account) = first(variable, &ACCOUNTS)
         .or_else(|| field(variable, "AccountName"))
+        .or_else(|| account_of_endpoint(variable))
         .ok_or_else(|| {
             Error::lasting(format!(
                 "the storage account of the Azure container is not known: set {}",
                 ACCOUNTS[0]
             ))
         })?;
-    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
-    if !(3..=24).contains(&account.len()) || !account.bytes().all(is_allowed) {
+    if !is_account(&account) {
         return Err(Error::lasting(format!(
             "{origin} does not have the name of a storage account: give 3 to 24 lowercase letters and digits"
         )));
@@ -93,6 +93,27 @@ fn account(options: &BucketOptions, variable: Variable<'_>) -> Result<(String, S
         address::endpoint("the endpoint in AZURE_STORAGE_CONNECTION_STRING", &url)?
     };
     Ok((account, endpoint.trim_end_matches('/').to_owned()))
+}
+
+/// The account of a connection string without `AccountName`, as Azure makes it for a SAS token. The name is in the path for an emulator, and
+/// otherwise begins the host. A custom domain hides it, but only requests that are signed with a key need it.
+fn account_of_endpoint(variable: Variable<'_>) -> Option<(&'static str, String)> {
+    let (origin, url) = field(variable, "BlobEndpoint")?;
+    let url: Uri = url.parse().unwrap_or_default();
+    let in_host = url.host().and_then(|host| Some(host.split_once(".blob.")?.0));
+    let name = in_host.or_else(|| url.path().split('/').nth(1));
+    let has_key = first(variable, &KEYS)
+        .or_else(|| field(variable, "AccountKey"))
+        .is_some();
+    let name = name
+        .filter(|name| is_account(name))
+        .or((!has_key).then_some("unnamed"))?;
+    Some((origin, name.to_owned()))
+}
+
+fn is_account(name: &str) -> bool {
+    let is_allowed = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
+    (3..=24).contains(&name.len()) && name.bytes().all(is_allowed)
 }
 
 /// Always sets the type of the credentials, so that the builder tries no other. Returns their origin too, for messages.
@@ -238,6 +259,36 @@ mod tests {
             let found = account(&BucketOptions::default(), &environment(&[variable]));
             assert_eq!(found, Ok(("shop".to_owned(), expected.to_owned())));
         }
+    }
+
+    #[test]
+    fn connection_string_of_a_sas_token_needs_no_account_name() {
+        let location = BucketLocation {
+            provider: Provider::Azure,
+            bucket: "backups".to_owned(),
+            prefix: String::new(),
+        };
+        for (url, name) in [
+            ("https://shop.blob.core.invalid", "shop"),
+            ("http://127.0.0.1:9/shop", "shop"),
+            ("https://files.example.invalid", "unnamed"),
+        ] {
+            let text = format!(
+                "BlobEndpoint={url}/;QueueEndpoint=https://shop.queue.core.invalid/;SharedAccessSignature=sv=2022-11-02&ss=b&sig=a%2Bb%3D"
+            );
+            let variables = [(CONNECTION_STRING, text.as_str())];
+            let (options, variable) = (BucketOptions::default(), environment(&variables));
+            assert_eq!(
+                account(&options, &variable),
+                Ok((name.to_owned(), url.to_owned()))
+            );
+            assert!(open(&location, &options, &variable).is_ok(), "{url}");
+        }
+        let with_key = [(
+            CONNECTION_STRING,
+            "BlobEndpoint=https://files.example.invalid;AccountKey=a==",
+        )];
+        assert!(account(&BucketOptions::default(), &environment(&with_key)).is_err());
     }
 
     #[test]
