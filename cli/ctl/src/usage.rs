@@ -16,7 +16,7 @@ use crate::{
 };
 
 /// Words that users mistake for commands, and the command to suggest. Names of subcommands are found without being listed.
-const SYNONYMS: [(&str, &[&str]); 10] = [
+const SYNONYMS: [(&str, &[&str]); 8] = [
     (
         "submit",
         &["append", "propose", "publish", "put", "send", "set", "write"],
@@ -26,11 +26,53 @@ const SYNONYMS: [(&str, &[&str]); 10] = [
     ("demo", &["run", "start", "up"]),
     ("member list", &["cluster", "list", "ls", "members", "show"]),
     ("member add", &["join"]),
-    ("member remove", &["delete", "leave", "rm"]),
     ("leader transfer", &["handover", "move", "step-down"]),
     ("snapshot save", &["backup", "create", "dump", "export", "take"]),
-    ("snapshot restore", &["import", "load", "recover"]),
 ];
+
+/// The commands and groups that may be suggested for a similar word, by their last word. The others remove or overwrite something, cannot
+/// be undone, or fill the log with test data. People run what is suggested, so a new command is left out until it is listed.
+const HARMLESS: [&str; 36] = [
+    "add",
+    "archive",
+    "ca",
+    "cert",
+    "completions",
+    "context",
+    "demo",
+    "executor",
+    "explain",
+    "feature-level",
+    "get",
+    "health",
+    "help",
+    "inspect",
+    "issue",
+    "leader",
+    "list",
+    "member",
+    "parked",
+    "promote",
+    "query",
+    "read",
+    "resume",
+    "retry",
+    "save",
+    "snapshot",
+    "state-machine",
+    "status",
+    "submit",
+    "test",
+    "transfer",
+    "ui",
+    "use",
+    "verify",
+    "version",
+    "watch",
+];
+
+/// Flags that are never suggested for a similar one: they turn a check off, widen a command, or delete.
+const DRASTIC_FLAGS: [&str; 4] = ["--all", "--force", "--keep", "--yes"];
 
 /// Reports an error of clap. Prints the help if no command was given.
 pub(crate) fn report(error: &clap::Error) -> ExitCode {
@@ -65,10 +107,17 @@ fn describe(error: &clap::Error) -> String {
         Some(word) => unknown_command(error, &shown_value(&word)),
         None => message(error),
     };
-    format!("{message}; see raftctl --help")
+    match group(error) {
+        Some(group) if error.kind() == ErrorKind::InvalidSubcommand => {
+            format!("{message}; see raftctl {group} --help")
+        }
+        _ => format!("{message}; see raftctl --help"),
+    }
 }
 
 fn message(error: &clap::Error) -> String {
+    let is_drastic =
+        text(error, ContextKind::SuggestedArg).is_some_and(|flag| DRASTIC_FLAGS.contains(&&*flag));
     let text = exit::without_secrets(&Arguments::command(), error);
     let lines: Vec<String> = text
         .lines()
@@ -76,6 +125,7 @@ fn message(error: &clap::Error) -> String {
         .take_while(|line| !line.starts_with("Usage:") && !line.starts_with("For more information"))
         .filter(|line| !line.is_empty())
         .map(|line| match line.strip_prefix("tip: ") {
+            Some(_) if is_drastic => String::new(),
             Some(tip) => format!("; {tip}"),
             None => format!(" {line}"),
         })
@@ -85,20 +135,28 @@ fn message(error: &clap::Error) -> String {
     line.strip_prefix("error: ").unwrap_or(line).to_owned()
 }
 
-fn unknown_command(error: &clap::Error, word: &str) -> String {
-    let usage = text(error, ContextKind::Usage).unwrap_or_default();
+/// The group of commands in which the error is, if any.
+fn group(error: &clap::Error) -> Option<String> {
+    let usage = text(error, ContextKind::Usage)?;
     // `Usage: raftctl member [OPTIONS] <COMMAND>`
     let group = usage
         .split_whitespace()
         .skip_while(|part| *part != "raftctl")
         .nth(1);
     let group = group.filter(|part| part.starts_with(|first: char| first.is_ascii_lowercase()));
+    group.map(str::to_owned)
+}
+
+fn unknown_command(error: &clap::Error, word: &str) -> String {
+    let group = group(error);
+    let group = group.as_deref();
     let similar = match error.get(ContextKind::SuggestedSubcommand) {
         // The most similar name is the last.
         Some(ContextValue::Strings(names)) => names.last().cloned(),
         Some(ContextValue::String(name)) => Some(name.clone()),
         _ => None,
     };
+    let similar = similar.filter(|name| HARMLESS.contains(&name.as_str()));
     let similar = similar.map(|name| group.map_or(name.clone(), |group| format!("{group} {name}")));
     match synonym(group, word).or(similar) {
         Some(command) => format!("there is no command '{word}': try `raftctl {command}`"),
@@ -171,7 +229,10 @@ mod tests {
             ("transfer", "`raftctl leader transfer`"),
             ("restore file", "`raftctl snapshot restore`"),
             ("member lst", "`raftctl member list`"),
-            ("member delete 3", "`raftctl member remove`"),
+            (
+                "member delete 3",
+                "no command 'delete'; see raftctl member --help",
+            ),
             ("snapshot create", "`raftctl snapshot save`"),
             ("status --endpoint a", "'--endpoints'"),
             ("xyzzy", "no command 'xyzzy'; see"),
@@ -180,6 +241,44 @@ mod tests {
             let arguments = std::iter::once("raftctl").chain(line.split(' '));
             let message = describe(&Arguments::try_parse_from(arguments).unwrap_err());
             assert!(message.contains(suggestion), "{line}: {message}");
+        }
+    }
+
+    #[test]
+    fn nothing_destructive_is_suggested_for_another_word() {
+        let destructive = [
+            "remove", "replace", "drop", "skip", "restore", "raise", "bench", "client",
+        ];
+        let typos = destructive.map(|word| [format!("{word}s"), word[..word.len() - 1].to_owned()]);
+        let others = [
+            "delete", "del", "rm", "leave", "import", "load", "recover", "reset", "purge",
+        ];
+        let all = Arguments::command();
+        let groups = all.get_subcommands().filter(|group| group.has_subcommands());
+        for group in groups.map(|group| Some(group.get_name())).chain([None]) {
+            for word in typos.iter().flatten().map(String::as_str).chain(others) {
+                let line = ["raftctl"].into_iter().chain(group).chain([word, "3"]);
+                let message = describe(&Arguments::try_parse_from(line).unwrap_err());
+                let suggested = message.split('`').nth(1).unwrap_or_default();
+                assert!(
+                    !destructive.iter().any(|word| suggested.ends_with(word)),
+                    "{message}"
+                );
+            }
+        }
+        let forced = Arguments::try_parse_from(["raftctl", "member", "remove", "3", "--for"]);
+        assert!(!describe(&forced.unwrap_err()).contains("--force"));
+    }
+
+    #[test]
+    fn synonyms_stand_for_harmless_commands() {
+        for (command, _) in SYNONYMS {
+            let help = Arguments::try_parse_from(format!("raftctl {command} --help").split(' '));
+            assert_eq!(help.unwrap_err().kind(), ErrorKind::DisplayHelp, "{command}");
+            assert!(
+                command.split(' ').all(|word| HARMLESS.contains(&word)),
+                "{command}"
+            );
         }
     }
 
