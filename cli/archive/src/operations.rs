@@ -14,7 +14,7 @@ use crate::{
 
 /// The next step after an operation could not be read.
 pub(crate) const REMEDY: &str =
-    "put back a copy of the object, or choose other operations: see 'raftctl archive list'";
+    "put back a copy of the object, or choose other operations: see 'raftctl archive list --from URL'";
 
 /// Reads these objects of the log in order.
 pub(crate) fn segments(

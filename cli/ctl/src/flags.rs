@@ -27,7 +27,7 @@ pub(crate) struct CommonFlags {
     )]
     #[arg(value_parser = Endpoints::parse::<6001>)]
     pub(crate) replicators: Option<Endpoints>,
-    /// Name of a saved cluster, see `raftctl context`; it replaces `RAFTCTL_ENDPOINTS` and `RAFTCTL_REPLICATORS` [default: the cluster in use]
+    /// Name of a saved cluster, see `raftctl context list`; it replaces `RAFTCTL_ENDPOINTS` and `RAFTCTL_REPLICATORS` [default: the cluster in use]
     #[arg(long, global = true, env = "RAFTCTL_CONTEXT", value_name = "NAME")]
     pub(crate) context: Option<String>,
     /// Output format

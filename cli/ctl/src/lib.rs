@@ -22,6 +22,8 @@ mod listening;
 mod logged_operation;
 mod output;
 mod parking;
+#[cfg(test)]
+mod printed_commands;
 mod released;
 mod replicators;
 mod run;

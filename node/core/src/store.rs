@@ -91,7 +91,7 @@ impl Store {
             let index = self.history_start(log).operation_index;
             format!(
                 "no longer passes on the operations up to index {index}, because the snapshot at which its history began is corrupt: \
-                 if another member has them, replace this member with 'raftctl member replace'; otherwise archive them from a replicator"
+                 if another member has them, replace this member with 'raftctl member replace NODE'; otherwise archive them from a replicator"
             )
         })
     }

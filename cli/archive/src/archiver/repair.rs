@@ -183,7 +183,7 @@ impl<S: Source> Session<'_, S> {
             |flaw| flaw.error.to_string(),
         );
         Some(Error::temporary(format!(
-            "the end of cluster {:016x} in {} cannot be restored: {why}; see 'raftctl archive list'",
+            "the end of cluster {:016x} in {} cannot be restored: {why}; see 'raftctl archive list --from URL'",
             self.cluster,
             self.store.url()
         )))

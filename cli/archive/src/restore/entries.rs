@@ -136,6 +136,6 @@ impl Entries {
 
 fn unusable(index: u64, why: &dyn std::fmt::Display) -> Error {
     Error::lasting(format!(
-        "cannot restore operation {index}: {why}; run 'raftctl archive verify', or choose an earlier operation"
+        "cannot restore operation {index}: {why}; run 'raftctl archive verify --from URL', or choose an earlier operation"
     ))
 }

@@ -135,7 +135,7 @@ impl<'a> Choice<'a> {
         ];
         let Some(head) = found.into_iter().flatten().max_by_key(|head| head.after.index) else {
             return Err(Error::lasting(format!(
-                "{} has no operation of cluster {:016x} from that time or before: 'raftctl archive list' shows the times",
+                "{} has no operation of cluster {:016x} from that time or before: 'raftctl archive list --from URL' shows the times",
                 self.store.url(),
                 self.cluster
             )));
@@ -195,7 +195,7 @@ impl<'a> Choice<'a> {
             (None, None) => String::new(),
         };
         Error::lasting(format!(
-            "{} cannot restore {target} of cluster {:016x}{why}; {instead}see 'raftctl archive list'",
+            "{} cannot restore {target} of cluster {:016x}{why}; {instead}see 'raftctl archive list --from URL'",
             self.store.url(),
             self.cluster
         ))

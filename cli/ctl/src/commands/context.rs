@@ -79,7 +79,7 @@ pub(crate) fn run(flags: &CommonFlags, command: ContextCommand) -> Result<(), Fa
             if *current == name {
                 format!("saved {name}, which is in use")
             } else {
-                format!("saved {name}; {current} stays in use, see `raftctl context use`")
+                format!("saved {name}; {current} stays in use, see `raftctl context use {name}`")
             }
         }
         ContextCommand::Use { name } if name == "-" => {

@@ -17,7 +17,7 @@ fn without_room(most: &ParkingView) -> &'static str {
         "the replicator's log has the operation's index and error; raise --parked-max, or run `raftctl executor skip INDEX`"
     } else {
         "the replicator's log has the operation's index and error; correct the failure and run `raftctl parked retry --all`, make room \
-         with `raftctl parked drop`, raise --parked-max, or run `raftctl executor skip INDEX`"
+         with `raftctl parked drop INDEX`, raise --parked-max, or run `raftctl executor skip INDEX`"
     }
 }
 

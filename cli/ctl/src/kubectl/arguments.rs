@@ -19,12 +19,12 @@ Commands, with the arguments of raftctl:
   get      Print a committed operation
   query    Ask the state machine
   ui       Serve a web page that shows the cluster
-  member   List and change the members, as in `member NAME list`
+  member   List and change the members, as in `kubectl raft member NAME list`
   leader   Transfer the leadership
-  snapshot Save a backup, as in `snapshot NAME save - > FILE`
-  parked   List, retry and drop parked operations, as in `parked NAME list`
-  executor Continue an execution that has stopped, as in `executor NAME resume`
-  feature-level  Show the feature level, or raise it as in `feature-level NAME raise`
+  snapshot Save a backup, as in `kubectl raft snapshot NAME save - > FILE`
+  parked   List, retry and drop parked operations, as in `kubectl raft parked NAME list`
+  executor Continue an execution that has stopped, as in `kubectl raft executor NAME resume`
+  feature-level  Show the feature level, or raise it as in `kubectl raft feature-level NAME raise`
 With the arguments of kubectl logs:
   logs     Print the log lines of all pods";
 
@@ -156,7 +156,13 @@ impl Arguments {
             return Ok(None);
         }
         if !COMMANDS.contains(&command.as_str()) {
-            return Err(format!("there is no command {command:?}"));
+            let is_swapped = others.next().is_some_and(|second| is_among(&second, &COMMANDS));
+            let order = if is_swapped {
+                ": the command comes before the name"
+            } else {
+                ""
+            };
+            return Err(format!("there is no command {command:?}{order}"));
         }
         let cluster = others.next().and_then(|name| name.into_string().ok());
         let cluster = cluster
@@ -324,6 +330,7 @@ mod tests {
         }
         for (line, expected) in [
             ("delete demo", "no command \"delete\""),
+            ("demo parked list", "the command comes before the name"),
             ("status", "name of a RaftCluster"),
             ("status --timeout 1s", "name of a RaftCluster"),
             ("status demo,b=c", "name of a RaftCluster"),

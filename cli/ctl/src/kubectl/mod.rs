@@ -155,3 +155,10 @@ fn answer(mut command: Command) -> Result<String, String> {
 fn not_started(error: &std::io::Error) -> String {
     format!("cannot start kubectl, which has to be on PATH: {error}")
 }
+
+/// The arguments that raftctl gets for those of `kubectl raft`; `None` if it does not run.
+#[cfg(test)]
+pub(crate) fn passed_on(arguments: impl Iterator<Item = OsString>) -> Result<Option<Vec<OsString>>, String> {
+    let arguments = Arguments::parse(arguments)?.filter(|arguments| arguments.command != "logs");
+    Ok(arguments.map(|arguments| [vec![arguments.command.into()], arguments.rest].concat()))
+}

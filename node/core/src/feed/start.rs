@@ -78,7 +78,7 @@ impl Feed {
             Err(Obstacle::Gap) => {
                 let why = format!(
                     "its replicator keeps all operations and has those up to index {}, but this node's log begins with index {}: \
-                     start the replicator with an empty directory, or replace this member with 'raftctl member replace'",
+                     start the replicator with an empty directory, or replace this member with 'raftctl member replace NODE'",
                     position.commit.index,
                     view.start.operation_index + 1
                 );
@@ -87,7 +87,7 @@ impl Feed {
             }
             Err(Obstacle::NoSnapshot) => {
                 let why = "it lacks operations that this node's log no longer holds, and the snapshots that do are damaged, or of \
-                           another member's log; replace this member with 'raftctl member replace'";
+                           another member's log; replace this member with 'raftctl member replace NODE'";
                 self.close(why.to_owned(), steps);
             }
         }

@@ -117,7 +117,7 @@ fn log_problems(status: &Status) -> String {
             let _ = write!(
                 problems,
                 "; Node {node} waits for older entries, which Node {holder} may have: make sure that Node {holder} works, or remove it \
-                 with 'raftctl member remove', which ends the wait"
+                 with 'raftctl member remove NODE', which ends the wait"
             );
         }
     }

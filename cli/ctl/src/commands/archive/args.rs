@@ -181,7 +181,7 @@ fn period(text: &str) -> Result<Duration, String> {
 
 fn cluster(text: &str) -> Result<u64, String> {
     let id = u64::from_str_radix(text, 16).ok().filter(|_| text.len() == 16);
-    id.ok_or_else(|| "must be 16 hex digits, as 'raftctl archive list' shows them".to_owned())
+    id.ok_or_else(|| "must be 16 hex digits, as 'raftctl archive list --from URL' shows them".to_owned())
 }
 
 fn target(text: &str) -> Result<Target, String> {

@@ -93,7 +93,7 @@ fn warn(problems: &[String]) {
     }
     if problems.len() > WARNINGS_MAX {
         eprintln!(
-            "raftctl: more objects are missing or corrupt, or in cold storage: run 'raftctl archive verify'"
+            "raftctl: more objects are missing or corrupt, or in cold storage: run 'raftctl archive verify --from URL'"
         );
     }
 }

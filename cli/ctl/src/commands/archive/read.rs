@@ -42,7 +42,7 @@ pub(super) async fn run(common: &Common, store: &Store, arguments: &ReadArgs) ->
         .map_or(first, |count| first_of_tail(&contents, count, last).max(first));
     if first > last {
         return Err(Failure::failed(format!(
-            "{} has no operations in that range: 'raftctl archive list' shows those that it has",
+            "{} has no operations in that range: 'raftctl archive list --from URL' shows those that it has",
             store.url()
         )));
     }

@@ -196,7 +196,7 @@ fn warnings(restore: &Restore<'_>) -> Vec<String> {
     });
     let history = restore.whole_history_after().filter(|after| *after > 0).map(|after| {
         format!(
-            "the cluster retains all operations, but its history can be restored only after operation {after}: see 'raftctl archive list'"
+            "the cluster retains all operations, but its history can be restored only after operation {after}: see 'raftctl archive list --from URL'"
         )
     });
     [rounded, plain, history].into_iter().flatten().collect()

@@ -127,9 +127,9 @@ pub(crate) async fn run(arguments: &DemoArgs) -> Result<(), Failure> {
     demo.introduce(data.path()).await;
     if let Some(certificates) = &certificates {
         demo.say(&format!(
-            "all connections use TLS; call it with: raftctl --endpoints {} {} status",
+            "all connections use TLS; call it with: raftctl --endpoints {} {credentials} status",
             plan::all_nodes(&options),
-            certificates.words_of_client()
+            credentials = certificates.words_of_client()
         ))
         .await;
     }

@@ -137,7 +137,7 @@ impl SnapshotView {
         let content = if self.has_executor_state {
             "the executor's state after these operations, not the operations; for http and exec, those that are parked"
         } else {
-            "no operations, and no state, as the executor has none; to copy operations, use `raftctl archive`"
+            "no operations, and no state, as the executor has none; to copy operations, use `raftctl archive --to URL`"
         };
         lines.push(("content", content.to_owned()));
         for (number, member) in self.members.iter().enumerate() {

@@ -171,8 +171,8 @@ fn plan(arguments: &RestoreArgs, saved: &SavedSnapshot, node: &Member) -> String
          Lost: every operation after index {}, acknowledged or not. Their number is unknown.\n\
          Forgotten: {sessions} sessions; an operation that a client submits again may be appended twice.\n\
          Left behind: {}. Never start any of them with its old data again: a majority of them would continue as the old \
-         cluster, next to the new cluster. If the data of any node is left, 'raft-node recover' preserves more than this \
-         command.\n\
+         cluster, next to the new cluster. If the data of any node is left, \
+         'raft-node recover --data-dir DIRECTORY --as-single-voter' preserves more than this command.\n\
          To be done: {} becomes the data directory of node {number}, at {peer_address} and for clients at {client_address}, the \
          only voter of a new cluster, which continues with operation {}.",
         file.display(),

@@ -101,10 +101,10 @@ impl Results {
                  empty their data directories, start them again and run raftctl member replace {node}"
             ),
             Some(_) => "run the same version of the state machine on every node, then replace the nodes in the minority, each with an \
-                        empty replicator and state machine (raftctl member replace)"
+                        empty replicator and state machine (raftctl member replace NODE)"
                 .to_owned(),
             None => "no majority agrees, so the right state is unknown: run the same version of the state machine on every node, \
-                     compare their states (raftctl query --stale), and replace the nodes with a wrong state"
+                     compare their states (raftctl query --stale QUERY), and replace the nodes with a wrong state"
                 .to_owned(),
         };
         Some(format!("{difference}: {remedy}"))

@@ -128,7 +128,8 @@ impl Parking {
                 };
                 return Err(OpenError::Identity(format!(
                     "data directory {} holds parked operations, which would be lost: start the replicator with --on-failure park and \
-                     --execute-on {execute_on}, and change these flags once 'raftctl parked retry' or 'raftctl parked drop' has left none",
+                     --execute-on {execute_on}, and change these flags once 'raftctl parked retry --all' or \
+                     'raftctl parked drop INDEX' has left none",
                     disk.directory()
                 )));
             }

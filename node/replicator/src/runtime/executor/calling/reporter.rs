@@ -151,7 +151,8 @@ impl Reporter {
         if has_changed && is_full && self.parkings.allows() {
             warn!(
                 "Node {}: no further operation can be parked, so execution waits at the end of its window: retry or drop parked \
-                 operations with raftctl parked, raise --parked-max, or give up the operation that does not fit with raftctl executor skip",
+                 operations (see raftctl parked list), raise --parked-max, or give up the operation that does not fit with \
+                 raftctl executor skip INDEX",
                 self.node
             );
         }
