@@ -76,7 +76,11 @@ function nextJourney(leader) {
 
 function begin() {
   const leader = leaderOf(state);
-  if (!leader) write(find('step'), 'No leader: a follower that hears from none asks the others for their votes.');
+  if (!leader) {
+    write(find('step'), state.leader === null
+      ? 'No leader: a follower that hears from none asks the others for their votes.'
+      : `Node ${state.leader} leads out of sight, so its messages are not shown.`);
+  }
   const next = leader && nextJourney(leader);
   if (!next) return;
   const now = performance.now();
