@@ -70,15 +70,15 @@ fn read_lines<T>(file: &Path, parse: impl Fn(&[u8]) -> Result<T, String>) -> Res
 }
 
 /// Parses the lines that are not empty, without a byte-order mark and carriage returns at their ends. CR ends the lines of a file that
-/// has no LF before its end.
+/// has no LF within its text.
 fn parse_lines<T>(text: &[u8], parse: impl Fn(&[u8]) -> Result<T, String>) -> Result<Vec<T>, String> {
     if text.starts_with(b"\xff\xfe") || text.starts_with(b"\xfe\xff") {
         return Err("it is UTF-16: save it as UTF-8".to_owned());
     }
-    let text = text.strip_suffix(b"\n").unwrap_or(text);
-    let end = if text.contains(&b'\n') { b'\n' } else { b'\r' };
+    let has_lf = text.trim_ascii_end().contains(&b'\n');
+    let is_end = |byte: &u8| *byte == b'\n' || !has_lf && *byte == b'\r';
     let lines = text
-        .split(|byte| *byte == end)
+        .split(is_end)
         .map(|line| line.strip_prefix(b"\xef\xbb\xbf").unwrap_or(line))
         .map(|line| line.strip_suffix(b"\r").unwrap_or(line))
         .zip(1_u64..)
@@ -105,7 +105,7 @@ mod tests {
             &b"a b\nc\n"[..],
             b"a b\nc",
             b"a b\rc\r",
-            b"a b\r\rc\n",
+            b"a b\r\rc\n\n",
             b"\xef\xbb\xbfa b\r\n\r\nc\r\n",
         ] {
             assert_eq!(lines(text).unwrap(), [&b"a b"[..], b"c"]);

@@ -161,12 +161,25 @@ impl<R: BufRead> Lines<R> {
             return Ok(first.contains(&b'\r'));
         };
         let has_cr = text.strip_suffix(b"\r").unwrap_or(text).contains(&b'\r');
-        if has_cr && self.reader.fill_buf()?.is_empty() {
+        if has_cr && self.only_line_ends_follow()? {
             return Err(io::Error::other(format!(
                 "it has CR line ends and a final LF: {CR_ADVICE}"
             )));
         }
         Ok(false)
+    }
+
+    /// Whether the rest of the input has no text. The bytes that this reads are kept for later lines.
+    fn only_line_ends_follow(&mut self) -> io::Result<bool> {
+        loop {
+            match self.reader.fill_buf()?.first() {
+                Some(&end @ (b'\r' | b'\n')) if self.ahead.get_ref().len() < LINE_BYTES_LIMIT => {
+                    self.ahead.get_mut().push(end);
+                    self.reader.consume(1);
+                }
+                next => return Ok(next.is_none()),
+            }
+        }
     }
 }
 
@@ -262,6 +275,11 @@ mod tests {
                 "line 2 has a byte-order mark",
             ),
             (b"a\rb\n", 0, "cannot read standard input: it has CR line ends"),
+            (
+                b"a\rb\r\n\r\n\n",
+                0,
+                "cannot read standard input: it has CR line ends",
+            ),
             (b"a\nb\rc\r", 1, "line 2 ends differently"),
             (b"a\r\nb\n", 1, "line 2 ends with LF"),
             (b"a\nb\r\n", 1, "line 2 ends with CRLF"),
@@ -279,7 +297,10 @@ mod tests {
         let (all, _, error) = operations(&line.repeat(3_000), false);
         assert!(all.iter().all(|(_, operation)| operation.len() == 999));
         assert_eq!((all.len(), error), (3_000, None));
-        assert_eq!(operations(b"a\rb\nc\n", false).0[0], (1, b"a\rb".to_vec()));
+        assert_eq!(
+            operations(b"a\rb\n\nc\n", false).0,
+            [(1, b"a\rb".to_vec()), (3, b"c".to_vec())]
+        );
     }
 
     #[test]
