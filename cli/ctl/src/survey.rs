@@ -63,7 +63,7 @@ impl Survey {
                 Confirmation::Confirmed => gathered.hide_leader(leader, Hidden::Leads),
                 Confirmation::Failed(why) => gathered.fail(leader, format!("through {follower}, {why}")),
                 _ if self.origin != Origin::Forwarded && gathered.may_lead(leader) => {
-                    tokio::time::sleep(NOTICED_WITHIN.max(self.timeout)).await;
+                    tokio::time::sleep(NOTICED_WITHIN).await;
                     gathered = self.gather().await;
                     if let Some((leader, _)) = gathered.doubtful_leader()
                         && gathered.may_lead(leader)

@@ -65,8 +65,6 @@ impl MemberStatuses {
         let limit = deadline::of(metadata).map_or(WAIT_MAX, |timeout| WAIT_MAX.min(timeout / 2));
         let request = forward::request(v1::GetStatusRequest {}, own.node, member.id, None);
         let failed = |why: &str| {
-            // The connection may lead to a host that is gone.
-            self.connections().remove(&member.id);
             let message = format!(
                 "node {} gets no status from it at {}: {why}",
                 own.node, member.peer_address
@@ -77,7 +75,11 @@ impl MemberStatuses {
         match tokio::time::timeout(limit, client.get_status(request)).await {
             Ok(Ok(response)) => match response.into_inner().status {
                 Some(status) if status.member_id == member.id.get() => Ok(Some(status)),
-                _ => Err(failed("another node answers there")),
+                _ => {
+                    // Only a new connection resolves the name again. A broken connection is replaced by its channel.
+                    self.connections().remove(&member.id);
+                    Err(failed("another node answers there"))
+                }
             },
             // The first released version serves clients only at its other port.
             Ok(Err(status)) if status.code() == Code::Unimplemented => Ok(None),

@@ -121,7 +121,7 @@ async fn released_follower_confirms_its_leader(version: Version) {
     let release = Released::unpack(version);
     let directory = tempfile::tempdir().unwrap();
     let certificates = Certificates::create(directory.path());
-    let mut cluster = start(secured(&certificates, "2500ms..2900ms"), Some(&release)).await;
+    let mut cluster = start(secured(&certificates, "2000ms..2400ms"), Some(&release)).await;
     let leader = cluster.leader().await;
     let anonymous = at(cluster.port(cluster.others(&[leader])[0]));
     let [writer, reader] = ["writer", "reader"].map(|name| {
