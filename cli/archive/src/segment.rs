@@ -126,6 +126,7 @@ impl From<Operation> for LoggedOperation {
             submitter: attributes.submitter.as_str().to_owned(),
             submission_continues: attributes.continues,
             attributes_hash: attributes.hash,
+            resume_token: String::new(),
         }
     }
 }

@@ -5504,6 +5504,10 @@ pub struct LoggedOperation {
     /// feature level 3.
     #[prost(fixed64, tag = "10")]
     pub attributes_hash: u64,
+    /// Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it, and
+    /// only from version 0.3.0 on. docs/reference/client-api.md says how to get it from an earlier version.
+    #[prost(string, tag = "11")]
+    pub resume_token: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct WatchRequest {
@@ -5517,7 +5521,7 @@ pub struct WatchRequest {
     /// With until_current: end at the commit index of this replicator, without asking the leader.
     #[prost(bool, tag = "3")]
     pub allow_stale: bool,
-    /// Instead of from_index: continue after the message that contained this token, at any replicator of the cluster. Fails with
+    /// Instead of from_index: continue after the operation or message that had this token, at any replicator of the cluster. Fails with
     /// FAILED_PRECONDITION if the operations before it differ from those that were read: with reason WRONG_CLUSTER in another cluster, with
     /// OTHER_PAST if the cluster was recovered with a different history. An invalid token fails with INVALID_ARGUMENT. Replicators of earlier
     /// versions ignore the token and start with index 1; their responses have no resume_token.

@@ -40,8 +40,11 @@ type LoggedOperation struct {
 	// Covers the five fields above, of this and all earlier operations: see docs/reference/client-api.md. 0 for operations from before
 	// feature level 3.
 	AttributesHash uint64 `protobuf:"fixed64,10,opt,name=attributes_hash,json=attributesHash,proto3" json:"attributes_hash,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it, and
+	// only from version 0.3.0 on. docs/reference/client-api.md says how to get it from an earlier version.
+	ResumeToken   string `protobuf:"bytes,11,opt,name=resume_token,json=resumeToken,proto3" json:"resume_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *LoggedOperation) Reset() {
@@ -144,6 +147,13 @@ func (x *LoggedOperation) GetAttributesHash() uint64 {
 	return 0
 }
 
+func (x *LoggedOperation) GetResumeToken() string {
+	if x != nil {
+		return x.ResumeToken
+	}
+	return ""
+}
+
 type WatchRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// 0 means 1. Must be 0 if resume_token is set.
@@ -153,7 +163,7 @@ type WatchRequest struct {
 	UntilCurrent bool `protobuf:"varint,2,opt,name=until_current,json=untilCurrent,proto3" json:"until_current,omitempty"`
 	// With until_current: end at the commit index of this replicator, without asking the leader.
 	AllowStale bool `protobuf:"varint,3,opt,name=allow_stale,json=allowStale,proto3" json:"allow_stale,omitempty"`
-	// Instead of from_index: continue after the message that contained this token, at any replicator of the cluster. Fails with
+	// Instead of from_index: continue after the operation or message that had this token, at any replicator of the cluster. Fails with
 	// FAILED_PRECONDITION if the operations before it differ from those that were read: with reason WRONG_CLUSTER in another cluster, with
 	// OTHER_PAST if the cluster was recovered with a different history. An invalid token fails with INVALID_ARGUMENT. Replicators of earlier
 	// versions ignore the token and start with index 1; their responses have no resume_token.
@@ -863,7 +873,7 @@ var File_raftlog_v1_operation_log_proto protoreflect.FileDescriptor
 const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\n" +
 	"\x1eraftlog/v1/operation_log.proto\x12\n" +
-	"raftlog.v1\"\xa7\x03\n" +
+	"raftlog.v1\"\xca\x03\n" +
 	"\x0fLoggedOperation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x12\n" +
@@ -876,7 +886,8 @@ const file_raftlog_v1_operation_log_proto_rawDesc = "" +
 	"\tsubmitter\x18\b \x01(\tR\tsubmitter\x121\n" +
 	"\x14submission_continues\x18\t \x01(\bR\x13submissionContinues\x12'\n" +
 	"\x0fattributes_hash\x18\n" +
-	" \x01(\x06R\x0eattributesHash\x1a:\n" +
+	" \x01(\x06R\x0eattributesHash\x12!\n" +
+	"\fresume_token\x18\v \x01(\tR\vresumeToken\x1a:\n" +
 	"\fHeadersEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"\x98\x02\n" +

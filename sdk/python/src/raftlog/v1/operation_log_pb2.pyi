@@ -52,6 +52,7 @@ class LoggedOperation(_message.Message):
     SUBMITTER_FIELD_NUMBER: _builtins.int
     SUBMISSION_CONTINUES_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
+    RESUME_TOKEN_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     term: _builtins.int
     data: _builtins.bytes
@@ -71,6 +72,10 @@ class LoggedOperation(_message.Message):
     """Covers the five fields above, of this and all earlier operations: see docs/reference/client-api.md. 0 for operations from before
     feature level 3.
     """
+    resume_token: _builtins.str
+    """Token to continue exactly after this operation, at any replicator: see WatchRequest. Opaque; at most 64 bytes. Only watches set it, and
+    only from version 0.3.0 on. docs/reference/client-api.md says how to get it from an earlier version.
+    """
     @_builtins.property
     def headers(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]: ...
     def __init__(
@@ -86,10 +91,11 @@ class LoggedOperation(_message.Message):
         submitter: _builtins.str = ...,
         submission_continues: _builtins.bool = ...,
         attributes_hash: _builtins.int = ...,
+        resume_token: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "headers", b"headers", "index", b"index", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attributes_hash", b"attributes_hash", "data", b"data", "headers", b"headers", "index", b"index", "resume_token", b"resume_token", "running_hash", b"running_hash", "subject", b"subject", "submission_continues", b"submission_continues", "submitter", b"submitter", "term", b"term", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -116,7 +122,7 @@ class WatchRequest(_message.Message):
     allow_stale: _builtins.bool
     """With until_current: end at the commit index of this replicator, without asking the leader."""
     resume_token: _builtins.str
-    """Instead of from_index: continue after the message that contained this token, at any replicator of the cluster. Fails with
+    """Instead of from_index: continue after the operation or message that had this token, at any replicator of the cluster. Fails with
     FAILED_PRECONDITION if the operations before it differ from those that were read: with reason WRONG_CLUSTER in another cluster, with
     OTHER_PAST if the cluster was recovered with a different history. An invalid token fails with INVALID_ARGUMENT. Replicators of earlier
     versions ignore the token and start with index 1; their responses have no resume_token.
