@@ -21,6 +21,7 @@ step_tools() {
   cargo fmt --version >/dev/null 2>&1 || rustup component add rustfmt
   cargo clippy --version >/dev/null 2>&1 || rustup component add clippy
   python_linters
+  python_settings
   conda_binary cargo-deny cargo-deny || cargo install --quiet --locked --debug --root target/ci/tools cargo-deny@0.19.0
   conda_binary actionlint actionlint || go_binary actionlint github.com/rhysd/actionlint/cmd/actionlint@v1.7.7
   go_binary grpcurl github.com/fullstorydev/grpcurl/cmd/grpcurl@v1.9.4
@@ -43,6 +44,17 @@ python_linters() {
   mkdir -p target/ci/tools/bin
   ln -sf "$PWD"/target/ci/python/bin/{ruff,mypy,protoc-gen-mypy,protoc-gen-mypy_grpc} target/ci/tools/bin
   cp "$requirements" target/ci/python/requirements.txt
+}
+
+# Two more interpreters for the tests of the Python SDK: Debian's grpcio with servers and test runners, and the newest grpcio with them.
+python_settings() {
+  local settings=sdk/python/requirements-settings.txt newest=sdk/python/requirements-newest.txt directory=$PWD/target/ci/python-settings
+  if cat $settings $newest | cmp -s - "$directory/requirements.txt"; then return; fi
+  /usr/bin/python3 -m venv --clear --system-site-packages "$directory/oldest"
+  "$directory/oldest/bin/pip" install --quiet -r $settings
+  /usr/bin/python3 -m venv --clear "$directory/newest"
+  "$directory/newest/bin/pip" install --quiet -r $settings -r $newest
+  cat $settings $newest >"$directory/requirements.txt"
 }
 
 # conda-forge saves minutes of compiling. Fails on a host without micromamba.

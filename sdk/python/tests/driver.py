@@ -1,4 +1,4 @@
-"""`driver.py ADDRESS[,ADDRESS...]`: makes the calls of the tests that all SDKs share.
+"""`driver.py [--blocking] ADDRESS[,ADDRESS...]`: makes the calls of the tests that all SDKs share.
 
 Each line of standard input is a call in JSON. Calls run concurrently, and each gets a line of JSON with its `id`.
 """
@@ -6,15 +6,37 @@ Each line of standard input is a call in JSON. Calls run concurrently, and each 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import os
 import sys
 from collections.abc import AsyncIterator
-from typing import Any
+from concurrent.futures import ThreadPoolExecutor
+from typing import Any, cast
 
 import raftlog
 
 Json = dict[str, Any]
+
+
+class Threads:
+    """Looks like `AsyncClient`, and makes each call of a `Client` on a thread."""
+
+    def __init__(self, addresses: str) -> None:
+        self._client = raftlog.Client(addresses)
+        asyncio.get_running_loop().set_default_executor(ThreadPoolExecutor(512))
+
+    def __getattr__(self, method: str) -> Any:
+        return lambda *arguments, **named: asyncio.to_thread(getattr(self._client, method), *arguments, **named)
+
+    @contextlib.asynccontextmanager
+    async def watch(self, **named: Any) -> AsyncIterator[AsyncIterator[raftlog.Operation]]:
+        async def operations(watch: raftlog.Watch) -> AsyncIterator[raftlog.Operation]:
+            while operation := await asyncio.to_thread(lambda: next(watch, None)):
+                yield operation
+
+        with self._client.watch(**named) as watch:
+            yield operations(watch)
 
 
 def text(data: bytes | None) -> str | None:
@@ -98,7 +120,10 @@ async def lines() -> AsyncIterator[bytes]:
 
 
 async def main(addresses: str) -> None:
-    async with raftlog.AsyncClient(addresses) as client:
+    client = (
+        cast(raftlog.AsyncClient, Threads(addresses)) if "--blocking" in sys.argv else raftlog.AsyncClient(addresses)
+    )
+    try:
         calls: set[asyncio.Task[None]] = set()
         async for line in lines():
             if line.strip():
@@ -106,7 +131,9 @@ async def main(addresses: str) -> None:
                 calls.add(task)
                 task.add_done_callback(calls.discard)
         await asyncio.gather(*calls)
+    finally:
+        await client.close()
 
 
 if __name__ == "__main__":
-    asyncio.run(main(sys.argv[1]))
+    asyncio.run(main(sys.argv[-1]))

@@ -2,6 +2,7 @@
 
 import asyncio
 import pickle
+import threading
 import traceback
 import unittest
 from collections.abc import AsyncIterator
@@ -11,7 +12,8 @@ from unittest import mock
 import grpc
 
 import raftlog
-from raftlog import _append
+from raftlog import _append, _process
+from raftlog._batches import Queue, Sender
 from raftlog._cluster import Cluster, parse_addresses
 from raftlog._retry import Failure, Kind
 from raftlog.v1 import operation_log_pb2 as log
@@ -67,7 +69,8 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
                 grpc.method_handlers_generic_handler("raftlog.v1.OperationLog", watch),
             ]
         )
-        self.client = raftlog.AsyncClient(f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}")
+        self.address = f"127.0.0.1:{server.add_insecure_port('127.0.0.1:0')}"
+        self.client = raftlog.AsyncClient(self.address)
         await server.start()
         self.addAsyncCleanup(server.stop, None)
         self.addAsyncCleanup(self.client.close)
@@ -138,6 +141,42 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
             await asyncio.sleep(0)
         self.assertIsNone(await waiting)
 
+    async def test_exception_inside_ends_the_call_and_leaves_the_client_usable(self) -> None:
+        with raftlog.Client(self.address) as blocking:
+            appends: list[Any] = [self.client.append, lambda data: asyncio.to_thread(blocking.append, data)]
+            for append in appends:
+                for owner, method, error in [
+                    (Queue, "_gather", raftlog.NotAppendedError),
+                    (_process, "open_channel", raftlog.NotAppendedError),
+                    (Sender, "_outcome", raftlog.OutcomeUnknownError),
+                ]:
+                    with mock.patch.object(owner, method, side_effect=MemoryError):
+                        with self.assertRaisesRegex(error, "MemoryError"):
+                            await append("fails")
+                await append("succeeds")
+
+    async def test_append_survives_the_cancellation_of_other_tasks(self) -> None:
+        self.node.may_answer.clear()
+        append = asyncio.create_task(self.client.append("x"))
+        await self.node.has_request.wait()
+        for task in asyncio.all_tasks():
+            if "Queue._run" in repr(task):
+                task.cancel()
+        self.node.may_answer.set()
+        await asyncio.wait_for(append, 60)
+
+    async def test_blocking_call_ends_while_its_loop_is_blocked_and_is_not_sent_later(self) -> None:
+        unblocked = threading.Event()
+        self.addCleanup(unblocked.set)
+        _process.thread_loop().call_soon_threadsafe(unblocked.wait)
+        with raftlog.Client(self.address, timeout=0.05) as client:
+            append, read = asyncio.to_thread(client.append, "late"), asyncio.to_thread(client.read)
+            for error in await asyncio.gather(append, read, return_exceptions=True):
+                self.assertRegex(str(error), "is blocked")
+            unblocked.set()
+            await asyncio.to_thread(client.append, "sent", timeout=60)
+        self.assertEqual(self.node.sent(), [b"sent"])
+
     async def test_invalid_calls_send_nothing(self) -> None:
         new = raftlog.NewOperation
         for operations in [[], [new("")], [new("x")] * 1_025, [new(bytes(1 << 20), "subject")]]:
@@ -183,17 +222,19 @@ class FailoverTests(unittest.IsolatedAsyncioTestCase):
             return b""
 
         handler: Any = grpc.unary_unary_rpc_method_handler(record)
-        cluster = Cluster(await self.start("Operations", {"GetStatus": handler, "Query": handler}), None)
-        self.addAsyncCleanup(cluster.close)
+        address = await self.start("Operations", {"GetStatus": handler, "Query": handler})
+        cluster = Cluster(asyncio.get_running_loop(), [address], None)
+        self.addAsyncCleanup(cluster.connections.wait_closed)
+        self.addCleanup(cluster.connections.close)
         connection = await cluster.connect(60)
         connection.metadata = (("authorization", "Bearer token"),)
         await cluster.status(connection)
         await cluster.call(connection, "Query", messages.QueryRequest(), messages.QueryResponse, 60)
-        self.assertEqual(tokens, [None, "Bearer token"])
+        self.assertEqual(tokens, [None, None, "Bearer token"])
 
     async def test_no_attempt_begins_too_late_for_its_answer(self) -> None:
         sender, submission = mock.Mock(), mock.Mock(deadline=asyncio.get_running_loop().time() + 0.02)
-        sender.cluster.count = 2
+        sender.cluster.count, sender.cluster.loop = 2, asyncio.get_running_loop()
         failures = [Failure(Kind.UNSENT, "a:1", "cannot connect"), Failure(Kind.UNKNOWN, "b:1", "no answer in time")]
         sender.attempt = mock.AsyncMock(side_effect=lambda _: failures.pop(0))
         with self.assertRaisesRegex(raftlog.NotAppendedError, "in time"):

@@ -11,7 +11,30 @@ pub struct Python {
     interpreter: PathBuf,
 }
 
+/// A version of grpcio.
+#[derive(Debug, Clone, Copy)]
+pub enum Grpcio {
+    /// That of Debian.
+    Oldest,
+    /// That of `sdk/python/requirements-newest.txt`.
+    Newest,
+}
+
 impl Python {
+    /// The interpreter with this version, and with `sdk/python/requirements-settings.txt`. Skips the test without it.
+    pub fn with(grpcio: Grpcio) -> Self {
+        let name = match grpcio {
+            Grpcio::Oldest => "oldest",
+            Grpcio::Newest => "newest",
+        };
+        let directory = binaries::workspace().join("target/ci/python-settings");
+        if !directory.join("requirements.txt").is_file() {
+            requirements::skip("gunicorn, Celery and the newest grpcio are missing: run .ci/run tools");
+        }
+        let interpreter = directory.join(name).join("bin/python");
+        Self { interpreter }
+    }
+
     /// Finds an interpreter, or skips the test. `RAFT_TEST_PYTHON` selects one.
     pub fn find() -> Self {
         if let Some(interpreter) = std::env::var_os("RAFT_TEST_PYTHON") {

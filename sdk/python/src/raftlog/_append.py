@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Mapping
 
 from ._batches import Sender, Submission
@@ -16,6 +15,7 @@ from ._errors import (
     NotExecutedError,
     OutcomeUnknownError,
 )
+from ._loop import sleep
 from ._retry import TIMED_OUT, Attempts, Failure
 from ._types import Appended, NewOperation, to_bytes
 from .v1.operations_pb2 import AppendSubmission
@@ -93,7 +93,7 @@ async def append(sender: Sender, submission: Submission) -> Appended:
 
 
 async def _retry(sender: Sender, submission: Submission, failure: Failure) -> Appended:
-    loop, attempts = asyncio.get_running_loop(), Attempts(sender.cluster.count)
+    loop, attempts = sender.cluster.loop, Attempts(sender.cluster.count)
     may_have_appended, may_reopen = False, True
     committed: Failure | None = None
     # The last failure with a reason says more than a timeout of the last attempt.
@@ -110,7 +110,7 @@ async def _retry(sender: Sender, submission: Submission, failure: Failure) -> Ap
                 submission.is_sent, may_reopen, delay = False, False, 0
         if delay is None:
             raise _error(failure, failure.reason, may_have_appended, committed)
-        await asyncio.sleep(min(delay, submission.deadline - loop.time()))
+        await sleep(loop, min(delay, submission.deadline - loop.time()))
         if loop.time() + ATTEMPT_MIN >= submission.deadline:
             raise _error(telling, TIMED_OUT, may_have_appended, committed)
         outcome = await sender.attempt(submission)

@@ -1,36 +1,27 @@
-"""The client for asyncio, which the blocking client runs too."""
+"""The client for asyncio."""
 
 from __future__ import annotations
 
 import asyncio
+import weakref
 from collections.abc import Iterable, Mapping
 
-from . import _append
-from ._batches import Sender, Submission
-from ._cluster import Cluster
+from . import _append, _query
+from ._batches import Submission
 from ._credentials import Credentials
-from ._errors import Error
-from ._reader import Reader, filters
-from ._retry import TIMED_OUT, Attempts, Failure
-from ._types import Appended, History, NewOperation, Operation, QueryAnswer, to_bytes
-from .v1.operation_log_pb2 import ReadRequest, WatchRequest
-from .v1.operations_pb2 import QueryRequest, QueryResponse
-
-DEFAULT_TIMEOUT = 15.0
-# gRPC cannot express an unlimited time.
-TIMEOUT_MAX = 365 * 86_400.0
-QUERY_BYTES_MAX = 64 << 10
-# An attempt gets only a part of the remaining time, as a node may wait for a replicator that is stuck.
-QUERY_ATTEMPTS = 3
-QUERY_ATTEMPT_MIN = 1.0
+from ._reader import Reader, read_request, watch_request
+from ._shared import DEFAULT_TIMEOUT, Shared
+from ._types import Appended, History, NewOperation, Operation, QueryAnswer
 
 
 class AsyncClient:
-    """A client of a cluster, for the tasks of one event loop. Share it: concurrent appends share requests.
+    """A client of a cluster, for tasks of asyncio. Share it: concurrent appends share requests.
 
     `addresses` are client ports of nodes, as `HOST:PORT` or `HOST:PORT..PORT`, in a list or separated by commas. One is
     enough. The client connects with its first call, and uses TLS if it has `credentials` or an address begins with
     `https://`. `timeout` is the default time limit of a call in seconds, including its retries.
+
+    Each event loop gets its own connections. They are closed with the loop, and when the client is dropped.
     """
 
     def __init__(
@@ -40,9 +31,8 @@ class AsyncClient:
         credentials: Credentials | None = None,
         timeout: float = DEFAULT_TIMEOUT,
     ) -> None:
-        self._timeout = timeout
-        self._cluster = Cluster(addresses, credentials)
-        self._sender = Sender(self._cluster)
+        self._shared = Shared(addresses, credentials, timeout)
+        weakref.finalize(self, self._shared.close).atexit = False
 
     async def __aenter__(self) -> AsyncClient:
         return self
@@ -52,7 +42,7 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Closes the connections. Calls in progress fail."""
-        await self._cluster.close()
+        await self._shared.close_and_wait(asyncio.get_running_loop())
 
     async def append(
         self,
@@ -93,8 +83,9 @@ class AsyncClient:
         is unknown. Nothing is sent again after the call has ended.
         """
         message, size = _append.prepare(operations, conditions, idempotency_key)
-        deadline = asyncio.get_running_loop().time() + self._limit(timeout)
-        return await _append.append(self._sender, Submission(message, size, wait, deadline))
+        loop = asyncio.get_running_loop()
+        submission = Submission(message, size, wait, loop.time() + self._shared.limit(timeout))
+        return await _append.append(self._shared.sender(loop), submission)
 
     async def read(
         self,
@@ -115,21 +106,9 @@ class AsyncClient:
 
         Raises `NoLongerHeldError` instead of returning a part of the history.
         """
-        if any(value is not None and value < 1 for value in (to_index, limit, last)) or (limit and last):
-            raise ValueError("to_index, limit and last must be at least 1, and limit and last exclude each other")
-        exact, beginnings = filters(subjects, prefixes)
-        request = ReadRequest(
-            subjects=exact,
-            subject_prefixes=beginnings,
-            from_index=from_index,
-            to_index=to_index or 0,
-            limit=limit or 0,
-            last=last or 0,
-            allow_stale=stale,
-        )
-        reader = Reader(self._cluster, request, self._limit(timeout))
-        async with AsyncWatch(reader) as operations:
-            return History([operation async for operation in operations], reader.searched_through)
+        request = read_request(subjects, prefixes, from_index, to_index, limit, last, stale)
+        reader = Reader(request, self._shared.limit(timeout))
+        return await reader.collect(self._shared.sender(asyncio.get_running_loop()).cluster)
 
     def watch(
         self,
@@ -147,52 +126,22 @@ class AsyncClient:
         operations. After a failure it continues by itself, without gaps or repeats. `timeout` limits the time for which
         no member serves it; time without operations does not count.
         """
-        if from_index is not None and resume_token:
-            raise ValueError("give either from_index or resume_token")
-        exact, beginnings = filters(subjects, prefixes)
-        request = WatchRequest(
-            subjects=exact,
-            subject_prefixes=beginnings,
-            from_index=from_index or 0,
-            resume_token=resume_token or "",
-            until_current=not follow,
-            keep_alive=follow,
-        )
-        return AsyncWatch(Reader(self._cluster, request, self._limit(timeout)))
+        request = watch_request(subjects, prefixes, from_index, resume_token, follow)
+        return AsyncWatch(self, Reader(request, self._shared.limit(timeout)))
 
     async def query(self, query: bytes | str, *, stale: bool = False, timeout: float | None = None) -> QueryAnswer:
         """Queries the state machine. The answer reflects all operations acknowledged so far, unless `stale`."""
-        request = QueryRequest(query=to_bytes(query), allow_stale=stale)
-        if len(request.query) > QUERY_BYTES_MAX:
-            message = f"cannot query: it has {len(request.query)} bytes, and at most {QUERY_BYTES_MAX} are allowed"
-            raise Error(message, "INVALID_QUERY")
-        now, attempts = asyncio.get_running_loop().time, Attempts(self._cluster.count)
-        deadline, telling = now() + self._limit(timeout), None
-        while True:
-            try:
-                connection = await self._cluster.connect(deadline - now())
-                remaining = deadline - now()
-                limit = min(remaining, max(remaining / QUERY_ATTEMPTS, QUERY_ATTEMPT_MIN))
-                response = await self._cluster.call(connection, "Query", request, QueryResponse, limit)
-                return QueryAnswer(response.result, response.index)
-            except Failure as failure:
-                delay = attempts.delay_after(failure)
-                if delay is None:
-                    raise Error(f"cannot query: {failure}", failure.reason, failure.metadata) from None
-                telling = failure if failure.reason or telling is None or not telling.reason else telling
-            if now() + delay >= deadline:
-                raise Error(f"cannot query in time; last {telling}; see `raftctl explain`", TIMED_OUT)
-            await asyncio.sleep(delay)
-
-    def _limit(self, timeout: float | None) -> float:
-        return min(self._timeout if timeout is None else timeout, TIMEOUT_MAX)
+        loop, request = asyncio.get_running_loop(), _query.prepare(query, stale)
+        return await _query.query(self._shared.sender(loop).cluster, request, loop.time() + self._shared.limit(timeout))
 
 
 class AsyncWatch:
-    """Operations in the order of the log. Use it with `async with`, so that its stream is closed."""
+    """Operations in the order of the log. Its stream is closed at the end of `async with`, or when it is dropped."""
 
-    def __init__(self, reader: Reader) -> None:
+    def __init__(self, client: AsyncClient, reader: Reader) -> None:
+        self._client = client
         self._reader = reader
+        weakref.finalize(self, reader.close).atexit = False
 
     @property
     def resume_token(self) -> str | None:
@@ -203,13 +152,11 @@ class AsyncWatch:
         return self
 
     async def __anext__(self) -> Operation:
-        operation = self._reader.take()
-        if operation is None:
-            await self._reader.receive()
-            operation = self._reader.take()
-        if operation is None:
-            raise StopAsyncIteration
-        return operation
+        while not self._reader.is_exhausted:
+            if operation := self._reader.take():
+                return operation
+            await self._reader.receive(self._client._shared.sender(asyncio.get_running_loop()).cluster)
+        raise StopAsyncIteration
 
     async def __aenter__(self) -> AsyncWatch:
         return self
@@ -220,3 +167,4 @@ class AsyncWatch:
     async def close(self) -> None:
         """Ends the iteration, also in another task."""
         self._reader.close()
+        await asyncio.sleep(0)

@@ -7,13 +7,16 @@ from __future__ import annotations
 
 import asyncio
 import dataclasses
+import functools
 import itertools
 import math
 from collections import deque
 from collections.abc import Awaitable, Sequence
 
-from ._cluster import Cluster, Connection, within
-from ._retry import KINDS, Failure, Kind
+from ._cluster import Cluster
+from ._connections import CONNECT_PATIENCE, Connection
+from ._loop import Timer, is_running, resolve, wait_any
+from ._retry import KINDS, Failure, Kind, unexpected
 from ._types import Appended
 from .v1 import operations_pb2 as messages
 
@@ -22,7 +25,7 @@ SEQUENCES_MAX = 1_024
 SUBMISSIONS_MAX = 256
 # A request takes no further submission once it has this size.
 REQUEST_BYTES_MAX = 1 << 20
-# Longer submissions gain nothing from a shared request.
+# Longer submissions gain nothing from a shared request. Longer requests use the bulk connection.
 SHARED_BYTES_MAX = 64 << 10
 REQUESTS_MAX = 4
 # Beyond this number, only full requests are sent: each costs every member an fsync.
@@ -32,9 +35,12 @@ SLOW = 0.025
 # A shared request waits this long for results, so that a slow operation does not hold up the others.
 RESULTS_TIMEOUT = 1.0
 RESULTS_TIMEOUT_MIN = 0.1
+# A bulk request also gets the time that it needs at 1 Mbit/s.
+SLOW_BYTES_PER_SECOND = 125_000
 # A response with more bytes of results may have had no room for further results.
 CROWDED_BYTES = 2 << 20
-OPEN_TIMEOUT = 3.0
+# The time to open a session. It doubles with each failure in a row, as the link may be slow.
+OPEN_TIMEOUT, OPEN_TIMEOUT_MAX = 3.0, 48.0
 GATHERING_TURNS_MAX = 16
 CLEAN_AT_MIN = 1_024
 # A queue looks for callers whose time has run out at most this often.
@@ -99,7 +105,8 @@ class Sender:
     def __init__(self, cluster: Cluster) -> None:
         self.cluster = cluster
         self._session: Session | None = None
-        self._opening = asyncio.Lock()
+        self._opening: asyncio.Future[Failure | None] | None = None
+        self._open_timeout = OPEN_TIMEOUT
         # A request waits for results or not, and has a session or idempotency keys.
         self._queues = {(wait, keys): Queue(self, wait, keys) for wait in (False, True) for keys in (False, True)}
 
@@ -111,36 +118,46 @@ class Sender:
         return self._queues[submission.wait, has_key].add(submission)
 
     async def _alone(self, submission: Submission, has_key: bool) -> Outcome:
-        loop = asyncio.get_running_loop()
+        loop, is_bulk = self.cluster.loop, submission.size > SHARED_BYTES_MAX
         try:
-            connection = await self.cluster.connect(submission.deadline - loop.time())
+            connection = await self.cluster.connect(submission.deadline - loop.time(), is_bulk=is_bulk)
             if not has_key and submission.session is None:
-                submission.join(await within(submission.deadline - loop.time(), self.session(connection)))
+                submission.join(await self.session(connection, submission.deadline))
         except Failure as failure:
             return failure
-        except asyncio.TimeoutError:
-            return Failure(Kind.UNSENT, self.cluster.target, "no answer in time")
+        if loop.time() >= submission.deadline:
+            return Failure(Kind.UNSENT, connection.address, "no answer in time")
         submission.is_sent = True
         (outcome,) = await self.send(connection, [submission], submission.deadline - loop.time())
         return outcome
 
-    async def session(self, connection: Connection) -> Session:
+    async def session(self, connection: Connection, deadline: float) -> Session:
         """A session with room for a sequence. A submission without an answer can use up the room of a session."""
-        async with self._opening:
-            if self._session is None or self._session.has_ended or self._session.room() == 0:
-                request = messages.OpenSessionRequest()
-                try:
-                    response = await self.cluster.call(
-                        connection, "OpenSession", request, messages.OpenSessionResponse, OPEN_TIMEOUT
-                    )
-                except Failure as failure:
-                    # Whatever became of the session, no operation was sent.
-                    kind = {Kind.REPEAT: Kind.RETRY, Kind.UNKNOWN: Kind.REFUSED}.get(failure.kind, failure.kind)
-                    raise dataclasses.replace(failure, kind=kind) from None
-                if not response.client_id:
-                    raise Failure(Kind.RETRY, connection.address, "it opened a session without an ID")
-                self._session = Session(response.client_id)
-            return self._session
+        while self._session is None or self._session.has_ended or self._session.room() == 0:
+            if self._opening is None or self._opening.done():
+                self._opening = self.cluster.connections.spawn(self._open(connection))
+            opening = self._opening
+            await wait_any(self.cluster.loop, [opening], deadline - self.cluster.loop.time())
+            if not opening.done() or opening.cancelled():
+                raise Failure(Kind.UNSENT, connection.address, "no answer in time")
+            if failure := opening.result():
+                raise dataclasses.replace(failure)
+        return self._session
+
+    async def _open(self, connection: Connection) -> Failure | None:
+        request, timeout, began = messages.OpenSessionRequest(), self._open_timeout, self.cluster.loop.time()
+        try:
+            opened = await self.cluster.call(connection, "OpenSession", request, messages.OpenSessionResponse, timeout)
+        except Failure as failure:
+            if self.cluster.loop.time() - began > timeout / 2:
+                self._open_timeout = min(2 * timeout, OPEN_TIMEOUT_MAX)
+            # Whatever became of the session, no operation was sent.
+            kind = {Kind.REPEAT: Kind.RETRY, Kind.UNKNOWN: Kind.REFUSED}.get(failure.kind, failure.kind)
+            return dataclasses.replace(failure, kind=kind)
+        if not opened.client_id:
+            return Failure(Kind.RETRY, connection.address, "it opened a session without an ID")
+        self._session, self._open_timeout = Session(opened.client_id), OPEN_TIMEOUT
+        return None
 
     async def send(self, connection: Connection, submissions: Sequence[Submission], timeout: float) -> list[Outcome]:
         """Sends submissions of one session in a request."""
@@ -182,20 +199,21 @@ class Queue:
 
     def __init__(self, sender: Sender, wait: bool, has_keys: bool) -> None:
         self._sender = sender
+        self._loop = sender.cluster.loop
         self._wait = wait
         self._has_keys = has_keys
         self._waiting: deque[Entry] = deque()
         self._clean_at = CLEAN_AT_MIN
-        self._is_gathering = False
+        self._gathering: asyncio.Future[None] | None = None
         self._sent: dict[object, list[Entry]] = {}
         # One for all callers: asyncio's timers are costly.
-        self._expiry: asyncio.TimerHandle | None = None
+        self._expiry: Timer | None = None
         self._expiry_at = math.inf
         # The requests in progress that count towards the limits, and whether each is slow.
         self._requests: dict[object, bool] = {}
 
     def add(self, submission: Submission) -> asyncio.Future[Outcome]:
-        answer: asyncio.Future[Outcome] = asyncio.Future()
+        answer: asyncio.Future[Outcome] = self._loop.create_future()
         if len(self._waiting) >= self._clean_at:
             self._waiting = deque(entry for entry in self._waiting if not entry[1].done())
             self._clean_at = max(CLEAN_AT_MIN, 2 * len(self._waiting))
@@ -208,54 +226,64 @@ class Queue:
     def _expire_at(self, time: float) -> None:
         if self._expiry is not None:
             self._expiry.cancel()
-        self._expiry, self._expiry_at = asyncio.get_running_loop().call_at(time, self._expire), time
+        self._expiry, self._expiry_at = self._loop.call_later(time - self._loop.time(), self._expire), time
 
     def _expire(self) -> None:
-        now, self._expiry_at = asyncio.get_running_loop().time(), math.inf
+        now, self._expiry_at = self._loop.time(), math.inf
         earliest = math.inf
         for submission, answer in itertools.chain(self._waiting, *self._sent.values()):
             if submission.deadline <= now:
                 kind = Kind.REPEAT if submission.is_sent else Kind.UNSENT
-                _answer(answer, Failure(kind, self._sender.cluster.target, "no answer in time"))
+                resolve(answer, Failure(kind, self._sender.cluster.target, "no answer in time"))
             elif not answer.done():
                 earliest = min(earliest, submission.deadline)
         if earliest < math.inf:
             self._expire_at(max(earliest, now + EXPIRY_INTERVAL))
 
     def _start_if_needed(self) -> None:
-        if self._is_gathering or not self._waiting or len(self._requests) >= REQUESTS_MAX:
+        if is_running(self._gathering) or not self._waiting or len(self._requests) >= REQUESTS_MAX:
             return
         quick = sum(not is_slow for is_slow in self._requests.values())
         if quick < PARTIAL_REQUESTS_MAX or len(self._waiting) >= SUBMISSIONS_MAX:
-            self._is_gathering = True
-            self._sender.cluster.spawn(self._run())
+            self._gathering = self._sender.cluster.connections.spawn(self._run())
 
     async def _run(self) -> None:
-        loop, request = asyncio.get_running_loop(), object()
+        cluster = self._sender.cluster
         try:
             await self._gather()
-            connection = await self._sender.cluster.connect(OPEN_TIMEOUT)
-            taken = self._take(None if self._has_keys else await self._sender.session(connection), loop.time())
-        except Failure as failure:
+            size = sum(submission.size for submission, _ in itertools.islice(self._waiting, SUBMISSIONS_MAX))
+            connection = await cluster.connect(CONNECT_PATIENCE, is_bulk=size > SHARED_BYTES_MAX)
+            deadline = self._loop.time() + OPEN_TIMEOUT_MAX
+            session = None if self._has_keys else await self._sender.session(connection, deadline)
+            taken = self._take(session, REQUEST_BYTES_MAX if connection.is_bulk else SHARED_BYTES_MAX)
+        except Exception as error:
+            failure = error if isinstance(error, Failure) else unexpected(Kind.REFUSED, cluster.target, error)
             while self._waiting:
-                _answer(self._waiting.popleft()[1], failure)
+                resolve(self._waiting.popleft()[1], failure)
             return
-        finally:
-            self._is_gathering = False
-        self._requests[request], self._sent[request] = False, taken
-        timer = loop.call_later(SLOW, self._is_slow, request)
+        self._gathering = None
+        if taken:
+            await self._send(connection, taken)
         self._start_if_needed()
+
+    async def _send(self, connection: Connection, taken: list[Entry]) -> None:
+        """Answers all callers, however it ends."""
+        request = object()
+        self._requests[request], self._sent[request] = False, taken
+        timer = self._loop.call_later(SLOW, functools.partial(self._is_slow, request))
+        outcomes: list[Outcome] = [Failure(Kind.REPEAT, connection.address, "the request was cancelled")] * len(taken)
         try:
-            if taken:
-                submissions = [submission for submission, _ in taken]
-                outcomes = await self._sender.send(connection, submissions, self._timeout(submissions, loop.time()))
-                for (_, answer), outcome in zip(taken, outcomes, strict=True):
-                    _answer(answer, outcome)
+            self._start_if_needed()
+            submissions = [submission for submission, _ in taken]
+            outcomes = await self._sender.send(connection, submissions, self._timeout(submissions, connection.is_bulk))
+        except Exception as error:
+            outcomes = [unexpected(Kind.UNKNOWN, connection.address, error)] * len(taken)
         finally:
             timer.cancel()
             del self._sent[request]
             self._requests.pop(request, None)
-        self._start_if_needed()
+            for (_, answer), outcome in zip(taken, outcomes, strict=True):
+                resolve(answer, outcome)
 
     async def _gather(self) -> None:
         """Lets other tasks run for as long as they add submissions: the callers of an answer share a request."""
@@ -265,13 +293,14 @@ class Queue:
             if len(self._waiting) == before:
                 return
 
-    def _take(self, session: Session | None, now: float) -> list[Entry]:
+    def _take(self, session: Session | None, size_max: int) -> list[Entry]:
         taken: list[Entry] = []
+        now = self._loop.time()
         room, size = SUBMISSIONS_MAX if session is None else min(SUBMISSIONS_MAX, session.room()), 0
-        while self._waiting and len(taken) < room and size < REQUEST_BYTES_MAX:
+        while self._waiting and len(taken) < room and size < size_max:
             submission, answer = entry = self._waiting.popleft()
             if submission.deadline <= now:
-                _answer(answer, Failure(Kind.UNSENT, self._sender.cluster.target, "no answer in time"))
+                resolve(answer, Failure(Kind.UNSENT, self._sender.cluster.target, "no answer in time"))
             elif not answer.done():
                 submission.join(session)
                 submission.is_sent = True
@@ -279,11 +308,12 @@ class Queue:
                 taken.append(entry)
         return taken
 
-    def _timeout(self, submissions: Sequence[Submission], now: float) -> float:
-        deadlines = [submission.deadline for submission in submissions]
+    def _timeout(self, submissions: Sequence[Submission], is_bulk: bool) -> float:
+        now, deadlines = self._loop.time(), [submission.deadline for submission in submissions]
         if self._wait:
+            upload = sum(submission.size for submission in submissions) / SLOW_BYTES_PER_SECOND if is_bulk else 0
             # Just before this time, the leader tells which operations are committed.
-            return min(max(min(deadlines) - now, RESULTS_TIMEOUT_MIN), RESULTS_TIMEOUT)
+            return min(max(min(deadlines) - now, RESULTS_TIMEOUT_MIN), RESULTS_TIMEOUT + upload)
         return max(deadlines) - now
 
     def _is_slow(self, request: object) -> None:
@@ -292,9 +322,3 @@ class Queue:
         else:
             self._requests[request] = True
         self._start_if_needed()
-
-
-def _answer(answer: asyncio.Future[Outcome], outcome: Outcome) -> None:
-    # The caller may have given up.
-    if not answer.done():
-        answer.set_result(outcome)

@@ -1,48 +1,39 @@
-"""The blocking client: it runs the client for asyncio in a background thread."""
+"""The blocking client. Its calls run on the `ThreadLoop` of the process, and use plain gRPC."""
 
 from __future__ import annotations
 
-import asyncio
-import os
-import threading
-from collections.abc import Coroutine, Iterable, Mapping
-from typing import Any, TypeVar
+import time
+import weakref
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 
-from ._async_client import DEFAULT_TIMEOUT, AsyncClient, AsyncWatch
+from . import _append, _process, _query
+from ._batches import Sender, Submission
 from ._credentials import Credentials
+from ._errors import Error, NotAppendedError, OutcomeUnknownError
+from ._loop import Result
+from ._reader import Reader, read_request, watch_request
+from ._retry import TIMED_OUT
+from ._shared import DEFAULT_TIMEOUT, Shared
+from ._thread_loop import Signal, ThreadLoop
 from ._types import Appended, History, NewOperation, Operation, QueryAnswer
 
-Result = TypeVar("Result")
+# A call ends by its timeout. If its loop is blocked, the caller leaves it this much later.
+GRACE = 0.5
+BLOCKED = "the thread of the client is blocked, by a finalizer or because gRPC was in use during a fork"
 
 
-class Background:
-    """The event loop of all blocking clients of a process."""
-
-    _shared: Background | None = None
-    _lock = threading.Lock()
-
-    def __init__(self) -> None:
-        self._process = os.getpid()
-        self._loop = asyncio.new_event_loop()
-        threading.Thread(target=self._loop.run_forever, name="raftlog", daemon=True).start()
-
-    @classmethod
-    def shared(cls) -> Background:
-        with cls._lock:
-            if cls._shared is None or cls._shared._process != os.getpid():
-                cls._shared = cls()
-            return cls._shared
-
-    def run(self, work: Coroutine[Any, Any, Result]) -> Result:
-        if self._process != os.getpid():
-            work.close()
-            raise RuntimeError("the client was used before a fork: create it in the process that uses it")
-        future = asyncio.run_coroutine_threadsafe(work, self._loop)
+def _loop(error: type[Error]) -> ThreadLoop:
+    """The loop for a call. Raises this type of error if there can be no call."""
+    problem = _process.problem()
+    if problem is None:
         try:
-            return future.result()
-        finally:
-            # After Ctrl-C, nothing is sent again.
-            future.cancel()
+            loop = _process.thread_loop()
+        except RuntimeError as cause:
+            raise error(f"cannot start the thread of the client: {cause}") from None
+        if not loop.is_current():
+            return loop
+        problem = "a finalizer has called it on its own thread: make the call elsewhere"
+    raise error(f"cannot use the client: {problem}")
 
 
 class Client:
@@ -51,6 +42,9 @@ class Client:
     `addresses` are client ports of nodes, as `HOST:PORT` or `HOST:PORT..PORT`, in a list or separated by commas. One is
     enough. The client connects with its first call, and uses TLS if it has `credentials` or an address begins with
     `https://`. `timeout` is the default time limit of a call in seconds, including its retries.
+
+    Each process gets its own connections, so the client can be used before and after a fork. They are closed when the
+    client is dropped.
     """
 
     def __init__(
@@ -60,13 +54,42 @@ class Client:
         credentials: Credentials | None = None,
         timeout: float = DEFAULT_TIMEOUT,
     ) -> None:
-        self._client = AsyncClient(addresses, credentials=credentials, timeout=timeout)
-        self._background: Background | None = None
+        self._shared = Shared(addresses, credentials, timeout)
+        weakref.finalize(self, self._shared.close).atexit = False
 
-    def _run(self, work: Coroutine[Any, Any, Result]) -> Result:
-        # Only now, so that a server may create the client before it forks its workers.
-        self._background = self._background or Background.shared()
-        return self._background.run(work)
+    def _run(
+        self, work: Callable[[Sender], Awaitable[Result]], timeout: float, *, appends: bool = False, reads: bool = False
+    ) -> Result:
+        """Waits for a call on the loop. If it `reads`, it may take longer than its timeout while it makes progress."""
+        loop, deadline = _loop(NotAppendedError if appends else Error), time.monotonic() + timeout
+        has_ended = Signal()
+        results: list[Result] = []
+        errors: list[BaseException] = []
+
+        async def run() -> None:
+            try:
+                results.append(await work(self._shared.sender(loop)))
+            except BaseException as error:
+                errors.append(error)
+            has_ended.set()
+
+        task = loop.create_task(run())
+        try:
+            while not has_ended.wait(GRACE):
+                if loop.busy_for() > timeout + GRACE if reads else time.monotonic() > deadline + GRACE:
+                    # The loop may be due as well, as after the process was stopped.
+                    if has_ended.wait(GRACE):
+                        break
+                    if appends:
+                        raise OutcomeUnknownError(f"cannot append: outcome unknown; {BLOCKED}", TIMED_OUT)
+                    raise Error(f"no answer in time: {BLOCKED}", TIMED_OUT)
+        except BaseException:
+            # After Ctrl-C, nothing is sent again.
+            loop.call_soon_threadsafe(task.cancel)
+            raise
+        if errors:
+            raise errors.pop()
+        return results.pop()
 
     def __enter__(self) -> Client:
         return self
@@ -75,8 +98,8 @@ class Client:
         self.close()
 
     def close(self) -> None:
-        """Closes the connections. Calls in progress fail."""
-        self._run(self._client.close())
+        """Closes the connections. Calls in progress fail. It does not wait, so it is safe in finalizers and at exit."""
+        self._shared.close()
 
     def append(
         self,
@@ -90,16 +113,12 @@ class Client:
         timeout: float | None = None,
     ) -> Appended:
         """Appends an operation, see `AsyncClient.append_all`. `unchanged_since` is a condition on its subject."""
-        return self._run(
-            self._client.append(
-                data,
-                subject=subject,
-                headers=headers,
-                unchanged_since=unchanged_since,
-                idempotency_key=idempotency_key,
-                wait=wait,
-                timeout=timeout,
-            )
+        return self.append_all(
+            (NewOperation(data, subject, headers),),
+            conditions=None if unchanged_since is None else {subject: unchanged_since},
+            idempotency_key=idempotency_key,
+            wait=wait,
+            timeout=timeout,
         )
 
     def append_all(
@@ -112,12 +131,10 @@ class Client:
         timeout: float | None = None,
     ) -> Appended:
         """Appends operations atomically and at most once, see `AsyncClient.append_all`."""
-        # A generator has to run in this thread: it may block, or call the client.
-        return self._run(
-            self._client.append_all(
-                list(operations), conditions=conditions, idempotency_key=idempotency_key, wait=wait, timeout=timeout
-            )
-        )
+        message, size = _append.prepare(operations, conditions, idempotency_key)
+        timeout = self._shared.limit(timeout)
+        submission = Submission(message, size, wait, time.monotonic() + timeout)
+        return self._run(lambda sender: _append.append(sender, submission), timeout, appends=True)
 
     def read(
         self,
@@ -132,18 +149,9 @@ class Client:
         timeout: float | None = None,
     ) -> History:
         """Reads operations into memory, see `AsyncClient.read`."""
-        return self._run(
-            self._client.read(
-                _collected(subjects),
-                prefixes=_collected(prefixes),
-                from_index=from_index,
-                to_index=to_index,
-                limit=limit,
-                last=last,
-                stale=stale,
-                timeout=timeout,
-            )
-        )
+        request = read_request(subjects, prefixes, from_index, to_index, limit, last, stale)
+        reader = Reader(request, self._shared.limit(timeout))
+        return self._run(lambda sender: reader.collect(sender.cluster), reader.timeout, reads=True)
 
     def watch(
         self,
@@ -156,32 +164,23 @@ class Client:
         timeout: float | None = None,
     ) -> Watch:
         """Iterates over operations and waits for new ones, see `AsyncClient.watch`."""
-        watch = self._client.watch(
-            subjects,
-            prefixes=prefixes,
-            from_index=from_index,
-            resume_token=resume_token,
-            follow=follow,
-            timeout=timeout,
-        )
-        return Watch(self, watch)
+        request = watch_request(subjects, prefixes, from_index, resume_token, follow)
+        return Watch(self, Reader(request, self._shared.limit(timeout)))
 
     def query(self, query: bytes | str, *, stale: bool = False, timeout: float | None = None) -> QueryAnswer:
         """Queries the state machine, see `AsyncClient.query`."""
-        return self._run(self._client.query(query, stale=stale, timeout=timeout))
-
-
-def _collected(texts: str | Iterable[str] | None) -> str | list[str] | None:
-    return texts if texts is None or isinstance(texts, str) else list(texts)
+        request, timeout = _query.prepare(query, stale), self._shared.limit(timeout)
+        deadline = time.monotonic() + timeout
+        return self._run(lambda sender: _query.query(sender.cluster, request, deadline), timeout)
 
 
 class Watch:
-    """Operations in the order of the log. Use it with `with`, so that its stream is closed."""
+    """Operations in the order of the log. Its stream is closed at the end of `with`, or when it is dropped."""
 
-    def __init__(self, client: Client, watch: AsyncWatch) -> None:
-        self._run = client._run
-        self._watch = watch
-        self._reader = watch._reader
+    def __init__(self, client: Client, reader: Reader) -> None:
+        self._client = client
+        self._reader = reader
+        weakref.finalize(self, reader.close).atexit = False
 
     @property
     def resume_token(self) -> str | None:
@@ -192,13 +191,12 @@ class Watch:
         return self
 
     def __next__(self) -> Operation:
-        operation = self._reader.take()
-        if operation is None:
-            self._run(self._reader.receive())
-            operation = self._reader.take()
-        if operation is None:
-            raise StopIteration
-        return operation
+        reader = self._reader
+        while not reader.is_exhausted:
+            if operation := reader.take():
+                return operation
+            self._client._run(lambda sender: reader.receive(sender.cluster), reader.timeout, reads=True)
+        raise StopIteration
 
     def __enter__(self) -> Watch:
         return self
@@ -208,4 +206,4 @@ class Watch:
 
     def close(self) -> None:
         """Ends the iteration, also in another thread."""
-        self._run(self._watch.close())
+        self._reader.close()

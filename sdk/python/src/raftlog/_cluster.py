@@ -1,70 +1,43 @@
-"""The addresses of a cluster, the connections to them, and single attempts of calls."""
+"""The addresses of a cluster, the choice between them, and single attempts of calls."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import re
-import time
-from collections.abc import Awaitable, Callable, Coroutine, Iterable
+from collections.abc import Iterable, Sequence
 from typing import Any, TypeVar
 
-import grpc
-from google.protobuf.message import Message
-from grpc import ChannelConnectivity
+from google.protobuf.message import DecodeError, Message
+from grpc import StatusCode
 
-from ._credentials import Credentials, Files, Identity
-from ._retry import DENIALS, Failure, Kind, failure_of
+from . import _process
+from ._channel import Status, Stream
+from ._connections import CONNECT_PATIENCE, GET_STATUS, Connection, Connections, outcome
+from ._credentials import Files, Identity
+from ._loop import Loop, Result, is_running, wait_any
+from ._retry import DENIALS, Failure, Kind, failure_of, unexpected
 from .v1 import status_pb2
 from .v1.operations_pb2 import GetStatusRequest, GetStatusResponse
 
-Result = TypeVar("Result")
 Response = TypeVar("Response", bound=Message)
 
 ADDRESS = re.compile(r"(https?://)?([\w.-]+|\[[\w:.%]+\]):([0-9]{1,5})(?:\.\.([0-9]{1,5}))?/?", re.ASCII)
 ADDRESSES_MAX = 256
-CONNECT_TIMEOUT = 2.0
+# For each step of the change to a leader.
+FOLLOW_TIMEOUT = 10.0
 # How long the client does not look at the address of a leader again, after it could not use it.
 AVOID_FOR = 30.0
+# gRPC ends a call by its timeout. The client waits this much longer for that.
+GRPC_DELAY_MAX = 0.1
+# A member hangs if it does not answer in the longer time, while another answers in the shorter.
+ANSWER_QUICK, ANSWER_LATE = 1.0, 3.0
+# A node passes this call on to its replicator.
+GET_LOG_STATUS = "/raftlog.v1.OperationLog/GetLogStatus"
+UNANSWERED = {StatusCode.UNAVAILABLE, StatusCode.DEADLINE_EXCEEDED, StatusCode.CANCELLED}
 # After these, a new connection to the same address may reach a better member, as through a Kubernetes Service.
 RECONNECT_REASONS = {"", "NO_LEADER", "NO_REPLICATOR", "STOPPING"}
 CLOSED = "the client is closed"
-OPTIONS: list[tuple[str, int | str]] = [
-    ("grpc.max_receive_message_length", 8 << 20),
-    # Pings find a host that has vanished.
-    ("grpc.keepalive_time_ms", 2_000),
-    ("grpc.keepalive_timeout_ms", 2_000),
-    ("grpc.http2.ping_timeout_ms", 2_000),
-    ("grpc.http2.max_pings_without_data", 0),
-    # The client decides when to connect and to repeat.
-    ("grpc.use_local_subchannel_pool", 1),
-    ("grpc.enable_retries", 0),
-    ("grpc.enable_http_proxy", 0),
-    ("grpc.service_config_disable_resolution", 1),
-]
-
-
-class Closed(Exception):
-    """A call was ended from outside, because its client or its watch was closed."""
-
-
-async def within(timeout: float | None, work: Awaitable[Result]) -> Result:
-    """Like `asyncio.wait_for`, but raises `CancelledError` exactly if this task is cancelled.
-
-    gRPC raises that too if a channel is closed, and before Python 3.12, `wait_for` may lose a cancellation.
-    """
-    future = asyncio.ensure_future(work)
-    try:
-        await asyncio.wait([future], timeout=timeout)
-    finally:
-        # Otherwise asyncio would log an exception that nobody needs any more.
-        future.add_done_callback(lambda _: future.cancelled() or future.exception())
-        is_late = future.cancel()
-    if is_late:
-        raise asyncio.TimeoutError
-    if future.cancelled():
-        raise Closed
-    return future.result()
 
 
 def parse_addresses(given: str | Iterable[str]) -> tuple[list[str], bool]:
@@ -84,50 +57,21 @@ def parse_addresses(given: str | Iterable[str]) -> tuple[list[str], bool]:
     return list(addresses), any(item.startswith("https://") for item in items)
 
 
-class Connection:
-    """A channel to an address, with the credentials of one time."""
-
-    def __init__(self, address: str, identity: Identity | None, server_name: str | None) -> None:
-        self.address = address
-        self.identity = identity
-        self.calls = 0
-        self.metadata = (("authorization", f"Bearer {identity.token}"),) if identity and identity.token else ()
-        # Without a scheme, a host named `unix` or `dns` would be taken for one.
-        target = f"dns:///{address}"
-        if identity is None:
-            self.channel = grpc.aio.insecure_channel(target, OPTIONS)
-        else:
-            tls = grpc.ssl_channel_credentials(identity.ca, identity.key, identity.cert)
-            name = [("grpc.ssl_target_name_override", server_name)] if server_name else []
-            self.channel = grpc.aio.secure_channel(target, tls, [*OPTIONS, *name])
-
-    def is_ready(self) -> bool:
-        return self.channel.get_state() == ChannelConnectivity.READY
-
-    async def settle(self) -> None:
-        """Waits until an attempt to connect has succeeded or failed."""
-        state = self.channel.get_state(try_to_connect=True)
-        while state in (ChannelConnectivity.IDLE, ChannelConnectivity.CONNECTING):
-            await self.channel.wait_for_state_change(state)
-            state = self.channel.get_state(try_to_connect=True)
-
-
 class Cluster:
     """Selects the address for each attempt. Every node forwards to the leader; calling it directly saves that hop."""
 
-    def __init__(self, addresses: str | Iterable[str], credentials: Credentials | None) -> None:
-        self._addresses, has_tls = parse_addresses(addresses)
-        self._files = Files(credentials or Credentials()) if credentials or has_tls else None
+    def __init__(self, loop: Loop, addresses: Sequence[str], files: Files | None) -> None:
+        self.loop = loop
+        self.connections = Connections(loop, files.server_name if files else None)
+        self._addresses = addresses
+        self._files = files
         self._cursor = 0
         self._leader: str | None = None
         # The last leader that was looked at, and until when it is not looked at again.
         self._avoided = ("", 0.0)
-        self._is_following = False
-        self._current: dict[str, Connection] = {}
-        # Also those that were replaced, and still have calls.
-        self._open: set[Connection] = set()
-        self._tasks: set[asyncio.Task[None]] = set()
-        self._is_closed = False
+        self._following: asyncio.Future[None] | None = None
+        # The latest check of whether a member hangs, by address and method. Concurrent calls share it.
+        self._checks: dict[tuple[str, str], asyncio.Future[bool]] = {}
 
     @property
     def target(self) -> str:
@@ -138,91 +82,138 @@ class Cluster:
     def count(self) -> int:
         return len(self._addresses) + (self._leader is not None)
 
-    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Runs a task that `close` waits for."""
-        task = asyncio.create_task(work)
-        self._tasks.add(task)
-        task.add_done_callback(self._tasks.discard)
+    async def connect(self, timeout: float, *, is_bulk: bool = False, leader: str | None = None) -> Connection:
+        """A connection that is established. A call that fails without one was certainly not sent.
 
-    async def close(self) -> None:
-        self._is_closed = True
-        self._current.clear()
-        while self._open:
-            await self._open.pop().channel.close()
-        while self._tasks:
-            await asyncio.wait(self._tasks)
-
-    async def connect(self, timeout: float, address: str | None = None) -> Connection:
-        """A connection that is established. A call that fails without one was certainly not sent."""
-        address = address or self.target
-        if self._is_closed:
-            raise Failure(Kind.REFUSED, address, CLOSED)
+        Attempts to connect continue after a failure of this method, so a later call of it may use them.
+        """
+        address, connections = leader or self.target, self.connections
+        if problem := CLOSED if connections.is_closed else _process.problem():
+            raise Failure(Kind.REFUSED, address, problem)
         identity = self._identity()
-        connection = self._current.get(address)
-        if connection is None or connection.identity != identity:
-            if connection:
-                self._retire(connection)
-            connection = Connection(address, identity, self._files.server_name if self._files else None)
-            self._current[address] = connection
-            self._open.add(connection)
-        if connection.is_ready():
-            return connection
-        why = "no answer in time"
-        release = self.use(connection)
+        deadline = self.loop.time() + (timeout if leader else min(timeout, CONNECT_PATIENCE))
         try:
-            await within(min(timeout, CONNECT_TIMEOUT), connection.settle())
-            if connection.is_ready():
+            if connection := connections.ready(address, is_bulk, identity):
                 return connection
-            # Only a call tells why.
-            await self.status(connection)
-        except Failure as failure:
-            why = failure.message
-        except (asyncio.TimeoutError, Closed, grpc.aio.UsageError):
-            pass
-        finally:
-            release()
-        raise self.failed(connection, Failure(Kind.UNSENT, address, f"cannot connect: {why}"))
-
-    def use(self, connection: Connection) -> Callable[[], None]:
-        """Keeps a connection open until the returned function is called."""
-
-        def release() -> None:
-            connection.calls -= 1
-            self._close_if_unused(connection)
-
-        connection.calls += 1
-        return release
+            dial = connections.dial(address, is_bulk, identity)
+        except Exception as error:
+            raise unexpected(Kind.REFUSED, address, error) from None
+        # Addresses that were too slow for earlier attempts may be faster than this one.
+        slow = [other.address for other in connections.dials if not leader and other.address in self._addresses]
+        while dial in connections.dials.values() and self.loop.time() < deadline:
+            await wait_any(self.loop, list(connections.dials.values()), deadline - self.loop.time())
+            # `Connections` has to see the end of an attempt first.
+            await asyncio.sleep(0)
+            for candidate in (address, *slow):
+                if connection := connections.ready(candidate, is_bulk, identity):
+                    if candidate != address:
+                        self._cursor, self._leader = self._addresses.index(candidate), None
+                    return connection
+        answer = outcome(dial)
+        self.leave(address)
+        why = answer.message if isinstance(answer, Status) else "it closed the connection"
+        raise Failure(Kind.UNSENT, address, f"cannot connect: {why}")
 
     async def call(
         self, connection: Connection, method: str, request: Message, response: type[Response], timeout: float
     ) -> Response:
         """Makes a call of the service Operations."""
-        if connection not in self._open:
+        if self.connections.is_closed or not connection.channel.is_ready():
             raise Failure(Kind.UNSENT, connection.address, "the connection was closed")
-        release = self.use(connection)
-        send: grpc.aio.UnaryUnaryMultiCallable[Message, Response] = connection.channel.unary_unary(
-            f"/raftlog.v1.Operations/{method}", type(request).SerializeToString, response.FromString
-        )
+        release, answer = self.connections.use(connection), None
         # The status needs no token, and is also requested from hosts that may not belong to this cluster.
-        call = send(request, timeout=timeout, metadata=() if method == "GetStatus" else connection.metadata)
+        metadata = () if method == "GetStatus" else connection.metadata
         try:
-            answer = await within(None, call)
-        except grpc.aio.AioRpcError as error:
-            failure = failure_of(connection.address, error)
+            path = f"/raftlog.v1.Operations/{method}"
+            answer = connection.channel.call(path, request.SerializeToString(), metadata, timeout)
+            await self._wait(connection, answer, timeout + GRPC_DELAY_MAX, GET_STATUS if connection.is_bulk else None)
+            return self._decode(connection, self._checked(connection, answer), response)
+        except Failure as failure:
             if failure.kind is Kind.NOT_A_NODE and method == "Append":
                 failure = await self._without_append(connection, failure)
             raise self.failed(connection, failure) from None
-        except Closed:
-            raise Failure(Kind.UNKNOWN, connection.address, CLOSED) from None
+        except Exception as error:
+            raise self.failed(connection, unexpected(Kind.UNKNOWN, connection.address, error)) from None
         finally:
-            call.cancel()
+            if answer is not None:
+                answer.cancel()
             release()
-        if not isinstance(answer, response):
-            raise self.failed(connection, Failure(Kind.REPEAT, connection.address, "its answer cannot be decoded"))
-        return answer
+
+    async def receive(
+        self, connection: Connection, stream: Stream, response: type[Response], begin: float, timeout: float | None
+    ) -> Response | None:
+        """The next message of a stream, or None at its end. The caller passes a `Failure` on to `failed`.
+
+        A member has `begin` seconds to begin its answer. The message has `timeout` seconds, as it may be long and the
+        link slow. Without `timeout`, silence is no sign of a member that hangs, and every message has `begin` seconds.
+        """
+        reading, began = stream.read(), self.loop.time()
+        try:
+            probe = None if timeout is None else GET_LOG_STATUS
+            await self._wait(connection, reading, begin, probe)
+            if timeout is not None and stream.has_begun:
+                await self._wait(connection, reading, began + timeout - self.loop.time(), probe)
+            message = self._checked(connection, reading)
+        finally:
+            reading.cancel()
+        return None if message is None else self._decode(connection, message, response)
+
+    def _checked(self, connection: Connection, answer: asyncio.Future[Result | Status]) -> Result:
+        result = outcome(answer)
+        if not isinstance(result, Status):
+            return result
+        if self.connections.is_closed:
+            raise Failure(Kind.UNKNOWN, connection.address, CLOSED)
+        raise failure_of(connection.address, result)
+
+    def _decode(self, connection: Connection, message: bytes, response: type[Response]) -> Response:
+        try:
+            return response.FromString(message)
+        except DecodeError:
+            raise Failure(Kind.REPEAT, connection.address, "its answer cannot be decoded") from None
+
+    async def _wait(
+        self, connection: Connection, answer: asyncio.Future[Any], timeout: float, probe: str | None
+    ) -> None:
+        """Waits for an answer. Meanwhile, calls of the method `probe` tell a member that hangs from a slow link."""
+        deadline, key = self.loop.time() + timeout, (connection.address, probe or "")
+        while not answer.done() and (remaining := deadline - self.loop.time()) > 0:
+            await wait_any(self.loop, [answer], min(remaining, ANSWER_QUICK) if probe else remaining)
+            if not probe or answer.done() or remaining <= ANSWER_QUICK:
+                continue
+            if not is_running(self._checks.get(key)):
+                self._checks[key] = self.connections.spawn(self._hangs(*key))
+            check = self._checks[key]
+            await wait_any(self.loop, [answer, check], deadline - self.loop.time())
+            if not answer.done() and outcome(check) is True:
+                raise Failure(Kind.REPEAT, connection.address, "it does not answer, while another member does")
+
+    async def _hangs(self, address: str, method: str) -> bool:
+        """A full link delays all members alike. So only the comparison with another member shows one that hangs."""
+        self._checks = {key: check for key, check in self._checks.items() if not check.done()}
+        following = [*self._addresses[self._cursor :], *self._addresses[: self._cursor]]
+        others = [other for other in following if other != address][:2]
+        if not others:
+            return False
+        quick = [self.connections.spawn(self._answers(other, method, ANSWER_QUICK)) for other in others]
+        return not await self._answers(address, method, ANSWER_LATE) and any(outcome(it) is True for it in quick)
+
+    async def _answers(self, address: str, method: str, timeout: float) -> bool:
+        """Whether a member answers on a new connection, where no data is ahead of the answer."""
+        if self.connections.is_closed:
+            return False
+        connection = self.connections.open(address, False, self._identity())
+        release = self.connections.use(connection)
+        try:
+            answer = connection.channel.call(method, b"", connection.metadata, timeout)
+            await wait_any(self.loop, [answer], timeout)
+            result = outcome(answer)
+            return not isinstance(result, Status) or result.code not in UNANSWERED
+        finally:
+            release()
 
     async def status(self, connection: Connection) -> status_pb2.NodeStatus:
-        return (await self.call(connection, "GetStatus", GetStatusRequest(), GetStatusResponse, CONNECT_TIMEOUT)).status
+        return (await self.call(connection, "GetStatus", GetStatusRequest(), GetStatusResponse, ANSWER_LATE)).status
 
     async def _without_append(self, connection: Connection, failure: Failure) -> Failure:
         """A node that does not know Append keeps its cluster below feature level 3."""
@@ -238,7 +229,7 @@ class Cluster:
             # An expired token was replaced meanwhile.
             failure.kind = Kind.RETRY
         if failure.reason in RECONNECT_REASONS:
-            self._retire(connection)
+            self.connections.retire(connection)
         if failure.kind is not Kind.REFUSED and failure.reason != "NOT_EXECUTED":
             self.leave(connection.address)
         return failure
@@ -252,43 +243,29 @@ class Cluster:
 
     def consider_leader(self, connection: Connection, leader: str) -> None:
         """Changes to the leader that an answer has named, once it is known to lead this cluster."""
-        if self._is_following or leader == connection.address or connection.address != self.target:
+        if is_running(self._following) or leader == connection.address or connection.address != self.target:
             return
         avoided, until = self._avoided
-        if ADDRESS.fullmatch(leader) and (leader != avoided or time.monotonic() > until):
-            self._is_following = True
-            self.spawn(self._follow(connection, leader))
+        if ADDRESS.fullmatch(leader) and (leader != avoided or self.loop.time() > until):
+            self._following = self.connections.spawn(self._follow(connection, leader))
 
     async def _follow(self, connection: Connection, leader: str) -> None:
         # On this network, the address may be unreachable or belong to another host.
         try:
             here = await self.status(connection)
-            there = await self.status(await self.connect(CONNECT_TIMEOUT, leader))
+            there = await self.status(await self.connect(FOLLOW_TIMEOUT, leader=leader))
             leads = there.cluster_id == here.cluster_id != 0 and there.role == status_pb2.ROLE_LEADER
         except Failure:
             leads = False
-        finally:
-            self._is_following = False
         if not leads:
-            self._avoided = (leader, time.monotonic() + AVOID_FOR)
+            self._avoided = (leader, self.loop.time() + AVOID_FOR)
         elif leader in self._addresses:
             self._cursor, self._leader = self._addresses.index(leader), None
         else:
             self._leader = leader
-        for other in list(self._current.values()):
+        for other in list(self.connections.current.values()):
             if other.address != self._leader and other.address not in self._addresses:
-                self._retire(other)
+                self.connections.retire(other)
 
     def _identity(self) -> Identity | None:
         return self._files.identity() if self._files else None
-
-    def _retire(self, connection: Connection) -> None:
-        if self._current.get(connection.address) is connection:
-            del self._current[connection.address]
-            self._close_if_unused(connection)
-
-    def _close_if_unused(self, connection: Connection) -> None:
-        is_retired = self._current.get(connection.address) is not connection
-        if is_retired and connection.calls == 0 and connection in self._open:
-            self._open.remove(connection)
-            self.spawn(connection.channel.close())

@@ -7,36 +7,91 @@ import dataclasses
 import time
 from collections import deque
 from collections.abc import Callable, Iterable
-from typing import Any
 
-import grpc
-
-from ._cluster import CLOSED, Closed, Cluster, Connection, within
+from ._channel import Stream
+from ._cluster import Cluster
+from ._connections import Connection
 from ._errors import Error, NoLongerHeldError, OtherPastError, number
-from ._retry import TIMED_OUT, Attempts, Failure, Kind, failure_of
-from ._types import Operation, to_operation
+from ._loop import resolve, sleep, wait_any
+from ._retry import TIMED_OUT, Attempts, Failure, Kind
+from ._types import History, Operation, to_operation
 from .v1.operation_log_pb2 import ReadRequest, ReadResponse, WatchRequest, WatchResponse
 
-# A watch gets a message every 5 seconds, also while nothing happens.
+# A watch gets a message every 5 seconds, also while nothing happens. The limit doubles each time that it is
+# reached before operations arrive, as a long message on a slow link looks like silence.
 SILENCE_MAX = 20.0
 # A watch that breaks after this time, without a reason, may only have been idle for too long for a proxy.
 IDLE_MIN = 1.0
 
+Texts = str | Iterable[str] | None
 
-def filters(subjects: str | Iterable[str] | None, prefixes: str | Iterable[str] | None) -> tuple[list[str], list[str]]:
+
+def filters(subjects: Texts, prefixes: Texts) -> tuple[list[str], list[str]]:
     exact, beginnings = ([given] if isinstance(given, str) else list(given or ()) for given in (subjects, prefixes))
     if "" in exact + beginnings or (not exact + beginnings and (subjects is not None or prefixes is not None)):
         raise ValueError("a filter is empty: leave out subjects and prefixes to get all operations")
     return exact, beginnings
 
 
+def read_request(
+    subjects: Texts,
+    prefixes: Texts,
+    from_index: int,
+    to_index: int | None,
+    limit: int | None,
+    last: int | None,
+    stale: bool,
+) -> ReadRequest:
+    if any(value is not None and value < 1 for value in (to_index, limit, last)) or (limit and last):
+        raise ValueError("to_index, limit and last must be at least 1, and limit and last exclude each other")
+    exact, beginnings = filters(subjects, prefixes)
+    return ReadRequest(
+        subjects=exact,
+        subject_prefixes=beginnings,
+        from_index=from_index,
+        to_index=to_index or 0,
+        limit=limit or 0,
+        last=last or 0,
+        allow_stale=stale,
+    )
+
+
+def watch_request(
+    subjects: Texts, prefixes: Texts, from_index: int | None, resume_token: str | None, follow: bool
+) -> WatchRequest:
+    if from_index is not None and resume_token:
+        raise ValueError("give either from_index or resume_token")
+    exact, beginnings = filters(subjects, prefixes)
+    return WatchRequest(
+        subjects=exact,
+        subject_prefixes=beginnings,
+        from_index=from_index or 0,
+        resume_token=resume_token or "",
+        until_current=not follow,
+        keep_alive=follow,
+    )
+
+
+@dataclasses.dataclass(frozen=True)
+class _OpenStream:
+    connection: Connection
+    stream: Stream
+    release: Callable[[], None]
+
+    def close(self) -> None:
+        self.stream.cancel()
+        self.release()
+
+
 class Reader:
     """The position of a read or a watch. Its request always says what remains to be read."""
 
-    def __init__(self, cluster: Cluster, request: ReadRequest | WatchRequest, timeout: float) -> None:
-        self._cluster = cluster
+    def __init__(self, request: ReadRequest | WatchRequest, timeout: float) -> None:
+        # That of the last call of `receive`.
+        self._cluster: Cluster | None = None
         self._request = request
-        self._timeout = timeout
+        self.timeout = timeout
+        self._silence_max = SILENCE_MAX
         self._follows = isinstance(request, WatchRequest) and not request.until_current
         self._has_filter = bool(request.subjects or request.subject_prefixes)
         self._is_selective = self._has_filter or (isinstance(request, ReadRequest) and request.limit + request.last > 0)
@@ -46,102 +101,126 @@ class Reader:
         # Unknown after a token, until an operation arrives.
         self._next = 0 if self._token else max(request.from_index, 1)
         self._received: deque[Operation] = deque()
-        self._stream: tuple[Connection, grpc.aio.UnaryStreamCall[Any, ReadResponse | WatchResponse]] | None = None
-        self._release: Callable[[], None] = lambda: None
+        self._stream: _OpenStream | None = None
+        # Done when the call of `receive` that is in progress has ended.
+        self._receiving: asyncio.Future[None] | None = None
         # All of the last operations have arrived. Only the end of their stream is of interest.
         self._has_last = False
         self._is_closed = False
-        self.has_ended = False
+        self._has_ended = False
         self.searched_through = 0
 
     @property
     def resume_token(self) -> str | None:
         return (self._taken_token if self._received else self._token) or None
 
+    @property
+    def is_exhausted(self) -> bool:
+        return self._is_closed or (self._has_ended and not self._received)
+
     def take(self) -> Operation | None:
         """The next operation that has arrived."""
         return self._received.popleft() if self._received and not self._is_closed else None
 
     def close(self) -> None:
-        self._is_closed = self.has_ended = True
-        self._disconnect()
+        """Any thread may call this, also in a finalizer."""
+        self._is_closed = self._has_ended = True
+        if self._cluster is not None:
+            self._cluster.connections.post(self.disconnect)
 
-    async def receive(self) -> None:
-        """Waits until operations have arrived, or the end. It can be called again after it was cancelled."""
+    async def collect(self, cluster: Cluster) -> History:
+        """Receives all operations."""
+        operations: list[Operation] = []
+        try:
+            while not self._has_ended:
+                await self.receive(cluster)
+                operations.extend(iter(self.take, None))
+        finally:
+            self.disconnect()
+        return History(operations, self.searched_through)
+
+    async def receive(self, cluster: Cluster) -> None:
+        """Waits until operations have arrived, or the end. It can be called again after it was cancelled.
+
+        On another loop or in a fork, it continues with a new stream.
+        """
+        if cluster is not self._cluster:
+            if self._cluster is not None and self._stream is not None:
+                self._cluster.connections.post(self._stream.close)
+            self._cluster, self._stream, self._receiving = cluster, None, None
+        while self._receiving is not None and not self._receiving.done():
+            await wait_any(cluster.loop, [self._receiving], SILENCE_MAX)
+        self._receiving = receiving = cluster.loop.create_future()
+        try:
+            await self._search(cluster)
+        finally:
+            resolve(receiving, None)
+
+    async def _search(self, cluster: Cluster) -> None:
         search = None
-        while not self._received and not self.has_ended:
-            search = search or _Search(self._cluster.count, self._timeout)
+        while not self._received and not self._has_ended:
+            search = search or _Search(cluster.count, self.timeout)
             began = time.monotonic()
             try:
-                await self._step(search.deadline - began)
+                await self._step(cluster, search.deadline)
                 search = None
             except Failure as failure:
+                if self._is_closed:
+                    return
+                waited = time.monotonic() - began
+                if waited >= self._silence_max:
+                    self._silence_max = min(2 * self._silence_max, max(self.timeout, SILENCE_MAX))
                 # Time in which a watch has waited for operations does not count.
-                has_waited = time.monotonic() - began >= min(IDLE_MIN, self._timeout / 2)
-                if self._follows and has_waited and failure.kind is not Kind.UNSENT:
-                    search = _Search(self._cluster.count, self._timeout)
-                await asyncio.sleep(search.delay_after(failure) if search else 0)
+                if self._follows and waited >= min(IDLE_MIN, self.timeout / 2) and failure.kind is not Kind.UNSENT:
+                    search = _Search(cluster.count, self.timeout)
+                await sleep(cluster.loop, search.delay_after(failure) if search else 0)
 
-    async def _step(self, remaining: float) -> None:
+    async def _step(self, cluster: Cluster, deadline: float) -> None:
         """Takes a message, on a new stream if there is none."""
         is_new = self._stream is None
         if self._stream is None:
             if self._has_last:
                 self._end()
                 return
-            connection = await self._cluster.connect(remaining)
+            connection = await cluster.connect(deadline - time.monotonic())
             if self._is_closed:
                 return
-            self._stream = connection, self._open(connection)
-        connection, call = self._stream
+            self._stream = _OpenStream(connection, self._open(connection), cluster.connections.use(connection))
+        connection, stream, remaining = self._stream.connection, self._stream.stream, deadline - time.monotonic()
         # If this member hangs, a read has time left for another.
-        silence_max = SILENCE_MAX if self._follows else min(remaining, self._timeout / 2)
+        limits = (self._silence_max, None) if self._follows else (min(remaining, self.timeout / 2), remaining)
         try:
-            message = await within(silence_max, call.read())
-            if self._is_closed:
-                return
-            self._accept(connection.address, message, is_new)
-            return
-        except grpc.aio.AioRpcError as error:
-            failure = failure_of(connection.address, error)
-        except asyncio.TimeoutError:
-            failure = Failure(Kind.RETRY, connection.address, "no answer in time")
-        except Failure as error:
-            failure = error
-        except Closed:
-            if self._is_closed:
-                return
-            failure = Failure(Kind.REFUSED, connection.address, CLOSED)
-        except asyncio.CancelledError:
-            self._disconnect()
+            message: ReadResponse | WatchResponse | None
+            if isinstance(self._request, WatchRequest):
+                message = await cluster.receive(connection, stream, WatchResponse, *limits)
+            else:
+                message = await cluster.receive(connection, stream, ReadResponse, *limits)
+            if not self._is_closed:
+                self._accept(connection.address, message, is_new)
+        except Failure as failure:
+            self.disconnect()
+            raise failure if self._is_closed else cluster.failed(connection, failure) from None
+        except BaseException:
+            self.disconnect()
             raise
-        self._disconnect()
-        raise self._cluster.failed(connection, failure)
 
-    def _open(self, connection: Connection) -> grpc.aio.UnaryStreamCall[Any, ReadResponse | WatchResponse]:
-        request, is_watch = self._request, isinstance(self._request, WatchRequest)
+    def _open(self, connection: Connection) -> Stream:
+        request = self._request
         request.from_index = 0 if self._token else self._next
         if isinstance(request, WatchRequest):
             request.resume_token = self._token
-        method, response = ("Watch", WatchResponse) if is_watch else ("Read", ReadResponse)
-        start: grpc.aio.UnaryStreamMultiCallable[bytes, ReadResponse | WatchResponse] = connection.channel.unary_stream(
-            f"/raftlog.v1.OperationLog/{method}", None, response.FromString
-        )
-        call = start(request.SerializeToString(), metadata=connection.metadata)
-        self._release = self._cluster.use(connection)
-        return call
+        method = f"/raftlog.v1.OperationLog/{'Watch' if isinstance(request, WatchRequest) else 'Read'}"
+        return connection.channel.stream(method, request.SerializeToString(), connection.metadata, None)
 
-    def _disconnect(self) -> None:
-        if self._stream is not None:
-            self._stream[1].cancel()
-            self._stream = None
-            self._release()
+    def disconnect(self) -> None:
+        stream, self._stream = self._stream, None
+        if stream is not None:
+            stream.close()
 
-    def _accept(self, address: str, message: object, is_first: bool) -> None:
-        is_message = isinstance(message, ReadResponse | WatchResponse)
-        if not is_message and (self._follows or message is not grpc.aio.EOF):
-            raise Failure(Kind.RETRY, address, "it ended the stream")
-        if not isinstance(message, ReadResponse | WatchResponse):
+    def _accept(self, address: str, message: ReadResponse | WatchResponse | None, is_first: bool) -> None:
+        if message is None:
+            if self._follows:
+                raise Failure(Kind.RETRY, address, "it ended the stream")
             if is_first and self._is_selective:
                 raise _too_old(address)
             self._end()
@@ -170,6 +249,7 @@ class Reader:
         """Leaves out of the request what a message has covered."""
         request, count = self._request, len(message.operations)
         if count:
+            self._silence_max = SILENCE_MAX
             self.searched_through = max(self.searched_through, self._next - 1)
         if isinstance(request, ReadRequest) and count and (request.limit or request.last):
             remaining = (request.limit or request.last) - count
@@ -188,8 +268,8 @@ class Reader:
             self._end()
 
     def _end(self) -> None:
-        self.has_ended = True
-        self._disconnect()
+        self._has_ended = True
+        self.disconnect()
 
 
 def _too_old(address: str) -> Failure:

@@ -7,11 +7,11 @@ import random
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-import grpc
 from google.protobuf.message import DecodeError
 from grpc import StatusCode
 
 from . import _status_pb2
+from ._channel import Status
 from ._types import one_line
 
 TIMED_OUT = "TIMED_OUT"
@@ -88,8 +88,8 @@ class Failure(Exception):
         return self.kind in (Kind.REPEAT, Kind.UNKNOWN)
 
 
-def failure_of(address: str, error: grpc.aio.AioRpcError) -> Failure:
-    code, info = error.code(), _error_info(error)
+def failure_of(address: str, status: Status) -> Failure:
+    code, info = status.code, _error_info(status.details)
     # A proxy gives no reason.
     reason = info.reason or DENIALS.get(code, "")
     if reason in KINDS:
@@ -100,15 +100,18 @@ def failure_of(address: str, error: grpc.aio.AioRpcError) -> Failure:
         kind = Kind.NOT_A_NODE
     else:
         kind = Kind.REPEAT if code in TRANSIENT else Kind.UNKNOWN
-    return Failure(kind, address, error.details() or code.name, reason, dict(info.metadata))
+    return Failure(kind, address, status.message, reason, dict(info.metadata))
 
 
-def _error_info(error: grpc.aio.AioRpcError) -> _status_pb2.ErrorInfo:
+def unexpected(kind: Kind, address: str, error: BaseException) -> Failure:
+    """For an exception that is no failure of the cluster, such as the lack of threads or of memory."""
+    return Failure(kind, address, f"the client has failed with {type(error).__name__}: {error}")
+
+
+def _error_info(encoded: bytes) -> _status_pb2.ErrorInfo:
     """The details of the error; empty if it has none from a cluster."""
-    trailers = error.trailing_metadata()
-    encoded = trailers.get("grpc-status-details-bin") if trailers else None
     try:
-        for detail in _status_pb2.Status.FromString(encoded if isinstance(encoded, bytes) else b"").details:
+        for detail in _status_pb2.Status.FromString(encoded).details:
             if detail.type_url.endswith("/google.rpc.ErrorInfo"):
                 info = _status_pb2.ErrorInfo.FromString(detail.value)
                 if info.domain == "raftlog.io":
@@ -140,5 +143,5 @@ class Attempts:
         return _JITTER.uniform(delay / 2, delay)
 
 
-# The application may have seeded the generator of the module.
-_JITTER = random.Random()
+# The application may have seeded the generator of the module, and forks would share the state of any other.
+_JITTER = random.SystemRandom()

@@ -55,18 +55,21 @@ impl Sdk {
         Built(match self {
             Self::Rust => None,
             Self::Go => Some(Command::new(crate::go::driver())),
-            Self::Python => {
-                let words = Python::find().command("sdk/python/tests/driver.py");
-                let (program, arguments) = words.split_first().expect("a command has a program");
-                let mut command = Command::new(program);
-                command.args(arguments);
-                Some(command)
-            }
+            Self::Python => Built::python(&Python::find(), &[]).0,
         })
     }
 }
 
 impl Built {
+    /// The driver for Python. With the flag `--blocking` it uses `Client` instead of `AsyncClient`.
+    pub fn python(python: &Python, flags: &[&str]) -> Self {
+        let words = python.command("sdk/python/tests/driver.py");
+        let (program, arguments) = words.split_first().expect("a command has a program");
+        let mut command = Command::new(program);
+        command.args(arguments).args(flags);
+        Self(Some(command))
+    }
+
     /// Starts a client of these nodes, each `HOST:PORT`.
     pub fn start(self, addresses: &[String]) -> Driver {
         let addresses = addresses.join(",");

@@ -1,9 +1,12 @@
 //! The tests of the Python SDK, which are written in Python, and the demo with a state machine.
 
+use std::path::Path;
+
 use processes::binaries;
 use processes::ports::Ports;
 use processes::process::{self, Process};
-use processes::python::Python;
+use processes::python::{Grpcio, Python};
+use processes::released::{Released, Version};
 
 fn demo(ports: &Ports, flags: &[&str], command: &[String]) -> Process {
     let port = ports.at(1).to_string();
@@ -15,7 +18,15 @@ fn demo(ports: &Ports, flags: &[&str], command: &[String]) -> Process {
 
 #[test_support::test]
 async fn the_python_tests_without_a_cluster_pass() {
-    let python = Python::find();
+    without_a_cluster(&Python::find()).await;
+}
+
+#[test_support::test]
+async fn the_python_tests_without_a_cluster_pass_with_the_newest_grpcio() {
+    without_a_cluster(&Python::with(Grpcio::Newest)).await;
+}
+
+async fn without_a_cluster(python: &Python) {
     let directory = binaries::workspace()
         .join("sdk/python/tests")
         .display()
@@ -27,7 +38,15 @@ async fn the_python_tests_without_a_cluster_pass() {
 
 #[test_support::test]
 async fn the_python_tests_with_a_cluster_pass() {
-    let python = Python::find();
+    with_a_cluster(&Python::find()).await;
+}
+
+#[test_support::test]
+async fn the_python_tests_with_a_cluster_pass_with_the_newest_grpcio() {
+    with_a_cluster(&Python::with(Grpcio::Newest)).await;
+}
+
+async fn with_a_cluster(python: &Python) {
     let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);
     let mut demo = demo(
         &ports,
@@ -55,6 +74,65 @@ async fn the_python_tests_with_a_cluster_pass() {
     assert_eq!(from_client, None, "the test client runs only on request");
     demo.signal(rustix::process::Signal::INT);
     assert!(demo.wait().await.success(), "{:?}", demo.stderr());
+}
+
+/// Starts a cluster of one member, whose client port is `ports.at(1)`.
+async fn one_member(raftctl: &Path, ports: &Ports) -> Process {
+    let port = ports.at(1).to_string();
+    let mut arguments = vec!["demo", "--nodes", "1", "--base-port", &port];
+    arguments.extend(["--no-heartbeats", "--interval", "1h"]);
+    let mut demo = Process::spawn("demo", raftctl, &arguments);
+    demo.wait_for_line("demo | ready at feature level 3").await;
+    demo
+}
+
+async fn run_tests(python: &Python, script: &str, ports: &Ports, arguments: &[&str]) {
+    let mut command = python.command(&format!("sdk/python/tests/{script}"));
+    command.push(format!("127.0.0.1:{}", ports.at(1)));
+    command.extend(arguments.iter().copied().map(str::to_owned));
+    processes::python::expect_tests_to_pass(&command).await;
+}
+
+#[test_support::test]
+async fn the_python_clients_work_in_forks_loops_and_frameworks() {
+    let pythons = [Grpcio::Oldest, Grpcio::Newest].map(Python::with);
+    let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);
+    let _demo = one_member(binaries::path("raftctl"), &ports).await;
+    let metrics = format!("http://127.0.0.1:{}/metrics", ports.at(1) + 3_000);
+    for python in &pythons {
+        for class in ["ScriptTests", "FrameworkTests"] {
+            run_tests(python, "with_settings.py", &ports, &[&metrics, class]).await;
+        }
+    }
+}
+
+#[test_support::test]
+async fn the_python_clients_work_on_slow_networks() {
+    let pythons = [Grpcio::Oldest, Grpcio::Newest].map(Python::with);
+    let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);
+    let _demo = one_member(binaries::path("raftctl"), &ports).await;
+    let runs = pythons
+        .iter()
+        .map(|python| run_tests(python, "with_slow_network.py", &ports, &[]));
+    futures::future::join_all(runs).await;
+}
+
+#[test_support::test]
+async fn a_python_watch_resumes_exactly_after_each_operation() {
+    resumes_exactly(binaries::path("raftctl")).await;
+}
+
+#[test_support::test]
+async fn a_python_watch_resumes_exactly_with_version_0_2() {
+    let released = Released::unpack(Version::V0_2);
+    resumes_exactly(&released.path("raftctl")).await;
+}
+
+async fn resumes_exactly(raftctl: &Path) {
+    let python = Python::find();
+    let ports = Ports::claim_with(&[1_000, 3_000, 4_000]);
+    let _demo = one_member(raftctl, &ports).await;
+    run_tests(&python, "with_tokens.py", &ports, &[]).await;
 }
 
 #[test_support::test]

@@ -7,7 +7,8 @@ mod server;
 use std::sync::MutexGuard;
 use std::time::Duration;
 
-use processes::drivers::{Driver, Sdk};
+use processes::drivers::{Built, Driver, Sdk};
+use processes::python::{Grpcio, Python};
 use serde_json::Value;
 use server::{Cluster, State};
 
@@ -18,22 +19,26 @@ const SHORT: Duration = Duration::from_millis(700);
 
 #[test_support::test]
 async fn the_rust_sdk_follows_the_scenarios() {
-    play(Sdk::Rust).await;
+    play(Sdk::Rust.build()).await;
 }
 
 #[test_support::test]
 async fn the_go_sdk_follows_the_scenarios() {
-    play(Sdk::Go).await;
+    play(Sdk::Go.build()).await;
 }
 
 #[test_support::test]
 async fn the_python_sdk_follows_the_scenarios() {
-    play(Sdk::Python).await;
+    play(Sdk::Python.build()).await;
+}
+
+#[test_support::test]
+async fn the_blocking_python_client_follows_the_scenarios_with_the_newest_grpcio() {
+    play(Built::python(&Python::with(Grpcio::Newest), &["--blocking"])).await;
 }
 
 /// One client lives through all scenarios, so none may leave it unusable. Its first address is dead.
-async fn play(sdk: Sdk) {
-    let built = sdk.build();
+async fn play(built: Built) {
     let (cluster, mut addresses) = Cluster::start().await;
     addresses.insert(0, cluster.unreachable.clone());
     let stage = Stage {

@@ -1,0 +1,170 @@
+"""A `Channel` on plain gRPC, whose calls block threads of the channel. Only during calls is a thread inside of gRPC."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import importlib
+import sys
+import threading
+import time
+from collections.abc import Callable
+from typing import Any
+
+import grpc
+
+from ._channel import CANCELLED, Metadata, Options, Status
+from ._loop import Loop, Result, post, resolve
+from ._thread_loop import Signal
+
+# Those that are open, or still have jobs.
+CHANNELS: set[PlainChannel] = set()
+READY = grpc.ChannelConnectivity.READY.value[0]
+IDLE_THREADS_MAX = 4
+# Old versions of grpcio read from a connection only during calls. After this pause, the server may have closed it.
+PAUSE_MIN = 0.01
+POLL_TIME = 0.001
+# The default size of gevent's pool of threads, which also resolves names.
+GEVENT_THREADS = 10
+
+
+def has_gevent() -> bool:
+    monkey = sys.modules.get("gevent.monkey")
+    return monkey is not None and bool(monkey.is_module_patched("threading"))
+
+
+class Worker:
+    """A thread that runs one job at a time."""
+
+    def __init__(self) -> None:
+        self._job: Callable[[], None] | None = None
+        self._has_job = Signal()
+        threading.Thread(target=self._run, name="raftlog-call", daemon=True).start()
+
+    def give(self, job: Callable[[], None] | None) -> None:
+        """Without a job, the thread ends."""
+        self._job = job
+        self._has_job.set()
+
+    def _run(self) -> None:
+        while self._has_job.wait() and self._job:
+            job, self._job = self._job, None
+            job()
+            del job
+
+
+class PlainChannel:
+    def __init__(self, loop: Loop, target: str, tls: grpc.ChannelCredentials | None, options: Options) -> None:
+        if has_gevent():
+            importlib.import_module("grpc.experimental.gevent").init_gevent()
+        self.loop = loop
+        self._channel = grpc.secure_channel(target, tls, options) if tls else grpc.insecure_channel(target, options)
+        self._idle: list[Worker] = []
+        # For each job in progress, what is set at its end, and its method.
+        self._jobs: dict[threading.Event, str] = {}
+        self._is_closed = False
+        self._polled_at = time.monotonic()
+        CHANNELS.add(self)
+
+    def is_ready(self) -> bool:
+        if self._is_closed:
+            return False
+        # The public way to the state is `subscribe`, whose thread polls for ever, and which no fork survives.
+        core: Any = self._channel
+        while not hasattr(core, "check_connectivity_state"):
+            core = core._channel
+        if not self._jobs and time.monotonic() > self._polled_at + PAUSE_MIN:
+            core.watch_connectivity_state(READY, time.time() + POLL_TIME)
+            self._polled_at = time.monotonic()
+        return bool(core.check_connectivity_state(False) == READY)
+
+    def call(self, method: str, request: bytes, metadata: Metadata, timeout: float) -> asyncio.Future[bytes | Status]:
+        send: grpc.UnaryUnaryMultiCallable[bytes, bytes] = self._channel.unary_unary(method)
+        return self.run(method, functools.partial(send, request, timeout=timeout, metadata=metadata))
+
+    def stream(self, method: str, request: bytes, metadata: Metadata, timeout: float | None) -> PlainStream:
+        start: grpc.UnaryStreamMultiCallable[bytes, bytes] = self._channel.unary_stream(method)
+        try:
+            return PlainStream(self, method, start(request, timeout=timeout, metadata=metadata))
+        except RuntimeError:
+            # gRPC could not start its thread for streams. Its `close` would block the loop until that has run.
+            self._is_closed = True
+            self.run("", self._channel.close)
+            raise
+
+    def run(self, method: str, work: Callable[[], Result]) -> asyncio.Future[Result | Status]:
+        """Runs a part of a call that blocks."""
+        answer, has_ended = self.loop.create_future(), threading.Event()
+        worker = self._idle.pop() if self._idle else Worker()
+
+        def job() -> None:
+            result: Result | Status
+            try:
+                result = work()
+            except grpc.RpcError as error:
+                call: Any = error
+                result = Status.of(call.code(), call.details(), call.trailing_metadata())
+            except Exception as error:
+                # gRPC raises ValueError on a channel that is closed.
+                result = CANCELLED if self._is_closed else Status(grpc.StatusCode.UNKNOWN, repr(error))
+            has_ended.set()
+            post(self.loop, functools.partial(finish, result))
+
+        def finish(result: Result | Status) -> None:
+            del self._jobs[has_ended]
+            self._polled_at = time.monotonic()
+            self._idle.append(worker)
+            self._clean_up()
+            resolve(answer, result)
+
+        self._jobs[has_ended] = method
+        CHANNELS.add(self)
+        if has_gevent():
+            _grow_pool()
+        worker.give(job)
+        return answer
+
+    def wait_for_jobs(self, deadline: float, method: str | None = None) -> None:
+        """Blocks until all jobs or those of a method have ended, at most until a time of the monotonic clock."""
+        for has_ended in [job for job, its_method in self._jobs.items() if method in (None, its_method)]:
+            has_ended.wait(max(deadline - time.monotonic(), 0))
+
+    def close_now(self) -> None:
+        if not self._is_closed:
+            self._is_closed = True
+            self._channel.close()
+        self._clean_up()
+
+    def _clean_up(self) -> None:
+        while len(self._idle) > (0 if self._is_closed else IDLE_THREADS_MAX):
+            self._idle.pop().give(None)
+        if self._is_closed and not self._jobs:
+            CHANNELS.discard(self)
+
+    async def close(self) -> None:
+        self.close_now()
+
+
+def _grow_pool() -> None:
+    """Under gevent, gRPC waits in the pool: with a thread for each call, and one for the streams of each channel."""
+    pool = importlib.import_module("gevent").get_hub().threadpool
+    pool.maxsize = max(pool.maxsize, GEVENT_THREADS + sum(1 + len(channel._jobs) for channel in list(CHANNELS)))
+
+
+class PlainStream:
+    def __init__(self, channel: PlainChannel, method: str, call: Any) -> None:
+        self._channel = channel
+        self._method = method
+        self._call = call
+        self.has_begun = False
+
+    def read(self) -> asyncio.Future[bytes | Status | None]:
+        return self._channel.run(self._method, self._read)
+
+    def _read(self) -> bytes | None:
+        self._call.initial_metadata()
+        self.has_begun = True
+        return next(self._call, None)
+
+    def cancel(self) -> None:
+        self._call.cancel()

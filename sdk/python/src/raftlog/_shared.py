@@ -1,0 +1,59 @@
+"""What the calls of a client share: its settings, and for each loop and process its connections and its session."""
+
+from __future__ import annotations
+
+import math
+import os
+from collections.abc import Iterable
+
+from . import _process
+from ._batches import Sender
+from ._cluster import Cluster, parse_addresses
+from ._credentials import Credentials, Files
+from ._loop import Loop
+
+DEFAULT_TIMEOUT = 15.0
+# gRPC cannot express an unlimited time.
+TIMEOUT_MAX = 365 * 86_400.0
+
+
+class Shared:
+    """Any thread may use it. It has no lock, which a fork or a finalizer could find taken."""
+
+    def __init__(self, addresses: str | Iterable[str], credentials: Credentials | None, timeout: float) -> None:
+        self._addresses, has_tls = parse_addresses(addresses)
+        self._files = Files(credentials or Credentials()) if credentials or has_tls else None
+        self._timeout = timeout
+        self._is_closed = False
+        self._senders: dict[tuple[int, Loop], Sender] = {}
+
+    def limit(self, timeout: float | None) -> float:
+        timeout = self._timeout if timeout is None else timeout
+        if math.isnan(timeout):
+            raise ValueError("the timeout is not a number: give it in seconds")
+        return min(timeout, TIMEOUT_MAX)
+
+    def sender(self, loop: Loop) -> Sender:
+        """The sender of the current loop."""
+        key = (os.getpid(), loop)
+        sender = self._senders.get(key)
+        if sender is None:
+            for ended in [other for other in list(self._senders) if other[1].is_closed()]:
+                self._senders.pop(ended, None)
+            sender = self._senders[key] = Sender(Cluster(loop, self._addresses, self._files))
+        if self._is_closed:
+            sender.cluster.connections.close()
+        return sender
+
+    def close(self) -> None:
+        """Closes the connections on their loops, and does not wait for that."""
+        self._is_closed = True
+        for sender in list(self._senders.values()):
+            sender.cluster.connections.post(sender.cluster.connections.close)
+
+    async def close_and_wait(self, loop: Loop) -> None:
+        """Also waits for the connections of the current loop."""
+        self.close()
+        if (os.getpid(), loop) in self._senders:
+            await self.sender(loop).cluster.connections.wait_closed()
+            await _process.drain()

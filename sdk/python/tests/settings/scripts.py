@@ -1,0 +1,201 @@
+"""`scripts.py NAME`: applications that each need a process of their own. They fail by an exception, or by a hang."""
+
+import importlib
+import sys
+
+if "gevent" in sys.argv[1]:
+    importlib.import_module("gevent.monkey").patch_all()
+
+import asyncio
+import atexit
+import gc
+import multiprocessing
+import os
+import signal
+import threading
+import time
+import unittest
+import urllib.request
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+
+import raftlog
+
+ADDRESS, METRICS = os.environ["ADDRESS"], os.environ["METRICS"]
+SUBJECT = f"script/{os.getpid()}"
+check = unittest.TestCase()
+client, async_client = raftlog.Client(ADDRESS, timeout=30), raftlog.AsyncClient(ADDRESS, timeout=30)
+
+
+def append(number: int = 0) -> int:
+    return client.append(str(number), subject=SUBJECT).first_index
+
+
+def append_in_a_new_loop(number: int = 0) -> int:
+    return asyncio.run(async_client.append(str(number), subject=SUBJECT)).first_index
+
+
+def expect_operations(count: int) -> None:
+    check.assertEqual(len(client.read(SUBJECT).operations), count)
+
+
+def in_fork(work: Callable[[], object]) -> None:
+    child = multiprocessing.get_context("fork").Process(target=work, daemon=True)
+    child.start()
+    child.join()
+    check.assertEqual(child.exitcode, 0)
+
+
+def wait_until(condition: Callable[[], bool]) -> None:
+    while not condition():
+        time.sleep(0.01)
+
+
+def watchers() -> float:
+    with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(METRICS) as response:
+        return next(float(line.split()[1]) for line in response if line.startswith(b"raftlog_node_watchers "))
+
+
+def loops() -> None:
+    append_in_a_new_loop(), append_in_a_new_loop()
+    watch = async_client.watch(SUBJECT)
+
+    async def take() -> int:
+        return (await anext(watch)).index
+
+    first, second = asyncio.run(take()), asyncio.run(take())
+    third = append_in_a_new_loop()
+    check.assertEqual([first, second, asyncio.run(take())], [it.index for it in client.read(SUBJECT).operations])
+    check.assertLess(second, third)
+    asyncio.run(async_client.close())
+    with check.assertRaisesRegex(raftlog.NotAppendedError, "closed"):
+        append_in_a_new_loop()
+
+
+def forks() -> None:
+    append(), append_in_a_new_loop()
+    with multiprocessing.get_context("fork").Pool(2) as pool:
+        # Children that shared a session would be given the answers of each other.
+        indexes = pool.map(append, range(10), 1) + pool.map(append_in_a_new_loop, range(4), 1)
+    check.assertEqual(len({*indexes, append()}), 15)
+    expect_operations(17)
+
+
+def forks_during_calls() -> None:
+    append()
+    watch, is_forking = client.watch(SUBJECT), True
+
+    def write() -> int:
+        count = 0
+        while is_forking:
+            count += bool(append())
+        return count
+
+    def child() -> None:
+        # Parent and child each continue the watch.
+        index = append()
+        check.assertTrue(any(operation.index == index for operation in watch))
+
+    with ThreadPoolExecutor() as threads:
+        writers, seen = [threads.submit(write) for _ in range(2)], []
+        try:
+            for _ in range(5):
+                seen.append(next(watch))
+                in_fork(child)
+        finally:
+            is_forking = False
+    count = 6 + sum(writer.result() for writer in writers)
+    seen += [next(watch) for _ in range(count - 5)]
+    check.assertEqual(seen, client.read(SUBJECT).operations)
+
+
+def fork_with_an_open_async_client() -> None:
+    def child() -> None:
+        for call in (append, append_in_a_new_loop):
+            with ThreadPoolExecutor() as threads, check.assertRaisesRegex(raftlog.NotAppendedError, "fork.*spawn"):
+                threads.submit(call).result()
+
+    async def parent() -> None:
+        async with async_client:
+            await async_client.append("x", subject=SUBJECT)
+            in_fork(child)
+            await async_client.append("x", subject=SUBJECT)
+            with check.assertRaises(raftlog.Error):
+                await async_client.query("the node has no state machine", timeout=0.1)
+        in_fork(append)
+
+    asyncio.run(parent())
+    expect_operations(3)
+
+
+def gevent() -> None:
+    # More connections than gevent's pool has threads.
+    watches = [raftlog.Client(ADDRESS, timeout=30).watch(SUBJECT) for _ in range(12)]
+    with ThreadPoolExecutor(64) as greenlets:
+        waiting = [greenlets.submit(next, watch) for watch in watches]
+        wait_until(lambda: watchers() >= len(watches))
+        indexes = list(greenlets.map(append, range(50)))
+        check.assertEqual({future.result().index for future in waiting}, {min(indexes)})
+    with check.assertRaisesRegex(RuntimeError, "no running event loop"):
+        asyncio.get_running_loop()
+    timeout = importlib.import_module("gevent").Timeout
+    with check.assertRaises(timeout), timeout(0.05):
+        next(client.watch("silent"))
+    append_in_a_new_loop()
+    in_fork(append)
+    expect_operations(52)
+
+
+def dropped() -> None:
+    gc.disable()
+    append()
+    files, threads = len(os.listdir("/proc/self/fd")), threading.active_count()
+    for _ in range(20):
+        next(client.watch(SUBJECT))
+        next(raftlog.Client(ADDRESS).watch(SUBJECT))
+    wait_until(lambda: watchers() == 0 and threading.active_count() < threads + 10)
+
+    async def drop() -> None:
+        for _ in range(20):
+            await anext(async_client.watch(SUBJECT))
+            await anext(raftlog.AsyncClient(ADDRESS).watch(SUBJECT))
+        await asyncio.to_thread(wait_until, lambda: watchers() == 0 and len(os.listdir("/proc/self/fd")) < files + 15)
+
+    asyncio.run(drop())
+
+
+def finalizers_and_exit() -> None:
+    class Owner:
+        def __init__(self) -> None:
+            self.client, self.cycle = raftlog.Client(ADDRESS), self
+            self.watch = self.client.watch(SUBJECT)
+            next(self.watch)
+
+        def __del__(self) -> None:
+            self.watch.close()
+            self.client.close()
+
+    class Late:
+        def __del__(self, client: raftlog.Client = client, write: Callable[[int, bytes], int] = os.write) -> None:
+            try:
+                client.append("too late")
+            except Exception as error:
+                write(1, str(error).encode())
+
+    append()
+    # Any thread collects garbage, at any time.
+    gc.set_threshold(10, 1, 1)
+    for _ in range(10):
+        Owner()
+    gc.set_threshold(700, 10, 10)
+    signal.signal(signal.SIGALRM, lambda *_: waiting.close())
+    waiting = client.watch("silent")
+    signal.setitimer(signal.ITIMER_REAL, 0.05)
+    check.assertEqual(list(waiting), [])
+    globals().update(owner=Owner(), late=Late())
+    atexit.register(client.close)
+    atexit.register(lambda: print("appended at exit", append(), flush=True))
+
+
+if __name__ == "__main__":
+    globals()[sys.argv[1]]()
