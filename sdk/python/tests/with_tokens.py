@@ -1,4 +1,4 @@
-"""`with_tokens.py ADDRESS`: a watch continues exactly after each operation, with any server."""
+"""`with_tokens.py ADDRESS`: a watch of a new cluster continues exactly after each operation."""
 
 import sys
 import unittest

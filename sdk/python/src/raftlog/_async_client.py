@@ -145,7 +145,7 @@ class AsyncWatch:
 
     @property
     def resume_token(self) -> str | None:
-        """Continues this watch in another process. It moves with each message, so a few operations may come again."""
+        """Continues after the last operation that this watch has returned, also in another process."""
         return self._reader.resume_token
 
     def __aiter__(self) -> AsyncWatch:

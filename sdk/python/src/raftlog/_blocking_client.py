@@ -184,7 +184,7 @@ class Watch:
 
     @property
     def resume_token(self) -> str | None:
-        """Continues this watch in another process. It moves with each message, so a few operations may come again."""
+        """Continues after the last operation that this watch has returned, also in another process."""
         return self._reader.resume_token
 
     def __iter__(self) -> Watch:

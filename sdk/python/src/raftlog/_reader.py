@@ -15,13 +15,15 @@ from ._errors import Error, NoLongerHeldError, OtherPastError, number
 from ._loop import resolve, sleep, wait_any
 from ._retry import TIMED_OUT, Attempts, Failure, Kind
 from ._types import History, Operation, to_operation
-from .v1.operation_log_pb2 import ReadRequest, ReadResponse, WatchRequest, WatchResponse
+from .v1.operation_log_pb2 import LoggedOperation, ReadRequest, ReadResponse, WatchRequest, WatchResponse
 
 # A watch gets a message every 5 seconds, also while nothing happens. The limit doubles each time that it is
 # reached before operations arrive, as a long message on a slow link looks like silence.
 SILENCE_MAX = 20.0
 # A watch that breaks after this time, without a reason, may only have been idle for too long for a proxy.
 IDLE_MIN = 1.0
+# A token of version 0.2.0 is `1.`, the cluster, an index and its running hash, each as 16 hexadecimal digits.
+TOKEN_BEGINNING, TOKEN_LENGTH, TOKEN_INDEX_AT = "1.", 50, 18
 
 Texts = str | Iterable[str] | None
 
@@ -96,11 +98,14 @@ class Reader:
         self._has_filter = bool(request.subjects or request.subject_prefixes)
         self._is_selective = self._has_filter or (isinstance(request, ReadRequest) and request.limit + request.last > 0)
         self._has_limit = isinstance(request, ReadRequest) and request.limit > 0
-        # The token after the received operations, and after those that were taken.
-        self._token = self._taken_token = request.resume_token if isinstance(request, WatchRequest) else ""
+        # The token after the received operations.
+        self._token = request.resume_token if isinstance(request, WatchRequest) else ""
+        # The token after the operations that were taken.
+        self.resume_token = self._token or None
         # Unknown after a token, until an operation arrives.
         self._next = 0 if self._token else max(request.from_index, 1)
-        self._received: deque[Operation] = deque()
+        # Each with the value of `resume_token` once it is taken, if that changes.
+        self._received: deque[tuple[Operation, str | None]] = deque()
         self._stream: _OpenStream | None = None
         # Done when the call of `receive` that is in progress has ended.
         self._receiving: asyncio.Future[None] | None = None
@@ -111,16 +116,16 @@ class Reader:
         self.searched_through = 0
 
     @property
-    def resume_token(self) -> str | None:
-        return (self._taken_token if self._received else self._token) or None
-
-    @property
     def is_exhausted(self) -> bool:
         return self._is_closed or (self._has_ended and not self._received)
 
     def take(self) -> Operation | None:
         """The next operation that has arrived."""
-        return self._received.popleft() if self._received and not self._is_closed else None
+        if self._is_closed or not self._received:
+            return None
+        operation, token = self._received.popleft()
+        self.resume_token = token or self.resume_token
+        return operation
 
     def close(self) -> None:
         """Any thread may call this, also in a finalizer."""
@@ -240,8 +245,15 @@ class Reader:
                 text = f"it sent operation {operation.index} instead of {following}: do not use its answers"
                 raise Failure(Kind.REFUSED, address, text)
             following = operation.index + 1
-        self._received.extend(map(to_operation, message.operations))
-        self._taken_token, self._token = self._token, token or self._token
+        last = following - 1
+        operations = [to_operation(logged, _token_after(logged, last, token)) for logged in message.operations]
+        if operations:
+            # With a filter, the token of the message may lie beyond its last operation. Retention reaches it later.
+            tokens = [*(operation.resume_token for operation in operations[:-1]), token or operations[-1].resume_token]
+            self._received.extend(zip(operations, tokens, strict=True))
+        elif token:
+            self.resume_token = token
+        self._token = token or self._token
         self._next = following
         self._advance(message)
 
@@ -270,6 +282,15 @@ class Reader:
     def _end(self) -> None:
         self._has_ended = True
         self.disconnect()
+
+
+def _token_after(operation: LoggedOperation, last: int, token: str) -> str | None:
+    """The token of an operation. Version 0.2.0 sends only the `token` of the message, which follows index `last`."""
+    if operation.resume_token:
+        return operation.resume_token
+    if len(token) == TOKEN_LENGTH and token.startswith(TOKEN_BEGINNING):
+        return f"{token[:TOKEN_INDEX_AT]}{operation.index:016x}{operation.running_hash:016x}"
+    return token if token and operation.index == last else None
 
 
 def _too_old(address: str) -> Failure:

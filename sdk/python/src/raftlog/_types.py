@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime, timedelta, timezone
 
 from .v1.operation_log_pb2 import LoggedOperation
@@ -39,6 +39,8 @@ class Operation:
     """The identity of the client; empty if it was anonymous."""
     submission_continues: bool
     """The next operation was appended atomically with this one."""
+    resume_token: str | None = field(default=None, compare=False, repr=False)
+    """In a watch, the token that continues after this operation. Otherwise None."""
 
     @property
     def time(self) -> datetime | None:
@@ -104,7 +106,7 @@ def to_bytes(data: bytes | str) -> bytes:
     raise TypeError(f"expected bytes or str, not {type(data).__name__}")
 
 
-def to_operation(message: LoggedOperation | AppliedOperation) -> Operation:
+def to_operation(message: LoggedOperation | AppliedOperation, resume_token: str | None = None) -> Operation:
     headers = message.headers
     return Operation(
         message.index,
@@ -116,6 +118,7 @@ def to_operation(message: LoggedOperation | AppliedOperation) -> Operation:
         message.time_micros,
         message.submitter,
         message.submission_continues,
+        resume_token,
     )
 
 
