@@ -2966,7 +2966,7 @@ spec:
                       all:
                         description: |-
                           Whether nodes and replicators keep every operation, and give new members the whole history. Full volumes then refuse submissions.
-                          Operations that were dropped before do not come back.
+                          Operations that were dropped before do not come back. Only false, or a limit, ends it: removing the field does not.
                         type: boolean
                       bytes:
                         description: The total size of operations, such as 256Mi.
@@ -3761,17 +3761,13 @@ spec:
                       rule: '!isQuantity(self) || quantity(self).compareTo(quantity(''32Mi''))
                         >= 0'
                   storageClassName:
-                    description: The storage class. The default is that of the Kubernetes
-                      cluster.
+                    description: |-
+                      The storage class. The default is that of the Kubernetes cluster. After a change, only new volumes have the new class: condition
+                      StorageResizeUnsupported has the commands that replace the others.
                     maxLength: 253
                     nullable: true
                     type: string
                 type: object
-                x-kubernetes-validations:
-                - message: 'storage.storageClassName cannot change, as volumes cannot
-                    change their class: restore it, or create a new RaftCluster'
-                  rule: has(self.storageClassName) == has(oldSelf.storageClassName)
-                    && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
               testClient:
                 default:
                   enabled: false
@@ -4775,3 +4771,13 @@ spec:
             matchLabels:
               app.kubernetes.io/name: raft-operator
               app.kubernetes.io/instance: raft-operator
+      # By default, a pod stays on a failed Kubernetes node for five minutes, and no status follows its cluster meanwhile.
+      tolerations:
+        - key: node.kubernetes.io/not-ready
+          operator: Exists
+          effect: NoExecute
+          tolerationSeconds: 5
+        - key: node.kubernetes.io/unreachable
+          operator: Exists
+          effect: NoExecute
+          tolerationSeconds: 5

@@ -53,7 +53,8 @@ log:
 # User and group of the operator's pods and of helm test. Assigned leaves them to OpenShift, which assigns them by namespace.
 runAsUser: 65532
 
-# Scheduling of the operator's pods.
+# Scheduling of the operator's pods. They leave a failed Kubernetes node after 5 s, unless tolerations has the keys
+# node.kubernetes.io/not-ready and node.kubernetes.io/unreachable.
 nodeSelector: {}
 tolerations: []
 affinity: {}

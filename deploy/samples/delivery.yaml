@@ -1,7 +1,7 @@
 # Signed requests to an endpoint of yours, many subjects at a time. A subject that fails is parked, and stops no other.
 #   kubectl create secret generic webhook --from-literal=secret="whsec_$(openssl rand -base64 32)"
 #   kubectl apply -f deploy/samples/delivery.yaml
-#   kubectl raft delivery parked list
+#   kubectl raft parked delivery list
 apiVersion: raftlog.io/v1alpha1
 kind: RaftCluster
 metadata:

@@ -5,8 +5,9 @@ metadata:
   name: demo
 spec:
   replicas: 5
-  # Clients need TLS and a permission. raftctl in the pods has all permissions.
-  tls: {clients: Require}
+  # Every client that reaches it may submit and read, as curl does in the README; minimal.yaml requires TLS and a permission instead.
+  # raftctl in the pods has all permissions.
+  access: {anonymous: [submit, read]}
   storage:
     size: 256Mi
     retention:

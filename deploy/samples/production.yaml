@@ -14,7 +14,8 @@ spec:
   #  pullSecrets: [{name: registry}]
   storage:
     size: 10Gi
-    # Each acknowledgement waits for an fsync, so the latency of the storage class determines that of the cluster. It cannot change later.
+    # Each acknowledgement waits for an fsync, so the latency of the storage class determines that of the cluster. To change it later,
+    # you replace every volume.
     #storageClassName: fast-ssd
     retention:
       # A new RaftCluster of the same name adopts retained volumes.

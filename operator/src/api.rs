@@ -48,6 +48,11 @@ impl CallError {
         }
     }
 
+    /// Whether server-side apply may have refused a field that the CRD lacks. Other failures have the same codes.
+    pub fn may_be_undeclared_field(&self) -> bool {
+        matches!(self.code(), Some(400 | 500))
+    }
+
     /// Whether the object has changed since it was observed.
     pub fn is_stale(&self) -> bool {
         matches!(self.code(), Some(404 | 409)) || self.is_of_other_object()

@@ -2597,7 +2597,7 @@ spec:
                       all:
                         description: |-
                           Whether nodes and replicators keep every operation, and give new members the whole history. Full volumes then refuse submissions.
-                          Operations that were dropped before do not come back.
+                          Operations that were dropped before do not come back. Only false, or a limit, ends it: removing the field does not.
                         type: boolean
                       bytes:
                         description: The total size of operations, such as 256Mi.
@@ -3324,16 +3324,13 @@ spec:
                     - message: "storage.size must be at least 32Mi: the log needs room for segments and snapshots"
                       rule: "!isQuantity(self) || quantity(self).compareTo(quantity('32Mi')) >= 0"
                   storageClassName:
-                    description: The storage class. The default is that of the Kubernetes cluster.
+                    description: |-
+                      The storage class. The default is that of the Kubernetes cluster. After a change, only new volumes have the new class: condition
+                      StorageResizeUnsupported has the commands that replace the others.
                     maxLength: 253
                     nullable: true
                     type: string
                 type: object
-                x-kubernetes-validations:
-                - message: "storage.storageClassName cannot change, as volumes cannot change their class: restore it, or create a new RaftCluster"
-                  rule: >-
-                    has(self.storageClassName) == has(oldSelf.storageClassName) &&
-                    (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)
               testClient:
                 default:
                   enabled: false

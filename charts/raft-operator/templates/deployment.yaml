@@ -91,10 +91,21 @@ spec:
       nodeSelector:
         {{- toYaml . | nindent 8 }}
       {{- end }}
-      {{- with .Values.tolerations }}
+      # By default, a pod stays on a failed Kubernetes node for five minutes, and no status follows its cluster meanwhile.
       tolerations:
-        {{- toYaml . | nindent 8 }}
-      {{- end }}
+        {{- $given := list }}
+        {{- range .Values.tolerations }}
+        {{- $given = append $given .key }}
+        - {{ toYaml . | indent 10 | trim }}
+        {{- end }}
+        {{- range tuple "node.kubernetes.io/not-ready" "node.kubernetes.io/unreachable" }}
+        {{- if not (has . $given) }}
+        - key: {{ . }}
+          operator: Exists
+          effect: NoExecute
+          tolerationSeconds: 5
+        {{- end }}
+        {{- end }}
       {{- with .Values.affinity }}
       affinity:
         {{- toYaml . | nindent 8 }}

@@ -20,6 +20,7 @@ use crate::crd::status::{Images, MemberStatus};
 use crate::resources::feature_levels::FeatureLevels;
 use crate::resources::pod_defaults::PodDefaults;
 use crate::resources::record::{Formation, Record};
+use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::tests::{cluster, images};
 use crate::resources::tls::has_certificates;
 use crate::resources::{Kind, pod};
@@ -138,12 +139,25 @@ impl World {
             pod_defaults: PodDefaults::LATEST,
             has_certificates: has_certificates(&self.template()),
             restarted_at: None,
-            size: Some("1Gi".into()),
+            claims: Some(ClaimTemplate {
+                size: "1Gi".into(),
+                class: None,
+            }),
             origin: Origin {
                 generation: Some(1),
                 ..Origin::default()
             },
         });
+    }
+
+    /// What the StatefulSet's new PVCs request.
+    pub(crate) fn claim_template(&mut self) -> &mut ClaimTemplate {
+        let set = self.observed.stateful_set.as_mut().unwrap();
+        set.claims.as_mut().unwrap()
+    }
+
+    pub(crate) fn claim(&mut self, node: u32) -> &mut ClaimView {
+        self.observed.claims.get_mut(&node).unwrap()
     }
 
     pub(crate) fn add_pod(&mut self, node: u32) {
@@ -333,7 +347,7 @@ impl World {
                 let how = if *force { " by force" } else { "" };
                 format!("replace {claim} of {pod}{how}")
             }
-            Some(Step::ReplaceStatefulSet { name, size, .. }) => format!("replace {name} for {size}"),
+            Some(Step::ReplaceStatefulSet { name, claims, .. }) => format!("replace {name} for {claims}"),
             Some(Step::ChangeMembership { request, .. }) => {
                 let changes = request
                     .changes

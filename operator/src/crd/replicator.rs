@@ -73,7 +73,7 @@ impl ExecuteOn {
 #[serde(rename_all = "camelCase")]
 pub struct HistorySpec {
     /// Whether nodes and replicators keep every operation, and give new members the whole history. Full volumes then refuse submissions.
-    /// Operations that were dropped before do not come back.
+    /// Operations that were dropped before do not come back. Only false, or a limit, ends it: removing the field does not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "bool")]
     pub all: Option<bool>,
@@ -100,6 +100,11 @@ impl HistorySpec {
     /// Whether no operation is dropped.
     pub fn keeps_all(&self) -> bool {
         self.all == Some(true)
+    }
+
+    /// Whether it asks for old operations to be dropped, by `all: false` or by a limit.
+    pub fn drops(&self) -> bool {
+        !self.keeps_all() && !self.is_empty()
     }
 
     fn is_empty(&self) -> bool {

@@ -392,7 +392,7 @@ fn names_are_valid_for_services_and_do_not_collide() {
 }
 
 #[test]
-fn size_cannot_shrink_below_the_volumes_and_storage_class_cannot_change() {
+fn size_cannot_shrink_below_the_volumes_and_storage_class_can_change() {
     for (before, after, volumes, part) in [
         ("storage: {size: 1Gi}", "storage: {size: 2Gi}", None, ""),
         ("storage: {size: 1Gi}", "storage: {size: 1024Mi}", None, ""),
@@ -415,12 +415,12 @@ fn size_cannot_shrink_below_the_volumes_and_storage_class_cannot_change() {
             None,
             "whole number",
         ),
-        ("{}", "storage: {storageClassName: fast}", None, "cannot change"),
+        ("{}", "storage: {storageClassName: fast}", None, ""),
         (
             "storage: {storageClassName: slow}",
             "storage: {storageClassName: fast}",
             None,
-            "cannot change",
+            "",
         ),
     ] {
         let mut after_change = cluster(after);

@@ -312,13 +312,6 @@ impl PullPolicy {
 
 /// The volume of each pod.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize, KubeSchema)]
-#[x_kube(
-    validation = Rule::new(
-        "has(self.storageClassName) == has(oldSelf.storageClassName) && (!has(self.storageClassName) || self.storageClassName == oldSelf.storageClassName)"
-    ).message(
-        "storage.storageClassName cannot change, as volumes cannot change their class: restore it, or create a new RaftCluster"
-    )
-)]
 #[serde(rename_all = "camelCase")]
 pub struct StorageSpec {
     /// The size of each pod's volume, such as 1Gi; at least 32Mi. Volumes grow if their storage class allows it; otherwise only new volumes
@@ -334,7 +327,8 @@ pub struct StorageSpec {
         )
     )]
     pub size: String,
-    /// The storage class. The default is that of the Kubernetes cluster.
+    /// The storage class. The default is that of the Kubernetes cluster. After a change, only new volumes have the new class: condition
+    /// StorageResizeUnsupported has the commands that replace the others.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     pub storage_class_name: Option<String>,

@@ -73,15 +73,20 @@ pub struct RaftClusterStatus {
 }
 
 impl RaftClusterStatus {
-    /// The status without the fields that the CRD of version 0.1.0 lacks.
-    #[must_use]
-    pub fn for_released_definition(&self) -> Self {
-        let mut status = self.clone();
-        (status.first_index, status.feature_level) = (None, None);
-        for member in &mut status.members {
+    /// The status without the fields that the CRD of 0.1.0 (93444da) lacks, and then without those that its first CRD (5b0c534) lacks.
+    pub fn for_released_definitions(&self) -> [Self; 2] {
+        let mut second = self.clone();
+        (second.first_index, second.feature_level) = (None, None);
+        for member in &mut second.members {
             member.first_index = None;
         }
-        status
+        let mut first = second.clone();
+        (first.archive, first.tls) = (None, None);
+        (first.disk, first.volume_size) = (None, None);
+        for member in &mut first.members {
+            member.disk = None;
+        }
+        [second, first]
     }
 }
 

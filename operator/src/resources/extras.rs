@@ -105,7 +105,8 @@ mod tests {
             for container in containers(spec).iter().take(2) {
                 for variable in container["env"].as_array().unwrap() {
                     let name = variable["name"].as_str().unwrap();
-                    assert!(VARIABLES_OF_THE_OPERATOR.contains(&name), "{name}");
+                    let gives_way = super::super::pod::RETAIN_ALL_VARIABLES.contains(&name);
+                    assert!(VARIABLES_OF_THE_OPERATOR.contains(&name) || gives_way, "{name}");
                 }
             }
         }

@@ -39,6 +39,8 @@ pub const CLUSTER_ID: &str = "raftlog.io/cluster-id";
 pub const RENEW: &str = "raftlog.io/renew-certificates";
 /// Annotation of a RaftCluster: like [`RENEW`], but clients get no time to learn the new CA, and the old CA is withdrawn at once.
 pub const REVOKE: &str = "raftlog.io/revoke-certificates";
+/// Annotation of a RaftCluster: its value, which the condition Stalled gives, confirms that the cluster goes on without its lost fields.
+pub const CONFIRM_LOST_FIELDS: &str = "raftlog.io/confirm-lost-fields";
 /// Annotation of a pod: the version of the certificates and access rules that its kubelet was made to fetch.
 pub const FILES: &str = "raftlog.io/files";
 /// Annotation of the archiver's pod: the digest of the settings of its ServiceAccount.
@@ -231,7 +233,12 @@ mod tests {
         cluster.metadata.labels = Some(given.map(|(key, _)| (key.to_owned(), "x".to_owned())).into());
         let template = pod::template(&cluster, &images());
         let mut objects = supporting(&cluster, &images(), false);
-        objects.push(stateful_set::build(&cluster, &template, 3, "1Gi"));
+        objects.push(stateful_set::build(
+            &cluster,
+            &template,
+            3,
+            &stateful_set::ClaimTemplate::of(&cluster),
+        ));
         objects.push(Record::default().resource(&cluster));
         for object in objects {
             let body = object.body.as_ref().unwrap();

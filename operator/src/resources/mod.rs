@@ -10,6 +10,7 @@ pub mod disruption_budget;
 mod executor;
 mod extras;
 pub mod feature_levels;
+pub mod fields;
 mod http_api;
 pub mod kind;
 pub mod meta;
@@ -134,7 +135,12 @@ pub(crate) mod tests {
         );
         let mut all = supporting(&cluster, &images(), true);
         let template = pod::template(&cluster, &images());
-        all.push(stateful_set::build(&cluster, &template, 3, "1Gi"));
+        all.push(stateful_set::build(
+            &cluster,
+            &template,
+            3,
+            &stateful_set::ClaimTemplate::of(&cluster),
+        ));
         all.push(record::Record::default().resource(&cluster));
         assert_eq!(all.len(), 15);
         for resource in all {

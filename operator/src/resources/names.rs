@@ -53,6 +53,11 @@ pub fn record(cluster: &str) -> String {
     format!("{cluster}-record")
 }
 
+/// The ConfigMap with what the operator remembers of the spec's fields.
+pub fn fields(cluster: &str) -> String {
+    format!("{cluster}-fields")
+}
+
 /// The Secret with the CA of peer certificates, which no pod mounts.
 pub fn peer_ca(cluster: &str) -> String {
     format!("{cluster}-peer-ca")

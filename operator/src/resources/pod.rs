@@ -24,6 +24,11 @@ const DATA: &str = "/var/lib/raftlog";
 /// The socket at which the replicator serves its node.
 const SOCKET: &str = "unix:///run/raftlog/replicator.sock";
 
+/// The variables of `--retain-all`, for a node and for a replicator.
+pub const RETAIN_ALL_VARIABLES: [&str; 2] = [NODE_RETAIN_ALL, REPLICATOR_RETAIN_ALL];
+const NODE_RETAIN_ALL: &str = "RAFT_RETAIN_ALL";
+const REPLICATOR_RETAIN_ALL: &str = "REPLICATOR_RETAIN_ALL";
+
 /// Properties of a template that a cluster keeps, as others would restart its pods.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct PinnedSettings {
@@ -35,6 +40,8 @@ pub struct PinnedSettings {
     pub restore: bootstrap::Stage,
     /// Whether its nodes get the settings of the HTTP API even without `spec.httpApi`.
     pub http_api: bool,
+    /// Whether its pods are told to forget `--retain-all` if the spec drops operations.
+    pub ends_retain_all: bool,
 }
 
 impl PinnedSettings {
@@ -63,6 +70,7 @@ fn default_template(cluster: &RaftCluster, images: &Images, defaults: PodDefault
         certificates: tls::is_wanted(cluster),
         restore: bootstrap::Stage::Due,
         http_api: defaults != PodDefaults::FIRST,
+        ends_retain_all: defaults != PodDefaults::FIRST,
     };
     template_with(cluster, images, kept)
 }
@@ -209,6 +217,7 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Pinned
     if kept.http_api || spec.http_api.is_some() {
         environment.extend(http_api::variables(cluster));
     }
+    environment.extend(end_of_retain_all(cluster, kept, NODE_RETAIN_ALL));
     let mut volume_mounts = mounts(cluster, "node");
     if kept.certificates {
         environment.extend(tls::node_variables(cluster));
@@ -229,6 +238,14 @@ fn node(cluster: &RaftCluster, images: &Images, requests: Requests, kept: Pinned
     });
     set_arguments(&mut container, cluster, Vec::new());
     container
+}
+
+/// Nodes and replicators remember `--retain-all` until it is false. That takes the variable, as the flag of version 0.2.0 has no value.
+/// `spec.env` may have the variable, and then decides.
+fn end_of_retain_all(cluster: &RaftCluster, kept: PinnedSettings, name: &str) -> Option<Value> {
+    let spec = &cluster.spec;
+    let is_given = spec.env.iter().any(|given| given.name == name);
+    (kept.ends_retain_all && spec.replicator.retention.drops() && !is_given).then(|| variable(name, "false"))
 }
 
 /// Gives a node or replicator its flags. A version that is too old for one of them does not start, while it would ignore a variable.
@@ -260,6 +277,7 @@ fn replicator(cluster: &RaftCluster, images: &Images, requests: Requests, kept: 
         variable("REPLICATOR_LISTEN", &format!("{listen}:{REPLICATOR_PORT}")),
         variable("RUST_LOG", &spec.log.level),
     ]);
+    environment.extend(end_of_retain_all(cluster, kept, REPLICATOR_RETAIN_ALL));
     let mut volume_mounts = mounts(cluster, "replicator");
     volume_mounts.extend(executor::files(&spec.replicator).map(|(_, mount)| mount));
     if kept.certificates {
@@ -395,7 +413,17 @@ mod tests {
             assert_eq!(container["args"], json!(["--id-from-hostname", "--retain-all"]));
             assert_eq!(container["terminationMessagePolicy"], "FallbackToLogsOnError");
         }
-        assert_eq!(of("replicator: {retention: {all: false}}"), of("replicas: 3"));
+        for (spec, expected) in [
+            ("replicas: 3", None),
+            ("replicator: {retention: {all: false}}", Some("false")),
+            (
+                "replicator: {retention: {age: 1h}}\nenv: [{name: RAFT_RETAIN_ALL, value: 'true'}]",
+                Some("true"),
+            ),
+        ] {
+            let value = variable_of(container(&of(spec), "node"), NODE_RETAIN_ALL);
+            assert_eq!(value.as_deref(), expected, "{spec}");
+        }
     }
 
     #[test]

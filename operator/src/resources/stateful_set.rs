@@ -1,5 +1,7 @@
 //! The StatefulSet with a cluster's pods and volumes.
 
+use std::fmt;
+
 use kube::ResourceExt as _;
 use serde_json::{Value, json};
 
@@ -8,9 +10,55 @@ use super::names::{self, VOLUME};
 use super::{Kind, Resource};
 use crate::crd::RaftCluster;
 use crate::crd::spec::Retention;
+use crate::quantity::bytes;
 
-/// StatefulSet `demo`. `size` is that of new PVCs. It is immutable in a StatefulSet, so the operator resizes each PVC by itself.
-pub fn build(cluster: &RaftCluster, template: &Value, replicas: u32, size: &str) -> Resource {
+/// The volume that new PVCs request. It is immutable in a StatefulSet, so the operator resizes each PVC by itself.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClaimTemplate {
+    /// Its size.
+    pub size: String,
+    /// Its storage class; none for the default class.
+    pub class: Option<String>,
+}
+
+impl ClaimTemplate {
+    /// That of the spec.
+    pub fn of(cluster: &RaftCluster) -> Self {
+        let storage = &cluster.spec.storage;
+        Self {
+            size: storage.size.clone(),
+            class: storage.storage_class_name.clone(),
+        }
+    }
+
+    /// That of a StatefulSet, if it has one.
+    pub fn of_stateful_set(body: &Value) -> Option<Self> {
+        let spec = body.pointer("/spec/volumeClaimTemplates/0/spec")?;
+        let text = |pointer| spec.pointer(pointer).and_then(Value::as_str).map(str::to_owned);
+        Some(Self {
+            size: text("/resources/requests/storage")?,
+            class: text("/storageClassName"),
+        })
+    }
+
+    /// Whether both request the same, as far as their sizes can be compared.
+    pub fn is_like(&self, other: &Self) -> bool {
+        let sizes = bytes(&self.size).zip(bytes(&other.size));
+        self.class == other.class && sizes.is_none_or(|(own, other)| own == other)
+    }
+}
+
+impl fmt::Display for ClaimTemplate {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.class {
+            Some(class) => write!(f, "{} and storage class {class}", self.size),
+            None => f.write_str(&self.size),
+        }
+    }
+}
+
+/// StatefulSet `demo`.
+pub fn build(cluster: &RaftCluster, template: &Value, replicas: u32, claims: &ClaimTemplate) -> Resource {
     let name = cluster.name_any();
     let labels = selector(cluster, Component::Node);
     let body = json!({
@@ -33,19 +81,19 @@ pub fn build(cluster: &RaftCluster, template: &Value, replicas: u32, size: &str)
                 "whenScaled": Retention::Retain.name(),
             },
             "template": template,
-            "volumeClaimTemplates": [claim(cluster, size)],
+            "volumeClaimTemplates": [claim(cluster, claims)],
         },
     });
     Resource::new(Kind::StatefulSet, name, Some(body))
 }
 
-fn claim(cluster: &RaftCluster, size: &str) -> Value {
+fn claim(cluster: &RaftCluster, claims: &ClaimTemplate) -> Value {
     let mut spec = json!({
         "accessModes": ["ReadWriteOnce"],
-        "resources": {"requests": {"storage": size}},
+        "resources": {"requests": {"storage": claims.size}},
         "volumeMode": "Filesystem",
     });
-    if let Some(class) = &cluster.spec.storage.storage_class_name {
+    if let Some(class) = &claims.class {
         spec["storageClassName"] = json!(class);
     }
     json!({
@@ -68,7 +116,11 @@ mod tests {
             "replicas: 5\nstorage: {size: 2Gi, retention: {whenDeleted: Delete, whenScaled: Delete}}",
         );
         let template = pod::template(&cluster, &images());
-        let body = build(&cluster, &template, 5, "1Gi").body.unwrap();
+        let claims = ClaimTemplate {
+            size: "1Gi".into(),
+            class: None,
+        };
+        let body = build(&cluster, &template, 5, &claims).body.unwrap();
         let spec = &body["spec"];
         assert_eq!(spec["replicas"], 5);
         assert_eq!(spec["updateStrategy"]["type"], "OnDelete");

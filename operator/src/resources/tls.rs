@@ -253,6 +253,11 @@ pub fn access(cluster: &RaftCluster, peers: Mode) -> Resource {
     config(cluster, names::access(&cluster.name_any()), &files)
 }
 
+/// The access file of nodes in such a ConfigMap.
+pub fn access_file_of(config_map: &Value) -> Option<Value> {
+    serde_json::from_str(config_map.get("data")?.get(ACCESS)?.as_str()?).ok()
+}
+
 fn config(cluster: &RaftCluster, name: String, data: &Value) -> Resource {
     let body = json!({
         "apiVersion": "v1",
@@ -292,6 +297,7 @@ mod tests {
             defaults: PodDefaults::LATEST,
             certificates: true,
             http_api: true,
+            ends_retain_all: true,
         };
         pod::template_with(&cluster(spec), &images(), kept)
     }

@@ -23,6 +23,7 @@ use crate::controller::observe::dialer::Dialer;
 use crate::controller::plan::step::Step;
 use crate::resources::Kind;
 use crate::resources::meta::{CLUSTER_ID, FILES, KEPT, MANAGER, ROLE};
+use crate::resources::stateful_set::ClaimTemplate;
 
 /// Carries out the steps of one RaftCluster.
 pub struct Applier {
@@ -31,8 +32,8 @@ pub struct Applier {
     pub(super) owner: String,
     pub(super) applied: BTreeMap<(Kind, String), Applied>,
     pub(super) repairs: Repairs,
-    /// The size of new volumes for which the StatefulSet was replaced last.
-    pub(super) replaced_for: Option<String>,
+    /// The PVC template for which the StatefulSet was replaced last.
+    pub(super) replaced_for: Option<ClaimTemplate>,
     /// Connects to nodes.
     pub dialer: Dialer,
     /// Writes that the cache does not show yet.
@@ -109,14 +110,14 @@ impl Applier {
             Step::ReplaceStatefulSet {
                 name,
                 uid,
-                size,
+                claims,
                 successor,
             } => {
-                self.check_successor(successor, size).await?;
+                self.check_successor(successor, claims).await?;
                 let target = Target::Object(Kind::StatefulSet, name.clone());
                 let deleted = self.delete::<StatefulSet>(name, uid, target, DeleteParams::orphan());
                 deleted.await.map_err(failed)?;
-                self.replaced_for = Some(size.clone());
+                self.replaced_for = Some(claims.clone());
                 Ok(())
             }
             Step::ReplaceVolume {

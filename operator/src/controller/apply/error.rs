@@ -42,16 +42,16 @@ pub enum StepError {
         /// The missing labels, as arguments.
         labels: String,
     },
-    /// Another client changes the size of new volumes.
+    /// Another client changes the size or the class of new volumes.
     #[error(
-        "{object} is not replaced, as its new volumes would not keep the size {size}: find the admission webhook or the client that changes \
-         it, or return to the previous spec.storage.size"
+        "{object} is not replaced, as its new volumes would not keep the size {claims}: find the admission webhook or the client that changes \
+         it, or return to the previous spec.storage"
     )]
     Resized {
         /// Its kind and name.
         object: String,
-        /// The wanted size.
-        size: String,
+        /// The wanted size and storage class.
+        claims: String,
     },
     /// A call to a node failed.
     #[error("{action}: {message}")]
@@ -63,8 +63,8 @@ pub enum StepError {
     },
     /// Another writer reverts each repair of the object.
     #[error(
-        "another client changes {object} after each repair: find it with `kubectl get --show-managed-fields`, and stop it or change \
-         the spec"
+        "another client changes {object} after each repair: find it with `kubectl get {object} --show-managed-fields --output yaml`, \
+         and stop it or change the spec"
     )]
     Contested {
         /// Its kind and name.

@@ -14,9 +14,9 @@ use super::error::StepError;
 use super::expectations::Target;
 use crate::api::{CallError, call};
 use crate::controller::observe::ownership;
-use crate::quantity::bytes;
 use crate::resources::meta::{APPLIED, MANAGER, may_be_inherited};
 use crate::resources::names::{self, PODS_MAX};
+use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{Kind, Resource};
 
 impl Applier {
@@ -102,15 +102,19 @@ impl Applier {
         Ok(())
     }
 
-    /// Fails if the StatefulSet could not be created again after its deletion, or not with that size of new volumes. The API server checks
+    /// Fails if the StatefulSet could not be created again after its deletion, or not with that PVC template. The API server checks
     /// a StatefulSet of another name without storing it.
-    pub(super) async fn check_successor(&self, successor: &Resource, size: &str) -> Result<(), StepError> {
+    pub(super) async fn check_successor(
+        &self,
+        successor: &Resource,
+        claims: &ClaimTemplate,
+    ) -> Result<(), StepError> {
         let resized = || StepError::Resized {
             object: successor.to_string(),
-            size: size.to_owned(),
+            claims: claims.to_string(),
         };
         // Otherwise another client could cause endless replacements.
-        if self.replaced_for.as_deref() == Some(size) {
+        if self.replaced_for.as_ref() == Some(claims) {
             return Err(resized());
         }
         self.check_claims(successor).await?;
@@ -129,9 +133,7 @@ impl Applier {
         };
         let created = call(self.objects(successor.kind).create(&parameters, &object)).await;
         let created = json!(created.map_err(|source| failed("replace", successor, source))?);
-        let created = created.pointer("/spec/volumeClaimTemplates/0/spec/resources/requests/storage");
-        let created = created.and_then(Value::as_str).and_then(bytes);
-        if created.is_some() && created == bytes(size) {
+        if ClaimTemplate::of_stateful_set(&created).is_some_and(|created| created.is_like(claims)) {
             Ok(())
         } else {
             Err(resized())

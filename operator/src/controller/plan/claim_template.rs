@@ -1,4 +1,4 @@
-//! Gives new PVCs the size of the spec. A StatefulSet's PVC template is immutable: the StatefulSet is deleted without its pods, and
+//! Gives new PVCs the size and the storage class of the spec. A StatefulSet's PVC template is immutable: the StatefulSet is deleted without its pods, and
 //! the new StatefulSet adopts them.
 
 use kube::ResourceExt as _;
@@ -7,21 +7,21 @@ use super::step::Step;
 use super::{Desired, Verdict};
 use crate::controller::view::Observed;
 use crate::controller::view::raft::Raft;
-use crate::quantity::bytes;
+use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{Resource, pod};
 
-/// Replaces the StatefulSet if new PVCs would have another size than that of the spec. `revision` is that of the wanted template, which
+/// Replaces the StatefulSet if new PVCs would differ from the spec. `revision` is that of the wanted template, which
 /// has to be the same without the StatefulSet: no pod restarts. `successor` is the new StatefulSet.
 pub(super) fn replace(
     revision: Option<&str>,
     desired: &Desired<'_>,
     observed: &Observed,
     raft: &Raft<'_>,
-    successor: impl FnOnce() -> Resource,
+    successor: impl FnOnce(&ClaimTemplate) -> Resource,
 ) -> Verdict {
-    let wanted = &desired.cluster.spec.storage.size;
+    let wanted = ClaimTemplate::of(desired.cluster);
     let set = observed.stateful_set.as_ref();
-    let Some(set) = set.filter(|set| !claims_have(set.size.as_deref(), wanted)) else {
+    let Some(set) = set.filter(|_| !is_prepared(desired, observed)) else {
         return Verdict::Pass;
     };
     if set.deleting {
@@ -31,19 +31,25 @@ pub(super) fn replace(
     let good = observed.record.good_template.as_ref();
     let is_known = good.is_none_or(|good| pod::revision(good) == revision);
     let is_settled = set.revision.as_deref() == revision && is_known;
-    if !is_settled || raft.leader.is_none() || raft.is_changing() {
+    let is_calm = observed.has_no_volume() || (raft.leader.is_some() && !raft.is_changing());
+    if !is_settled || !is_calm {
         return Verdict::Pass;
     }
     Verdict::Do(Step::ReplaceStatefulSet {
         name: desired.cluster.name_any(),
         uid: set.uid.clone(),
-        size: wanted.clone(),
-        successor: successor(),
+        successor: successor(&wanted),
+        claims: wanted,
     })
 }
 
-/// Whether PVCs of this size have the wanted size, as far as both can be compared.
-pub fn claims_have(size: Option<&str>, wanted: &str) -> bool {
-    let sizes = size.and_then(bytes).zip(bytes(wanted));
-    sizes.is_none_or(|(size, wanted)| size == wanted)
+/// The PVC template of the StatefulSet, or else that of the spec.
+pub(super) fn in_use(desired: &Desired<'_>, observed: &Observed) -> ClaimTemplate {
+    let claims = observed.stateful_set.as_ref().and_then(|set| set.claims.clone());
+    claims.unwrap_or_else(|| ClaimTemplate::of(desired.cluster))
+}
+
+/// Whether new PVCs are those of the spec.
+pub fn is_prepared(desired: &Desired<'_>, observed: &Observed) -> bool {
+    in_use(desired, observed).is_like(&ClaimTemplate::of(desired.cluster))
 }

@@ -69,8 +69,20 @@ pub(super) fn change(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>
         .or_else(|| membership.wait_for_learners())
 }
 
-/// Surplus members stay while only they have a part of the history. Other rules go on meanwhile: a restart may be what is missing.
-pub(super) fn wait_for_history(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+/// Surplus members stay while the PVC of a remaining member is in Terminating, or while only they have a part of the history. Other rules
+/// go on meanwhile: a restart may be what is missing.
+pub(super) fn wait_for_data(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+    let has_surplus = raft
+        .members()
+        .iter()
+        .any(|member| member.node > desired.replicas());
+    let mut remaining = observed.claims.range(..=desired.replicas());
+    if let Some((_, claim)) = remaining.find(|(_, claim)| has_surplus && claim.deleting) {
+        return Verdict::Wait(format!(
+            "waits with the removal of members until PVC {}, which is in Terminating, is replaced",
+            claim.name
+        ));
+    }
     let lost = desired.history_lost_with(observed, raft, |node| node > desired.replicas());
     lost.map_or(Verdict::Pass, |first| {
         Verdict::Wait(format!(
@@ -215,7 +227,7 @@ impl Membership<'_> {
             .iter()
             .filter(|member| member.node > self.replicas)
             .collect();
-        if surplus.is_empty() || wait_for_history(desired, self.observed, self.raft) != Verdict::Pass {
+        if surplus.is_empty() || wait_for_data(desired, self.observed, self.raft) != Verdict::Pass {
             return Verdict::Pass;
         }
         if surplus

@@ -2,6 +2,7 @@
 
 pub mod claim_template;
 mod claims;
+pub mod fields;
 mod files;
 mod formation;
 pub mod images;
@@ -15,6 +16,7 @@ mod restore;
 mod size;
 pub mod step;
 mod template;
+pub mod terminating;
 pub mod tls;
 
 use std::time::Duration;
@@ -27,6 +29,7 @@ use super::view::raft::Raft;
 use super::view::stateful_set::Origin;
 use crate::crd::RaftCluster;
 use crate::crd::status::Images;
+use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{self, Resource, pod, record::Record};
 
 /// The wanted state.
@@ -163,6 +166,11 @@ impl Verdict {
 /// Plans the next actions.
 pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
     let raft = Raft::new(&observed.pods, desired.patience());
+    fields::hold(desired, observed, &raft).unwrap_or_else(|| converge(desired, observed, raft))
+}
+
+/// The next actions towards a spec that is complete.
+fn converge(desired: &Desired<'_>, observed: &Observed, raft: Raft<'_>) -> Plan {
     let images = desired.images(observed);
     let wanted = template::wanted(desired, &images, observed);
     let feature_levels = observed.feature_levels();
@@ -170,6 +178,8 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
     let replicas = size::pods(desired, observed, &raft);
     let data_trouble =
         formation::mixed_data(observed, &raft).or_else(|| formation::lost_data(observed, replicas));
+    let revision = pod::revision(&chosen.template);
+    let held = restart::held(revision, desired, observed, &raft);
     let mut plan = Plan {
         objects: resources::supporting(
             desired.cluster,
@@ -177,16 +187,20 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
             reachable::publish_unready(desired, observed),
         ),
         chores: labels::labels(desired, observed, &raft),
-        revision: pod::revision(&chosen.template).map(str::to_owned),
+        revision: revision.map(str::to_owned),
         wants_rollout: chosen.wants_rollout,
         trouble: data_trouble
             .clone()
             .or_else(|| quorum::lost(observed, &raft))
+            .or_else(|| terminating::trouble(&held, observed, &raft))
             .or(chosen.trouble)
             .or_else(|| images::too_old(desired, observed, &feature_levels))
             .or_else(|| members::stray_trouble(desired, observed, &raft)),
         ..Plan::default()
     };
+    let fields = observed.fields.iter();
+    plan.objects
+        .extend(fields.map(|fields| fields.resource(desired.cluster)));
     plan.chores.extend(claims::claims(desired, observed, &raft));
     plan.chores.extend(files::refresh(observed));
     let mut record = Record {
@@ -220,32 +234,24 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
         plan.waits = Some(awaited);
         return plan;
     }
-    // The size in a StatefulSet's PVC template is immutable, see `claim_template`.
-    let size = observed.stateful_set.as_ref().and_then(|set| set.size.as_deref());
-    plan.objects.push(stateful_set(
-        desired,
-        observed,
-        &chosen.template,
-        replicas,
-        &chosen.origin,
-        size.unwrap_or(&desired.cluster.spec.storage.size),
-    ));
-    // A decision is recorded before it is carried out.
-    if record != observed.record {
-        plan.waits = Some("waits until the decision is recorded".into());
-        return plan;
-    }
-    let successor = || {
-        let size = &desired.cluster.spec.storage.size;
+    let set_with = |claims: &ClaimTemplate| {
         stateful_set(
             desired,
             observed,
             &chosen.template,
             replicas,
             &chosen.origin,
-            size,
+            claims,
         )
     };
+    plan.objects
+        .push(set_with(&claim_template::in_use(desired, observed)));
+    // A decision is recorded before it is carried out.
+    if record != observed.record {
+        plan.waits = Some("waits until the decision is recorded".into());
+        return plan;
+    }
+    let replace_set = || claim_template::replace(revision, desired, observed, &raft, set_with);
     // Pods restart only if the StatefulSet has the new template already, and not while users have to decide which data to keep.
     let applied = observed
         .stateful_set
@@ -254,19 +260,28 @@ pub fn plan(desired: &Desired<'_>, observed: &Observed) -> Plan {
     let undecided = data_trouble.is_some() && raft.leader.is_none();
     let restarts = Some(plan.revision.as_deref()).filter(|_| applied && !chosen.held && !undecided);
     let without_vote = restarts.map_or(Verdict::Pass, |revision| {
-        restart::without_vote(revision, observed, &raft)
+        restart::without_vote(revision, &held, observed, &raft)
     });
     let verdict = without_vote
+        // A wrong storage class keeps a new cluster from forming.
+        .or_else(|| {
+            if observed.has_no_volume() {
+                replace_set()
+            } else {
+                Verdict::Pass
+            }
+        })
         .or_else(|| formation)
         .or_else(|| members::change(desired, observed, &raft))
         .or_else(|| lost_volumes::replace(desired, observed, &raft))
         .or_else(|| {
             restarts.map_or(Verdict::Pass, |revision| {
-                restart::next(revision, desired, observed, &raft)
+                restart::next(revision, &held, desired, observed, &raft)
             })
         })
-        .or_else(|| claim_template::replace(plan.revision.as_deref(), desired, observed, &raft, successor))
-        .or_else(|| members::wait_for_history(desired, observed, &raft));
+        .or_else(replace_set)
+        .or_else(|| terminating::wait(&held, observed))
+        .or_else(|| members::wait_for_data(desired, observed, &raft));
     match verdict {
         Verdict::Do(step) => plan.step = Some(step),
         Verdict::Wait(why) => plan.waits = Some(why),
@@ -282,16 +297,16 @@ fn ignored_restart(observed: &Observed) -> String {
     recorded.or_else(present).unwrap_or_default()
 }
 
-/// The StatefulSet with the chosen template. `size` is that of new PVCs.
+/// The StatefulSet with the chosen template.
 fn stateful_set(
     desired: &Desired<'_>,
     observed: &Observed,
     template: &Value,
     replicas: u32,
     origin: &Origin,
-    size: &str,
+    claims: &ClaimTemplate,
 ) -> Resource {
-    let mut resource = resources::stateful_set::build(desired.cluster, template, replicas, size);
+    let mut resource = resources::stateful_set::build(desired.cluster, template, replicas, claims);
     if let Some(body) = &mut resource.body {
         let mut annotations = origin.annotations();
         annotations.insert(

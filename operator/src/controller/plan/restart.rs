@@ -1,8 +1,9 @@
 //! Restarts pods that have an outdated template, or are older than the latest `kubectl rollout restart`, without losing the quorum: pods
-//! that do not vote at once, then unready voters by deletion, then ready voters by eviction, and the leader last.
+//! that do not vote at once, then unready voters by deletion, then ready voters by eviction, and the leader last. A pod
+//! whose restart would delete a volume that the cluster needs is held back.
 
 use super::step::Step;
-use super::{Desired, Verdict};
+use super::{Desired, Verdict, terminating};
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
 use crate::controller::view::raft::Raft;
@@ -13,13 +14,31 @@ const UNREADY_SECONDS: i64 = 10;
 /// Nodes that respond but elect no leader for this time may need the new template.
 const ELECTION_SECONDS: u64 = 60;
 
+/// The node numbers of outdated pods that must not restart.
+pub(super) fn held(
+    revision: Option<&str>,
+    desired: &Desired<'_>,
+    observed: &Observed,
+    raft: &Raft<'_>,
+) -> Vec<u32> {
+    let nodes = outdated(revision, &[], observed).map(|(node, _)| node);
+    nodes
+        .filter(|node| terminating::is_needed(*node, desired, observed, raft))
+        .collect()
+}
+
 /// Restarts outdated pods whose vote is not needed.
-pub(super) fn without_vote(revision: Option<&str>, observed: &Observed, raft: &Raft<'_>) -> Verdict {
+pub(super) fn without_vote(
+    revision: Option<&str>,
+    held: &[u32],
+    observed: &Observed,
+    raft: &Raft<'_>,
+) -> Verdict {
     if raft.is_changing() {
         // Voters of the previous configuration still count.
         return Verdict::Pass;
     }
-    let mut outdated = outdated(revision, observed).rev();
+    let mut outdated = outdated(revision, held, observed).rev();
     let without_vote = outdated.clone().find(|(node, pod)| !votes(*node, pod, raft));
     if let Some((_, pod)) = without_vote {
         return delete(pod, &format!("{}, and it does not vote", cause(pod, observed)));
@@ -49,11 +68,12 @@ fn had_time_to_elect(pod: &PodView) -> bool {
 /// Restarts the next outdated pod of a voter.
 pub(super) fn next(
     revision: Option<&str>,
+    held: &[u32],
     desired: &Desired<'_>,
     observed: &Observed,
     raft: &Raft<'_>,
 ) -> Verdict {
-    let outdated = || outdated(revision, observed);
+    let outdated = || outdated(revision, held, observed);
     // The highest ordinal comes first, as in rolling updates of a StatefulSet.
     let Some((_, pod)) = outdated().next_back() else {
         return Verdict::Pass;
@@ -102,9 +122,13 @@ pub(super) fn next(
 
 fn outdated<'a>(
     revision: Option<&str>,
+    held: &[u32],
     observed: &'a Observed,
 ) -> impl DoubleEndedIterator<Item = (u32, &'a PodView)> + Clone {
-    let pods = observed.pods.iter().filter(|(_, pod)| !pod.deleting);
+    let pods = observed
+        .pods
+        .iter()
+        .filter(move |(node, pod)| !pod.deleting && !held.contains(node));
     pods.filter(move |(_, pod)| pod.revision.as_deref() != revision || observed.awaits_restart(pod))
         .map(|(node, pod)| (*node, pod))
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use raftlog_proto::v1::{BootstrapRequest, ChangeMembershipRequest};
 
 use crate::resources::Resource;
+use crate::resources::stateful_set::ClaimTemplate;
 
 /// One step. It can be repeated, and identifies the view that it was decided on by the UID of an object or the version of a configuration:
 /// a stale step is refused.
@@ -63,8 +64,8 @@ pub enum Step {
         name: String,
         /// The StatefulSet's UID.
         uid: String,
-        /// The size of new PVCs.
-        size: String,
+        /// What new PVCs request.
+        claims: ClaimTemplate,
         /// The new StatefulSet, which has to be possible before the deletion.
         successor: Resource,
     },
@@ -210,10 +211,10 @@ impl Step {
             Self::GrowClaim { claim, size, .. } => {
                 Some(("VolumeGrown", format!("requested {size} for PVC {claim}")))
             }
-            Self::ReplaceStatefulSet { name, size, .. } => Some((
+            Self::ReplaceStatefulSet { name, claims, .. } => Some((
                 "StatefulSetReplaced",
                 format!(
-                    "replaced StatefulSet {name}, so that new volumes have {size}; its pods continue to run"
+                    "replaced StatefulSet {name}, so that new volumes have {claims}; its pods continue to run"
                 ),
             )),
             Self::DeleteClaim { claim, .. } => Some((

@@ -27,7 +27,7 @@ pub(super) fn kept(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings
 fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
     let in_use = observed.stateful_set.as_ref().map(|set| set.has_certificates);
     let recorded = || observed.record.good_template.as_ref().map(has_certificates);
-    let with = |http_api| {
+    let with = |(http_api, ends_retain_all)| {
         let mut kept = PinnedSettings {
             defaults: observed.pod_defaults(),
             certificates: in_use
@@ -35,17 +35,21 @@ fn present(desired: &Desired<'_>, observed: &Observed) -> PinnedSettings {
                 .unwrap_or(desired.certificates_by_default),
             restore: Stage::Over,
             http_api,
+            ends_retain_all,
         };
         kept.restore = restore::stage(desired, observed, kept);
         kept
     };
-    // The pods of a released operator get the settings of the HTTP API when they restart anyway.
-    let released = with(false);
-    if template::is_in_use(desired, observed, released) {
-        released
-    } else {
-        with(true)
-    }
+    // The pods of a released operator get newer settings when they restart anyway, or when they have to forget --retain-all.
+    let has_retained = observed
+        .fields
+        .as_ref()
+        .is_some_and(|fields| fields.retains_all.is_some());
+    let released = [(false, has_retained), (true, has_retained)].into_iter();
+    released
+        .map(with)
+        .find(|released| template::is_in_use(desired, observed, *released))
+        .unwrap_or_else(|| with((true, true)))
 }
 
 fn is_ready(desired: &Desired<'_>, observed: &Observed) -> bool {

@@ -68,6 +68,11 @@ impl Events {
         created.map(drop)
     }
 
+    /// Lets the next such Event be published, however recent the last is.
+    pub fn forget(&self, about: &ObjectReference, reason: &str, note: &str) {
+        self.recent().remove(digest(about, reason, cut(note)));
+    }
+
     fn recent(&self) -> MutexGuard<'_, Recent> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }

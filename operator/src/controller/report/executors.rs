@@ -248,6 +248,7 @@ mod tests {
             describe(
                 self.executors
                     .update(&world.observed.pods, &last_status, now, clock),
+                &world.cluster.spec.replicator.executor(),
             )
         }
     }
@@ -293,6 +294,29 @@ mod tests {
             "check the endpoint",
         ] {
             assert!(message.contains(part), "{part}: {message}");
+        }
+    }
+
+    #[test]
+    fn the_advice_fits_the_handling_of_failures() {
+        for (retry, part) in [
+            (
+                "{onFailure: Park}",
+                "parks an operation only while other subjects succeed",
+            ),
+            ("{onFailure: Skip}", "set retry.maxAttempts"),
+            ("{onFailure: Skip, maxAttempts: 99}", "skips the operation after"),
+            ("{}", "with retry.onFailure: Park"),
+        ] {
+            let mut world = World::formed(3);
+            world.set_spec(&format!(
+                "replicator: {{executor: {{http: {{url: 'http://a', retry: {retry}}}}}}}"
+            ));
+            set_executor(&mut world, 2, Some((42, "HTTP 503")), false);
+            let mut tracker = Tracker::new();
+            tracker.at(0, &world);
+            let (_, message) = tracker.at(10, &world).unwrap();
+            assert!(message.contains(part), "{retry}: {message}");
         }
     }
 
@@ -427,7 +451,11 @@ mod tests {
             let mut at = |seconds, world: &World| {
                 let now = start + Duration::from_secs(seconds);
                 let clock = Timestamp::from_second(2_000).unwrap();
-                describe(executors.update(&world.observed.pods, &last_status, now, clock)).is_some()
+                describe(
+                    executors.update(&world.observed.pods, &last_status, now, clock),
+                    &world.cluster.spec.replicator.executor(),
+                )
+                .is_some()
             };
             assert_eq!(at(0, &world), reported);
             let mut recovered = World::formed(3);

@@ -4,9 +4,13 @@ use std::collections::BTreeMap;
 
 use super::executors::FailingExecutor;
 use crate::controller::view::executor::FailureState;
+use crate::crd::executor::{Executor, OnFailure};
 
 /// Reason and message of the condition; none if no failure is reported.
-pub(super) fn describe(failing: &BTreeMap<u32, FailingExecutor>) -> Option<(String, String)> {
+pub(super) fn describe(
+    failing: &BTreeMap<u32, FailingExecutor>,
+    executor: &Executor,
+) -> Option<(String, String)> {
     let reported = || failing.values().filter(|failing| failing.reported);
     // Failures that do not end by themselves come first.
     let urgency = |failing: &&FailingExecutor| match failing.failure.state {
@@ -23,7 +27,7 @@ pub(super) fn describe(failing: &BTreeMap<u32, FailingExecutor>) -> Option<(Stri
         [] => String::new(),
         others => format!(" (also in {})", others.join(", ")),
     };
-    let message = format!("{}{others}; {}", sentence(first), advice(first));
+    let message = format!("{}{others}; {}", sentence(first), advice(first, executor));
     let reason = match &first.failure.state {
         FailureState::Stopped => "Stopped".to_owned(),
         FailureState::Retrying => "Failing".to_owned(),
@@ -56,7 +60,7 @@ fn sentence(failing: &FailingExecutor) -> String {
     format!("the executor of {pod} {verb}{operation} since {since}{attempts}{cause}")
 }
 
-fn advice(failing: &FailingExecutor) -> String {
+fn advice(failing: &FailingExecutor, executor: &Executor) -> String {
     let pod = &failing.pod;
     match (&failing.failure.state, failing.failure.kind.as_str()) {
         (FailureState::Stopped, _) => format!(
@@ -78,10 +82,26 @@ fn advice(failing: &FailingExecutor) -> String {
         (FailureState::Retrying, "log") => {
             "it retries until it succeeds, and no operation is lost: check where the container's output goes".into()
         }
-        (FailureState::Retrying, _) => {
-            "it retries, and later operations wait: check the endpoint or command, or limit the attempts in \
-             spec.replicator.executor (retry)"
-                .into()
+        (FailureState::Retrying, _) => retrying(executor).into(),
+    }
+}
+
+/// What becomes of an operation that the executor http or exec retries.
+fn retrying(executor: &Executor) -> &'static str {
+    let http = executor.http.as_ref().map(|http| &http.retry);
+    let retry = http.or(executor.exec.as_ref().map(|exec| &exec.retry));
+    match retry.map(|retry| (retry.on_failure, retry.max_attempts)) {
+        Some((OnFailure::Park, _)) => {
+            "it retries, and parks an operation only while other subjects succeed or when it gives up: check the endpoint or command"
+        }
+        Some((OnFailure::Skip, None)) => {
+            "it retries, and later operations wait: check the endpoint or command, or set retry.maxAttempts to skip such operations"
+        }
+        Some((OnFailure::Skip, Some(_))) => {
+            "it retries, and skips the operation after retry.maxAttempts: check the endpoint or command"
+        }
+        Some((OnFailure::Stop, _)) | None => {
+            "it retries, and later operations wait: check the endpoint or command; with retry.onFailure: Park, other subjects would continue"
         }
     }
 }

@@ -6,6 +6,7 @@ pub mod condition_metric;
 pub mod conditions;
 mod debounce;
 pub mod disks;
+mod election;
 pub mod events;
 pub mod executors;
 mod failure_message;

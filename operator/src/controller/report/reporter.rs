@@ -14,6 +14,7 @@ use super::absence::Absence;
 use super::condition_metric::{ClusterConditions, ConditionMetric};
 use super::conditions::Context;
 use super::disks;
+use super::election::Election;
 use super::events::Events;
 use super::executors::FailingExecutors;
 use super::lag::Lag;
@@ -21,7 +22,7 @@ use super::stall::Stall;
 use super::status;
 use super::transitions::{self, transitions};
 use super::waits::Waits;
-use crate::api::call;
+use crate::api::{CallError, call};
 use crate::controller::apply::failures::{Attempt, Failures};
 use crate::controller::observe::listener::Key;
 use crate::controller::observe::stored::{self, Refusal, raft_clusters};
@@ -46,6 +47,7 @@ pub struct Reporter {
     stall: Stall,
     absence: Absence,
     executors: FailingExecutors,
+    election: Election,
     waits: Waits,
     written: Option<(RaftClusterStatus, Instant)>,
 }
@@ -62,6 +64,7 @@ impl Reporter {
             stall: Stall::default(),
             absence: Absence::default(),
             executors: FailingExecutors::default(),
+            election: Election::default(),
             waits: Waits::default(),
             written: None,
         }
@@ -74,6 +77,7 @@ impl Reporter {
         self.stall = Stall::default();
         self.absence = Absence::default();
         self.executors = FailingExecutors::default();
+        self.election = Election::default();
         self.waits.clear();
     }
 
@@ -82,9 +86,9 @@ impl Reporter {
         self.waits.clear();
     }
 
-    /// Whether a missing node or an executor is about to be reported, or an executor to count as recovered.
+    /// Whether a missing node, a missing leader or an executor is about to be reported, or an executor to count as recovered.
     pub fn is_undecided(&self) -> bool {
-        self.executors.is_undecided() || self.absence.is_undecided()
+        self.executors.is_undecided() || self.absence.is_undecided() || self.election.is_undecided()
     }
 
     /// The status that was written last, by this or an earlier process. The cached status may be older.
@@ -125,13 +129,16 @@ impl Reporter {
             failing: self.executors.update(&observed.pods, last, now, clock),
         };
         let status = status::status(&context, last, clock);
-        let news = transitions(last, &status);
+        let change = self.election.update(last, &status, desired.patience(), now);
         let about = desired.cluster.object_ref(&());
         if self
             .write_status(desired.cluster.uid(), last, status, failures)
             .await
+            || change.is_late
         {
-            for (kind, reason, message) in news {
+            for (kind, reason, message) in transitions(&change.from, &change.to) {
+                // The status changes once for each of these. Without a repeated Event, the last would contradict it.
+                self.events.forget(&about, &reason, &message);
                 self.publish(&about, kind, &reason, &message).await;
             }
         }
@@ -215,13 +222,11 @@ impl Reporter {
         };
         let parameters = PatchParams::apply(MANAGER).force();
         let mut written = call(api.patch_status(name, &parameters, &patch(&status))).await;
-        // Server-side apply refuses fields that the CRD lacks, with a code that other failures have as well.
-        if written
-            .as_ref()
-            .is_err_and(|error| matches!(error.code(), Some(400 | 500)))
-        {
-            let reduced = patch(&status.for_released_definition());
-            written = call(api.patch_status(name, &parameters, &reduced)).await;
+        for reduced in status.for_released_definitions() {
+            if !written.as_ref().is_err_and(CallError::may_be_undeclared_field) {
+                break;
+            }
+            written = call(api.patch_status(name, &parameters, &patch(&reduced))).await;
         }
         let Err(error) = written else {
             failures.succeeded(STATUS);

@@ -255,7 +255,7 @@ mod tests {
             let firsts: Vec<_> = status.members.iter().map(|member| member.first_index).collect();
             assert_eq!(firsts, [Some(1), Some(500), Some(1)]);
         }
-        let released = serde_json::json!(last.for_released_definition()).to_string();
+        let released = serde_json::json!(last.for_released_definitions()).to_string();
         assert!(
             !released.contains("firstIndex") && !released.contains("featureLevel"),
             "{released}"

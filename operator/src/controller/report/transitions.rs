@@ -15,7 +15,9 @@ use super::conditions::space::{DISK_FULL, LOG_FULL, SNAPSHOTS_FAIL};
 use super::disks::{self, DISK_FILLING};
 use crate::controller::observe::stored::Refusal;
 use crate::controller::observe::watches::CANNOT_WATCH;
+use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::images::IMAGE_TOO_OLD;
+use crate::controller::plan::terminating::VOLUME_TERMINATING;
 use crate::crd::status::RaftClusterStatus;
 
 /// Conditions that are a problem while they are true.
@@ -34,7 +36,9 @@ const PROBLEMS: [&str; 10] = [
 /// Conditions that are a problem while they are false.
 const GOALS: [&str; 2] = ["Ready", "Available"];
 /// Reasons that are reported even if their condition showed another problem before.
-const ALWAYS_REPORTED: [&str; 7] = [
+const ALWAYS_REPORTED: [&str; 9] = [
+    FIELDS_LOST,
+    VOLUME_TERMINATING,
     PARKING_FULL,
     "RolloutStopped",
     IMAGE_TOO_OLD,

@@ -1,6 +1,7 @@
 //! The task of one RaftCluster. It observes the cluster, plans the next step, carries it out and reports, after every change.
 
 mod certificates;
+mod fields;
 mod files;
 mod steps;
 
@@ -38,6 +39,7 @@ use super::view::raft::Raft;
 use super::view::results::{Comparisons, ResultWatch};
 use crate::crd::RaftCluster;
 use crate::crd::status::{Images, RaftClusterStatus};
+use crate::resources::fields::FieldRecord;
 use crate::resources::names;
 
 /// Changes within this time are reconciled together.
@@ -110,6 +112,8 @@ pub struct Task {
     /// Since when no leader is known.
     leaderless_since: Option<Instant>,
     losses: Losses,
+    /// The record of the spec's fields; none before this task has seen the spec.
+    fields: Option<FieldRecord>,
 }
 
 impl Task {
@@ -147,6 +151,7 @@ impl Task {
             started: Instant::now(),
             leaderless_since: None,
             losses: Losses::default(),
+            fields: None,
         }
     }
 
@@ -201,6 +206,7 @@ impl Task {
             self.failures.clear();
             self.leaderless_since = None;
             self.losses = Losses::default();
+            self.fields = None;
         }
         if self.generation != metadata.generation {
             self.generation = metadata.generation;
@@ -222,7 +228,7 @@ impl Task {
         else {
             return Ok(WHILE_UNCHECKED);
         };
-        let cluster = stored::parse_cluster(&object)?;
+        let mut cluster = stored::parse_cluster(&object)?;
         let watch_failure = self.shared.cache.failure();
         if let Some(message) = watch_failure.clone().filter(|_| !self.shared.cache.is_complete()) {
             let reason = CANNOT_WATCH;
@@ -232,7 +238,8 @@ impl Task {
             return Ok(WHILE_UNSEEN);
         }
         let observed_at = Instant::now();
-        let observed = self.observer.observe(&cluster.spec, last_status).await?;
+        let mut observed = self.observer.observe(&cluster.spec, last_status).await?;
+        self.follow_fields(&mut cluster, &mut observed).await?;
         let watch_failure = watch_failure.as_deref();
         Ok(self
             .serve(&cluster, observed, last_status, observed_at, watch_failure)
@@ -273,7 +280,10 @@ impl Task {
             certificates_by_default: self.shared.certificates_by_default,
         };
         // Without certificates, some nodes would not respond.
-        let may_write = !cluster.spec.paused && watch_failure.is_none() && observed.leftover.is_none();
+        let may_write = !cluster.spec.paused
+            && watch_failure.is_none()
+            && observed.leftover.is_none()
+            && observed.lost_fields().is_none();
         observed.certificates = self.maintain_certificates(&desired, &observed, may_write).await;
         self.observe_files(cluster, &mut observed);
         let is_pending = |pod: &PodView| pod.node.is_none() && !pod.unreachable;

@@ -27,6 +27,7 @@ use super::view::observer::Observer;
 use super::{Options, run};
 use crate::crd::status::{Images, RaftClusterStatus};
 use crate::resources::record::Record;
+use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::{Kind, Resource};
 
 /// Long enough for every pause of the operator.
@@ -395,7 +396,10 @@ async fn objects_are_replaced_by_their_uid_and_pods_outlive_their_stateful_set()
     let set = Step::ReplaceStatefulSet {
         name: "demo".into(),
         uid: "set".into(),
-        size: "2Gi".into(),
+        claims: ClaimTemplate {
+            size: "2Gi".into(),
+            class: None,
+        },
         successor: successor("2Gi"),
     };
     for step in [set, volume(false), volume(true)] {
@@ -463,7 +467,10 @@ async fn a_stateful_set_is_deleted_only_if_it_can_be_created_again() {
         let step = Step::ReplaceStatefulSet {
             name: "demo".into(),
             uid: "set".into(),
-            size: "2Gi".into(),
+            claims: ClaimTemplate {
+                size: "2Gi".into(),
+                class: None,
+            },
             // The mock returns the object as it was sent.
             successor: successor(created),
         };

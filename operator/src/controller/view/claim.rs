@@ -1,8 +1,10 @@
 //! The PersistentVolumeClaim of a pod.
 
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt as _;
 
+use super::container::seconds_since;
 use crate::quantity::bytes;
 use crate::resources::meta::{CLUSTER_ID, KEPT};
 
@@ -50,11 +52,13 @@ pub struct ClaimView {
     pub lost: bool,
     /// Whether it is being deleted.
     pub deleting: bool,
+    /// How long it has been; 0 if it is not.
+    pub deleting_seconds: i64,
 }
 
 impl ClaimView {
     /// The view of an API object.
-    pub fn new(claim: &PersistentVolumeClaim) -> Self {
+    pub fn new(claim: &PersistentVolumeClaim, now: Timestamp) -> Self {
         let spec = claim.spec.as_ref();
         let phase = claim.status.as_ref().and_then(|status| status.phase.as_deref());
         let requests = spec
@@ -86,6 +90,7 @@ impl ClaimView {
             pending: phase == Some("Pending"),
             lost: phase == Some("Lost"),
             deleting: claim.metadata.deletion_timestamp.is_some(),
+            deleting_seconds: seconds_since(claim.metadata.deletion_timestamp.as_ref(), now),
         }
     }
 

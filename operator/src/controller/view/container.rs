@@ -29,7 +29,7 @@ pub(super) fn container_problem(status: &ContainerStatus, age_seconds: i64) -> O
     }
     let message = match waiting.message.as_deref() {
         None | Some("") if passing => {
-            "is not created, for example because a volume cannot be mounted: run kubectl describe pod"
+            "is not created, for example because a volume cannot be mounted: see the Events of the pod"
         }
         message if reason == "CrashLoopBackOff" => {
             let end = status

@@ -28,6 +28,7 @@ use crate::controller::observe::archiver::ArchiveView;
 use crate::controller::observe::missing_pods::CreationError;
 use crate::crd::status::STATE_DIVERGED;
 use crate::crd::status::{Images, MemberStatus, RaftClusterStatus};
+use crate::resources::fields::FieldRecord;
 use crate::resources::pod_defaults::PodDefaults;
 use crate::resources::record::Record;
 
@@ -42,6 +43,8 @@ pub struct Observed {
     pub claims: BTreeMap<u32, ClaimView>,
     /// The content of the record's ConfigMap; the default content before it exists.
     pub record: Record,
+    /// The record of the spec's fields, brought up to date; none if there never was anything to remember.
+    pub fields: Option<FieldRecord>,
     /// The certificates of the cluster; none before they exist, or if it has none.
     pub certificates: Option<Certificates>,
     /// The digest of the certificates and access rules that are stored for pods; none if there are none.
@@ -96,6 +99,21 @@ impl Observed {
         requested.is_some()
             && ignored.is_some_and(|_| ignored != requested)
             && pod.restarted_at.as_ref() != requested
+    }
+
+    /// The record of fields, if the spec has lost any.
+    pub fn lost_fields(&self) -> Option<&FieldRecord> {
+        self.fields.as_ref().filter(|record| !record.lost.is_empty())
+    }
+
+    /// Whether the PVC of a node is in Terminating.
+    pub fn is_terminating(&self, node: u32) -> bool {
+        self.claims.get(&node).is_some_and(|claim| claim.deleting)
+    }
+
+    /// Whether the cluster is new, and all its PVCs still wait for volumes.
+    pub fn has_no_volume(&self) -> bool {
+        !self.is_formed() && !self.claims.is_empty() && self.claims.values().all(|claim| claim.pending)
     }
 
     /// Whether a volume has data of a cluster, possibly from an earlier RaftCluster of the same name.

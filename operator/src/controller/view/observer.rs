@@ -100,7 +100,7 @@ impl Observer {
         let now = Timestamp::now();
         for node in 1..=PODS_MAX {
             self.observe_pod(node, set_uid, now, &mut observed);
-            self.observe_claim(node, set_uid, &mut observed);
+            self.observe_claim(node, set_uid, now, &mut observed);
         }
         // A node that started as a new member belongs to no cluster yet.
         self.strays_deleted.retain(|node, _| {
@@ -154,12 +154,12 @@ impl Observer {
         }
     }
 
-    fn observe_claim(&self, node: u32, set_uid: Option<&str>, observed: &mut Observed) {
+    fn observe_claim(&self, node: u32, set_uid: Option<&str>, now: Timestamp, observed: &mut Observed) {
         let name = names::claim(&self.key.name, node);
         let Some(claim) = self.cache.claim(&self.key.namespace, &name) else {
             return;
         };
-        let view = ClaimView::new(&claim);
+        let view = ClaimView::new(&claim, now);
         let has_deleted_owner = view.owners.iter().any(|(kind, uid)| match kind.as_str() {
             "StatefulSet" => Some(uid.as_str()) != set_uid,
             "RaftCluster" => *uid != self.owner,
@@ -235,7 +235,7 @@ impl Observer {
     }
 
     /// An object of the cache, unless it belongs to an earlier RaftCluster of the same name.
-    fn own_object(&self, kind: Kind, name: &str) -> Option<Value> {
+    pub fn own_object(&self, kind: Kind, name: &str) -> Option<Value> {
         self.object(kind, name)
             .filter(|object| !self.is_of_predecessor(object))
     }

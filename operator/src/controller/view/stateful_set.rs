@@ -8,6 +8,7 @@ use crate::crd::status::Images;
 use crate::resources::meta::RESTARTED_AT;
 use crate::resources::pod::{images_of, revision};
 use crate::resources::pod_defaults::PodDefaults;
+use crate::resources::stateful_set::ClaimTemplate;
 use crate::resources::tls::has_certificates;
 
 /// Annotation: the generation of the spec that the template was made for.
@@ -38,8 +39,8 @@ pub struct StatefulSetView {
     pub has_certificates: bool,
     /// The latest `kubectl rollout restart`.
     pub restarted_at: Option<String>,
-    /// The size that PVCs of new pods request.
-    pub size: Option<String>,
+    /// What PVCs of new pods request.
+    pub claims: Option<ClaimTemplate>,
     /// The spec that the template was made for.
     pub origin: Origin,
 }
@@ -66,7 +67,7 @@ impl StatefulSetView {
                 .pointer("/spec/template/metadata/annotations")
                 .and_then(|annotations| annotations.get(RESTARTED_AT)?.as_str())
                 .map(str::to_owned),
-            size: text("/spec/volumeClaimTemplates/0/spec/resources/requests/storage"),
+            claims: ClaimTemplate::of_stateful_set(body),
             origin: Origin::of(body),
         }
     }
@@ -84,7 +85,8 @@ pub struct Origin {
 }
 
 impl Origin {
-    fn of(body: &Value) -> Self {
+    /// As a StatefulSet stores it.
+    pub fn of(body: &Value) -> Self {
         let annotations = body.pointer("/metadata/annotations");
         let text = |name: &str| annotations?.get(name)?.as_str();
         Self {

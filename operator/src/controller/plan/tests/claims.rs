@@ -129,7 +129,7 @@ fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
 
     // Volumes could not grow: the previous size is restored.
     world.add_stateful_set(3);
-    world.observed.stateful_set.as_mut().unwrap().size = Some("2Gi".into());
+    world.claim_template().size = "2Gi".into();
     world.set_spec("replicas: 3");
     assert_eq!(world.next_step(), "replace demo for 1Gi");
 
@@ -159,9 +159,27 @@ fn the_stateful_set_is_replaced_once_pods_run_the_wanted_template() {
     ];
     for (name, change) in cases {
         let mut world = World::formed(3);
-        world.observed.stateful_set.as_mut().unwrap().size = Some("2Gi".into());
+        world.claim_template().size = "2Gi".into();
         change(&mut world);
         assert!(!world.next_step().starts_with("replace"), "{name}");
+    }
+}
+
+#[test]
+fn the_stateful_set_is_replaced_for_another_storage_class() {
+    const FAST: &str = "replicas: 3\nstorage: {storageClassName: fast}";
+    let mut unformed = World::unformed(3);
+    for node in 1..=3 {
+        unformed.pod(node).node = None;
+        unformed.claim(node).pending = true;
+    }
+    for mut world in [World::formed(3), unformed] {
+        world.set_spec(FAST);
+        let set = World::stateful_set_of(&world.plan()).to_string();
+        assert!(!set.contains("fast"), "the PVC template is immutable");
+        assert_eq!(world.next_step(), "replace demo for 1Gi and storage class fast");
+        world.claim_template().class = Some("fast".into());
+        assert_eq!(world.plan().step, None);
     }
 }
 

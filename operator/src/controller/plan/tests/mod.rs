@@ -2,6 +2,7 @@
 
 mod claims;
 mod feature_level;
+mod fields;
 mod formation;
 mod history;
 mod labels;
@@ -12,6 +13,7 @@ mod restart;
 mod restore;
 mod state_machine;
 mod template;
+mod terminating;
 mod tls;
 
 use raftlog_proto::v1::Role;

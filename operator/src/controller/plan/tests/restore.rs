@@ -61,6 +61,7 @@ fn pods_that_a_released_operator_restored_do_not_restart() {
         certificates: false,
         restore: Stage::Leftover,
         http_api: false,
+        ends_retain_all: false,
     };
     let released = pod::template_with(&world.cluster, &world.images, kept);
     let revision = pod::revision(&released).map(str::to_owned);

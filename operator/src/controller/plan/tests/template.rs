@@ -172,7 +172,8 @@ fn objects_of_released_operators_get_the_annotation_and_keep_their_template() {
     let first = pod::first_template(&new.cluster, &new.images);
     for (template, annotation) in [(first, "1"), (new.template(), "2")] {
         let mut world = World::formed(3);
-        let released = resources::stateful_set::build(&world.cluster, &template, 3, "1Gi");
+        let released =
+            resources::stateful_set::build(&world.cluster, &template, 3, &ClaimTemplate::of(&world.cluster));
         world.observed.stateful_set = released.body.as_ref().map(StatefulSetView::new);
         world.observed.record.good_template = Some(template.clone());
         world.observed.record.pod_defaults = None;
@@ -228,6 +229,7 @@ fn pods_of_a_released_operator_get_the_http_api_when_they_restart_anyway() {
         certificates: false,
         restore: resources::bootstrap::Stage::Over,
         http_api: false,
+        ends_retain_all: false,
     };
     let before = pod::template_with(&world.cluster, &world.images, released);
     let revision = pod::revision(&before).map(str::to_owned);

@@ -8,6 +8,11 @@ use crate::controller::view::pod::PodView;
 use crate::controller::view::space;
 use crate::crd::state_machine::StateMachine;
 
+/// Reason of Available: no leader is known.
+pub const NO_LEADER: &str = "NoLeader";
+/// Reason of Available: there is a leader, but no majority is ready.
+pub const NO_MAJORITY: &str = "NoMajority";
+
 impl Context<'_> {
     /// Whether clients can submit operations.
     fn is_available(&self) -> bool {
@@ -35,10 +40,10 @@ impl Context<'_> {
             return available(false, reason, &message);
         }
         if self.raft.leader.is_some() {
-            return available(false, "NoMajority", "no majority of voters is ready");
+            return available(false, NO_MAJORITY, "no majority of voters is ready");
         }
         let message = self.plan.waits.as_deref().unwrap_or("no leader is known");
-        available(false, "NoLeader", message)
+        available(false, NO_LEADER, message)
     }
 
     pub(super) fn ready(&self) -> ConditionState {
@@ -48,7 +53,7 @@ impl Context<'_> {
         }
     }
 
-    pub(super) fn unready_reason(&self) -> Option<String> {
+    fn unready_reason(&self) -> Option<String> {
         if !self.is_available() {
             return Some("the cluster is not available".into());
         }
@@ -69,7 +74,7 @@ impl Context<'_> {
         self.plan.trouble.as_ref().map(|trouble| trouble.message.clone())
     }
 
-    fn unready_pod(&self, node: u32, pod: Option<&PodView>) -> Option<String> {
+    pub(super) fn unready_pod(&self, node: u32, pod: Option<&PodView>) -> Option<String> {
         let Some(pod) = pod else {
             return Some(format!("node {node} has no pod"));
         };

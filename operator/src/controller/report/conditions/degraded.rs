@@ -26,6 +26,11 @@ impl Context<'_> {
         if let Some(message) = self.watch_failure {
             return degraded(CANNOT_WATCH, message);
         }
+        // The cause of a missing leader comes first.
+        let may_lead = self.raft.leader.is_some() || self.plan.trouble.is_none();
+        if let Some(terminating) = self.terminating_volume().filter(|_| may_lead) {
+            return terminating;
+        }
         if let Some((reason, message)) = self.refusal() {
             return degraded(reason, message);
         }

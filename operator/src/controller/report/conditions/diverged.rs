@@ -69,8 +69,8 @@ impl Context<'_> {
                 replacement(&names::claim(&cluster, node), &names::pod(&cluster, node), false)
             ),
             Some(nodes) => format!(
-                "{} are in the minority; {SAME_VERSION}, then replace them one after the other, while another pod leads, by kubectl delete \
-                 pvc and kubectl delete pod",
+                "{} are in the minority; {SAME_VERSION}, then replace them one after the other, while another pod leads, by deleting the \
+                 PVC and then the pod of each",
                 list(nodes)
             ),
             None => {
@@ -82,7 +82,7 @@ impl Context<'_> {
                 nodes.sort_unstable();
                 nodes.dedup();
                 format!(
-                    "{} differ, and no majority agrees; {SAME_VERSION}, compare their states by raftctl query --stale, and replace the pods \
+                    "{} differ, and no majority agrees; {SAME_VERSION}, compare their states by raftctl query --stale QUERY, and replace the pods \
                      with a wrong state",
                     list(&nodes)
                 )

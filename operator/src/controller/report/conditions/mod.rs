@@ -2,7 +2,7 @@
 
 mod access;
 mod archive;
-mod availability;
+pub mod availability;
 mod convergence;
 pub mod degraded;
 mod diverged;
@@ -14,6 +14,7 @@ pub mod quorum;
 mod resize;
 pub mod restore;
 pub mod space;
+mod terminating;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -28,6 +29,7 @@ use super::failure_message;
 use super::lag::LAG_OPERATIONS;
 use crate::controller::apply::failures::Failures;
 use crate::controller::observe::watches::CANNOT_WATCH;
+use crate::controller::plan::fields::FIELDS_LOST;
 use crate::controller::plan::{Desired, Plan};
 use crate::controller::view::Observed;
 use crate::controller::view::pod::PodView;
@@ -105,7 +107,9 @@ impl Context<'_> {
             return progressing(false, CANNOT_WATCH, message);
         }
         let trouble = self.plan.trouble.as_ref();
-        if let Some(trouble) = trouble.filter(|trouble| trouble.reason == "RolloutStopped") {
+        if let Some(trouble) =
+            trouble.filter(|trouble| ["RolloutStopped", FIELDS_LOST].contains(&trouble.reason))
+        {
             return progressing(false, trouble.reason, &trouble.message);
         }
         match (&self.plan.step, &self.plan.waits) {
@@ -144,7 +148,8 @@ impl Context<'_> {
     }
 
     fn executor_failing(&self) -> ConditionState {
-        match failure_message::describe(self.failing) {
+        let executor = self.desired.cluster.spec.replicator.executor();
+        match failure_message::describe(self.failing, &executor) {
             Some((reason, message)) => ConditionState::new(EXECUTOR_FAILING, true, &word(&reason), message),
             None => ConditionState::new(
                 EXECUTOR_FAILING,

@@ -48,7 +48,7 @@ impl Context<'_> {
         };
         let pods: Vec<&str> = holding.iter().map(|(pod, _)| *pod).collect();
         let message = format!(
-            "operations are parked in {}; {state}: see kubectl raft {} parked list",
+            "operations are parked in {}; {state}: see kubectl raft parked {} list",
             pods.join(", "),
             self.desired.cluster.name_any()
         );

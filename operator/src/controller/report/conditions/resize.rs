@@ -1,4 +1,6 @@
-//! Condition StorageResizeUnsupported: volumes cannot grow, and the ways out.
+//! Condition StorageResizeUnsupported: volumes cannot get the size or the storage class of the spec, and the ways out.
+
+use raftlog_proto::v1::Member;
 
 use super::Context;
 use super::lost::replacement;
@@ -8,6 +10,8 @@ use crate::controller::plan::step::Step;
 use crate::controller::report::condition::ConditionState;
 use crate::controller::view::claim::ClaimView;
 use crate::quantity::bytes;
+
+const RESIZE_UNSUPPORTED: &str = "StorageResizeUnsupported";
 
 impl Context<'_> {
     /// The size of the smallest volume of a wanted pod.
@@ -21,71 +25,135 @@ impl Context<'_> {
             .min_by_key(|size| bytes(size))
     }
 
-    /// The ways to leave a size that volumes cannot reach.
-    fn ways_out_of_resize(&self) -> String {
-        let size = &self.desired.cluster.spec.storage.size;
-        let previous = self.smallest_volume();
-        let back = previous.map_or_else(String::new, |previous| {
-            format!("; or return to spec.storage.size {previous}")
-        });
-        let is_smaller = |claim: &ClaimView| claim.size.as_deref().and_then(bytes) < bytes(size);
-        let small = self.wanted_pods().filter_map(|(node, pod)| {
-            let claim = self.observed.claims.get(&node);
-            Some((node, pod?, claim.filter(|claim| is_smaller(claim))?))
-        });
-        let leader = self.raft.leader.map(|(node, _)| node);
-        let next = small.min_by_key(|(node, ..)| Some(*node) == leader);
-        let set = self.observed.stateful_set.as_ref();
-        let is_prepared = set.is_some_and(|set| claim_template::claims_have(set.size.as_deref(), size));
-        let replace = next
-            .filter(|(node, ..)| is_prepared && self.can_spare_volume(*node))
-            .map_or_else(String::new, |(_, pod, claim)| {
-                format!(
-                    "; or give members new volumes one at a time: {}, and wait until the cluster is Ready",
-                    replacement(&claim.name, &pod.name, false)
-                )
-            });
-        format!("{back}{replace}")
-    }
-
-    /// Whether the data survive without the volume of a node, while all members run: the cluster has to be complete before the next volume
-    /// is given up.
-    fn can_spare_volume(&self, node: u32) -> bool {
-        let others_hold_log = self
-            .raft
-            .voter_of(node)
-            .is_some_and(|voter| self.raft.keeps_log_without(voter.member_id));
-        let mut voters = self.raft.voters();
-        self.desired.replicas() > 1
-            && self.unready_reason().is_none()
-            && others_hold_log
-            && self.history_only_on(node).is_none()
-            && voters.all(|voter| self.raft.is_caught_up(voter.member_id))
-    }
-
     pub(super) fn resize_unsupported(&self) -> ConditionState {
-        let refused = self
-            .failures
-            .reported()
-            .find(|failure| is_resize_refusal(failure));
-        match refused {
-            Some(failure) => ConditionState::new(
-                "StorageResizeUnsupported",
-                true,
-                "Refused",
-                format!(
-                    "{}; set allowVolumeExpansion: true in the storage class, and the operator retries{}",
-                    failure.message,
-                    self.ways_out_of_resize()
-                ),
-            ),
-            None => ConditionState::new(
-                "StorageResizeUnsupported",
+        let replace = self
+            .next_replacement()
+            .map_or_else(String::new, |next| format!("; or {next}"));
+        if let Some(claim) = self.claim_of_other_class() {
+            let message = format!(
+                "PVC {} has storage class {}, and a volume cannot change its class: return to that spec.storage.storageClassName{replace}",
+                claim.name,
+                claim.class.as_deref().unwrap_or("\"\"")
+            );
+            return ConditionState::new(RESIZE_UNSUPPORTED, true, "ClassDiffers", message);
+        }
+        let Some(failure) = self.resize_refusal() else {
+            return ConditionState::new(
+                RESIZE_UNSUPPORTED,
                 false,
                 "NotRefused",
                 "no resize of a volume was refused",
-            ),
+            );
+        };
+        let back = self.smallest_volume().map_or_else(String::new, |previous| {
+            format!("; or return to spec.storage.size {previous}")
+        });
+        let message = format!(
+            "{}; set allowVolumeExpansion: true in the storage class, and the operator retries{back}{replace}",
+            failure.message
+        );
+        ConditionState::new(RESIZE_UNSUPPORTED, true, "Refused", message)
+    }
+
+    fn resize_refusal(&self) -> Option<&Failure> {
+        self.failures
+            .reported()
+            .find(|failure| is_resize_refusal(failure))
+    }
+
+    fn claim_of_other_class(&self) -> Option<&ClaimView> {
+        let mut claims = self
+            .observed
+            .claims
+            .range(..=self.desired.replicas())
+            .map(|(_, claim)| claim);
+        claims.find(|claim| self.has_other_class(claim))
+    }
+
+    /// A spec without a class accepts every class.
+    fn has_other_class(&self, claim: &ClaimView) -> bool {
+        let wanted = self.desired.cluster.spec.storage.storage_class_name.as_deref();
+        wanted.is_some_and(|wanted| claim.class.as_deref().unwrap_or_default() != wanted)
+    }
+
+    /// How the next volume that cannot become that of the spec is replaced; none if there is no such volume.
+    pub(super) fn next_replacement(&self) -> Option<String> {
+        const ONE_BY_ONE: &str = "give members new volumes one at a time";
+        let size = bytes(&self.desired.cluster.spec.storage.size);
+        let cannot_grow = |claim: &ClaimView| {
+            self.resize_refusal().is_some() && claim.size.as_deref().and_then(bytes) < size
+        };
+        let mut unfit: Vec<_> = self
+            .wanted_pods()
+            .filter_map(|(node, pod)| Some((node, pod?, self.observed.claims.get(&node)?)))
+            .filter(|(.., claim)| self.has_other_class(claim) || cannot_grow(claim))
+            .collect();
+        if unfit.is_empty() {
+            return None;
         }
+        // The leader comes last.
+        let leader = self.raft.leader.map(|(node, _)| node);
+        unfit.sort_by_key(|(node, ..)| Some(*node) == leader);
+        let is_prepared =
+            self.observed.stateful_set.is_some() && claim_template::is_prepared(self.desired, self.observed);
+        let is_any_terminating = self.observed.claims.values().any(|claim| claim.deleting);
+        // A PVC without a volume holds no data.
+        let next = unfit.into_iter().find(|(node, _, claim)| {
+            is_prepared && !is_any_terminating && (claim.pending || self.can_spare_volume(*node))
+        });
+        Some(match next {
+            Some((_, pod, claim)) => format!(
+                "{ONE_BY_ONE}: {}, and wait until this message names the next",
+                replacement(&claim.name, &pod.name, false)
+            ),
+            None if self.desired.replicas() == 1 => {
+                format!("set spec.replicas to 3, so that other members have the data, and {ONE_BY_ONE}")
+            }
+            None => format!(
+                "{ONE_BY_ONE}: this message names the next as soon as there is a leader, and the others have stored its whole log"
+            ),
+        })
+    }
+
+    /// Whether the data survive without the volume of a node, while all members run: the cluster has to be complete before the next volume
+    /// is given up. A member with a full disk need not be ready, and may be behind if a majority is not.
+    pub(super) fn can_spare_volume(&self, node: u32) -> bool {
+        let Some((_, leader)) = self.raft.leader.filter(|_| !self.raft.is_changing()) else {
+            return false;
+        };
+        let status_of = |voter: &Member| {
+            let status = self.observed.pods.get(&voter.node)?.node.as_ref();
+            status.filter(|status| status.member_id == voter.member_id)
+        };
+        let is_full = |voter: &Member| {
+            status_of(voter).is_some_and(|status| status.disk_full) && self.raft.is_live(voter.member_id)
+        };
+        let takes_part = |voter: &Member| {
+            let pod = self.observed.pods.get(&voter.node);
+            let stays = pod.is_some_and(|pod| {
+                !pod.deleting && pod.revision == self.plan.revision && !self.observed.awaits_restart(pod)
+            });
+            let is_fit =
+                self.unready_pod(voter.node, pod).is_none() && self.raft.is_caught_up(voter.member_id);
+            stays && (is_fit || is_full(voter))
+        };
+        // The others have to commit the change of members, which follows the last entry.
+        let has_log = |voter: &&Member| {
+            let is_stalled = status_of(voter).is_some_and(|status| status.disk_stalled);
+            let has_last = self.raft.match_log_index(voter.member_id) >= leader.last_log_index;
+            !is_full(voter) || (has_last && !is_stalled)
+        };
+        let replicas = usize::try_from(self.desired.replicas()).unwrap_or(usize::MAX);
+        let holders = self
+            .raft
+            .voters()
+            .filter(|voter| voter.node != node)
+            .filter(has_log);
+        self.plan.trouble.is_none()
+            && self.raft.members().len() == replicas
+            && self.raft.voters().filter(|voter| takes_part(voter)).count() == replicas
+            && holders.count() > replicas / 2
+            && self.history_only_on(node).is_none()
     }
 }
 

@@ -53,7 +53,15 @@ impl Context<'_> {
 
     fn full_disks(&self) -> String {
         let pods = self.pods_that_lack(Lack::Disk);
-        format!("the disk is full in {pods}: raise spec.storage.size, or delete other files on the volume")
+        match self.next_replacement() {
+            Some(next) => format!(
+                "the disk is full in {pods}, and the volumes cannot grow (see StorageResizeUnsupported): {next}"
+            ),
+            None => format!(
+                "the disk is full in {pods}: raise spec.storage.size, or delete other files on the volume; if volumes cannot grow, raise \
+                 it all the same, and this message says how to replace them"
+            ),
+        }
     }
 
     fn full_logs(&self) -> String {

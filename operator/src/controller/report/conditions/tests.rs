@@ -499,7 +499,7 @@ fn a_refused_resize_names_the_next_volume_to_replace() {
     world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
     let message = |world: &World| find(world, &failures, "StorageResizeUnsupported").message;
     assert!(!message(&world).contains("kubectl"), "{}", message(&world));
-    world.observed.stateful_set.as_mut().unwrap().size = Some("2Gi".into());
+    world.claim_template().size = "2Gi".into();
     for node in [2, 3, 1] {
         let commands = format!(
             "run kubectl delete pvc data-demo-{0} --wait=false and kubectl delete pod demo-{0}, and wait",
@@ -507,6 +507,79 @@ fn a_refused_resize_names_the_next_volume_to_replace() {
         );
         assert!(message(&world).contains(&commands), "{}", message(&world));
         world.observed.claims.get_mut(&node).unwrap().size = Some("2Gi".into());
+    }
+}
+
+#[test]
+fn the_next_volume_is_named_while_disks_are_full() {
+    let mut failures = Failures::default();
+    failures.failed("a".into(), growth("Forbidden", "no"), Instant::now());
+    let mut world = ready_world(3);
+    world.set_spec("replicas: 3\nstorage: {size: 2Gi}");
+    world.claim_template().size = "2Gi".into();
+    for node in 1..=3 {
+        world.pod(node).ready = false;
+        world.status(node, |status| (status.disk_full, status.ready) = (true, false));
+    }
+    // Node 2 has one of the two copies of the last entry.
+    world.status(1, |status| status.last_log_index = 9);
+    for (progress, index) in world.leader().unwrap().progress.iter_mut().zip([9, 8]) {
+        (progress.caught_up, progress.match_log_index) = (false, index);
+    }
+    for kind in ["Available", "Degraded", "Stalled", "StorageResizeUnsupported"] {
+        let message = find(&world, &failures, kind).message;
+        assert!(
+            message.contains("kubectl delete pvc data-demo-2 "),
+            "{kind}: {message}"
+        );
+    }
+    world.status(1, |status| status.last_log_index = 10);
+    let message = find(&world, &failures, "Degraded").message;
+    assert!(
+        !message.contains("kubectl"),
+        "node 2 could not store the change: {message}"
+    );
+    world.status(1, |status| status.set_role(Role::Follower));
+    let message = find(&world, &failures, "Degraded").message;
+    assert!(!message.contains("kubectl"), "no leader adds a member: {message}");
+}
+
+#[test]
+fn volumes_of_another_class_are_named_for_replacement() {
+    let mut world = ready_world(3);
+    world.set_spec("replicas: 3\nstorage: {storageClassName: fast}");
+    world.claim_template().class = Some("fast".into());
+    let state = |world: &World| find(world, &Failures::default(), "StorageResizeUnsupported");
+    for node in [2, 3, 1] {
+        let command = format!("kubectl delete pvc data-demo-{} ", node - 1);
+        assert_eq!(state(&world).reason, "ClassDiffers");
+        assert!(state(&world).message.contains(&command), "{:?}", state(&world));
+        world.claim(node).class = Some("fast".into());
+    }
+    assert_eq!(state(&world).is, Some(false));
+}
+
+#[test]
+fn a_terminating_volume_is_reported() {
+    let cases: [(u32, i64, Change, &str); 6] = [
+        (1, 5, |_| {}, "Do not delete it: set spec.replicas to 3"),
+        (3, 5, |_| {}, "run kubectl delete pod demo-0"),
+        (3, 5, |world| world.disconnect(3), "Do not delete it"),
+        (3, 1, |_| {}, "nothing is wrong"),
+        (3, 5, |world| world.pod(1).deleting = true, "nothing is wrong"),
+        (
+            3,
+            120,
+            |world| drop(world.observed.pods.remove(&1)),
+            "its finalizers",
+        ),
+    ];
+    for (replicas, seconds, change, part) in cases {
+        let mut world = ready_world(replicas);
+        (world.claim(1).deleting, world.claim(1).deleting_seconds) = (true, seconds);
+        change(&mut world);
+        let degraded = find(&world, &Failures::default(), "Degraded");
+        assert!(degraded.message.contains(part), "{part}: {degraded:?}");
     }
 }
 
@@ -531,7 +604,7 @@ fn no_volume_is_named_for_replacement_unless_all_members_have_caught_up() {
     for (replicas, expected, name, change) in cases {
         let mut world = ready_world(replicas);
         world.set_spec(&format!("replicas: {replicas}\nstorage: {{size: 2Gi}}"));
-        world.observed.stateful_set.as_mut().unwrap().size = Some("2Gi".into());
+        world.claim_template().size = "2Gi".into();
         change(&mut world);
         let message = find(&world, &failures, "StorageResizeUnsupported").message;
         assert_eq!(message.contains("kubectl delete"), expected, "{name}: {message}");

@@ -1,0 +1,223 @@
+//! Tells fields that a user has removed from fields that an older CRD has pruned, as after `helm rollback`.
+//!
+//! Pruning does not change the generation of a spec, but a later edit does. So a field counts as removed only with evidence, and otherwise
+//! as lost. While a field is lost, the operator changes nothing but the labels of pods. `retention.all` ends by neither.
+
+use std::collections::BTreeSet;
+
+use kube::ResourceExt as _;
+use serde_json::{Value, json};
+
+use super::{Desired, Plan, Trouble, labels};
+use crate::controller::view::Observed;
+use crate::controller::view::raft::Raft;
+use crate::controller::view::stateful_set::Origin;
+use crate::crd::RaftCluster;
+use crate::resources::fields::FieldRecord;
+use crate::resources::meta::{CONFIRM_LOST_FIELDS, digest};
+use crate::resources::pod::RETAIN_ALL_VARIABLES;
+
+/// Reason: fields of the spec have disappeared.
+pub const FIELDS_LOST: &str = "FieldsLost";
+/// The field that makes a cluster keep every operation.
+pub const RETAIN_ALL: &str = "replicator.retention.all";
+const RETENTION: &str = "replicator.retention";
+
+/// The fields that the CRD of some release lacks. Add every new field. `bootstrap` could not be given again, and `console` has a default.
+pub(super) const PRUNABLE: [&str; 28] = [
+    "access",
+    "archive",
+    "env",
+    "httpApi",
+    "replicator.executor.exec.batch",
+    "replicator.executor.exec.parallel",
+    "replicator.executor.exec.retry.parkAfter",
+    "replicator.executor.exec.retry.parkedMax",
+    "replicator.executor.http.batch",
+    "replicator.executor.http.caConfigMapName",
+    "replicator.executor.http.contentType",
+    "replicator.executor.http.headersSecretName",
+    "replicator.executor.http.idempotencyKey",
+    "replicator.executor.http.parallel",
+    "replicator.executor.http.retry.parkAfter",
+    "replicator.executor.http.retry.parkedMax",
+    "replicator.executor.http.signingSecretName",
+    "replicator.executor.http.tokenSecretName",
+    RETAIN_ALL,
+    "resources.archive",
+    "resources.console",
+    "resources.restore",
+    "resources.testClient",
+    "runAsUser",
+    "serviceAccount",
+    "storage.replaceLostAfter",
+    "tls",
+    "volumes",
+];
+
+/// The flags of the replicator that show a field of an earlier spec.
+const FLAGS: [(&str, &str); 5] = [
+    ("--retain-all", RETAIN_ALL),
+    ("--http-ca=", "replicator.executor.http.caConfigMapName"),
+    ("--http-headers=", "replicator.executor.http.headersSecretName"),
+    (
+        "--http-signing-secret-file=",
+        "replicator.executor.http.signingSecretName",
+    ),
+    ("--http-token-file=", "replicator.executor.http.tokenSecretName"),
+];
+
+/// The record of a cluster that only released operators have managed, as far as its StatefulSet and its access file show the fields.
+pub fn of_released(set: &Value, access_file: Option<&Value>) -> FieldRecord {
+    let containers = set.pointer("/spec/template/spec/containers");
+    let containers = containers.and_then(Value::as_array).into_iter().flatten();
+    let arguments: Vec<&str> = containers
+        .filter(|container| container["name"] == "replicator")
+        .filter_map(|container| container["args"].as_array())
+        .flatten()
+        .filter_map(Value::as_str)
+        .collect();
+    let has_flag = |flag: &str| arguments.iter().any(|argument| argument.starts_with(flag));
+    let of_flags = FLAGS.iter().filter(|(flag, _)| has_flag(flag));
+    // TLS alone restricts access, too.
+    let of_file = access_file.and_then(|file| {
+        if file["clients"] == "require" {
+            Some("tls")
+        } else {
+            file.get("anonymous").map(|_| "access")
+        }
+    });
+    let fields = of_flags.map(|(_, field)| *field).chain(of_file);
+    FieldRecord {
+        generation: Origin::of(set).generation.unwrap_or_default(),
+        present: fields.map(|field| (field.to_owned(), String::new())).collect(),
+        retains_all: has_flag("--retain-all").then_some(true),
+        ..FieldRecord::default()
+    }
+}
+
+/// The fields that have left the spec since `last`, if a user has removed them provided that the CRD has them now. `is_witness`: whether
+/// this process has followed the spec since `last`. Otherwise an older CRD may have come and gone, and only a single edit that changed
+/// nothing else proves a removal.
+pub fn removed(last: &FieldRecord, cluster: &RaftCluster, is_witness: bool) -> BTreeSet<String> {
+    let edits = generation(cluster).saturating_sub(last.generation);
+    let spec = json!(cluster.spec);
+    let is_only_change = |without: &String| edits == 1 && *without == digest(&spec);
+    let gone = last.present.iter().filter(|(field, _)| is_missing(field, &spec));
+    gone.filter(|(_, without)| edits > 0 && (is_witness || is_only_change(without)))
+        .map(|(field, _)| field.clone())
+        .collect()
+}
+
+/// The record for the present spec. `removed` are the fields that a user has removed since `last`.
+pub fn next(
+    last: &FieldRecord,
+    cluster: &RaftCluster,
+    observed: &Observed,
+    removed: &BTreeSet<String>,
+) -> FieldRecord {
+    let spec = json!(cluster.spec);
+    let present = PRUNABLE.into_iter().filter(|field| is_set(field, &spec));
+    let known = last.present.keys().filter(|field| !removed.contains(*field));
+    let lost = known.chain(&last.lost).filter(|field| is_missing(field, &spec));
+    let mut record = FieldRecord {
+        generation: generation(cluster),
+        present: present
+            .map(|field| (field.to_owned(), digest_without(&spec, field)))
+            .collect(),
+        lost: lost.cloned().collect(),
+        lost_at: last.lost_at,
+        retains_all: retains_all(last.retains_all, cluster, observed),
+    };
+    if !record.lost.is_subset(&last.lost) {
+        record.lost_at = record.generation;
+    }
+    if cluster.annotations().get(CONFIRM_LOST_FIELDS) == Some(&record.confirmation()) {
+        record.lost.clear();
+    }
+    record
+}
+
+/// Only `all: false` or a limit ends it. Nodes remember it as well, for example on the volumes of an earlier RaftCluster.
+fn retains_all(last: Option<bool>, cluster: &RaftCluster, observed: &Observed) -> Option<bool> {
+    let retention = &cluster.spec.replicator.retention;
+    if retention.keeps_all() {
+        return Some(true);
+    }
+    let mut variables = cluster.spec.env.iter();
+    let is_by_variable = variables.any(|variable| RETAIN_ALL_VARIABLES.contains(&variable.name.as_str()));
+    let mut nodes = observed.pods.values().filter_map(|pod| pod.node.as_ref());
+    let is_remembered = !is_by_variable && nodes.any(|status| status.retain_all);
+    let last = last.or(is_remembered.then_some(true))?;
+    Some(last && !retention.drops())
+}
+
+/// Gives a spec without `retention` the `all` that it had last.
+pub fn complete(cluster: &mut RaftCluster, record: &FieldRecord) {
+    let retention = &mut cluster.spec.replicator.retention;
+    if !retention.keeps_all() && !retention.drops() {
+        retention.all = record.retains_all;
+    }
+}
+
+/// The whole plan while fields are lost. The leader's Service still follows the leader.
+pub(super) fn hold(desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> Option<Plan> {
+    let record = observed.lost_fields()?;
+    let fields: Vec<String> = record.lost.iter().map(|field| format!("spec.{field}")).collect();
+    let message = format!(
+        "the RaftCluster has lost {}, as happens when a rollback installs an older CRD, so its pods stay as they are: install the CRD of \
+         this operator and apply your manifest again; to go on without what is lost, run kubectl annotate raft {} --overwrite \
+         {CONFIRM_LOST_FIELDS}={}",
+        fields.join(", "),
+        desired.cluster.name_any(),
+        record.confirmation()
+    );
+    let set = observed.stateful_set.as_ref();
+    Some(Plan {
+        objects: vec![record.resource(desired.cluster)],
+        chores: labels::labels(desired, observed, raft),
+        trouble: Some(Trouble {
+            reason: FIELDS_LOST,
+            message,
+        }),
+        revision: set.and_then(|set| set.revision.clone()),
+        ..Plan::default()
+    })
+}
+
+fn generation(cluster: &RaftCluster) -> i64 {
+    cluster.metadata.generation.unwrap_or_default()
+}
+
+fn value<'a>(field: &str, spec: &'a Value) -> Option<&'a Value> {
+    field.split('.').try_fold(spec, |parent, name| parent.get(name))
+}
+
+/// Nothing is lost with `all: false`.
+fn is_set(field: &str, spec: &Value) -> bool {
+    value(field, spec).is_some_and(|value| *value != false)
+}
+
+/// Whether the spec has neither the field nor a choice that replaces it: a limit of the history, or another executor.
+fn is_missing(field: &str, spec: &Value) -> bool {
+    if field == RETAIN_ALL {
+        return value(RETENTION, spec).is_none();
+    }
+    let executor = field.strip_prefix("replicator.executor.");
+    let executor = executor.and_then(|rest| rest.split('.').next());
+    let has_executor =
+        executor.is_none_or(|name| value(&format!("replicator.executor.{name}"), spec).is_some());
+    has_executor && value(field, spec).is_none()
+}
+
+/// The digest of the spec without the field. A spec leaves out a `retention` that is empty.
+fn digest_without(spec: &Value, field: &str) -> String {
+    let mut spec = spec.clone();
+    let mut names = if field == RETAIN_ALL { RETENTION } else { field }.split('.');
+    let name = names.next_back().unwrap_or_default();
+    let parent = names.try_fold(&mut spec, |parent, name| parent.get_mut(name));
+    if let Some(parent) = parent.and_then(Value::as_object_mut) {
+        parent.remove(name);
+    }
+    digest(&spec)
+}

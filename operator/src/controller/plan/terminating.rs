@@ -1,0 +1,71 @@
+//! Protects volumes whose PVC is in Terminating. Kubernetes deletes such a volume as soon as its pod is gone, and that cannot be undone.
+
+use super::{Desired, Trouble, Verdict};
+use crate::controller::view::Observed;
+use crate::controller::view::claim::ClaimView;
+use crate::controller::view::pod::PodView;
+use crate::controller::view::raft::Raft;
+
+/// Reason: a PVC is in Terminating.
+pub const VOLUME_TERMINATING: &str = "VolumeTerminating";
+
+/// The PVC of a node and its pod, if only that pod keeps the PVC from being deleted.
+pub fn held_by_pod(node: u32, observed: &Observed) -> Option<(&ClaimView, &PodView)> {
+    let (claim, pod) = (observed.claims.get(&node)?, observed.pods.get(&node)?);
+    let is_scheduled = pod.machine.is_some() || pod.node.is_some();
+    (claim.deleting && is_scheduled && !pod.deleting).then_some((claim, pod))
+}
+
+/// Whether a restart of the node's pod would delete a volume that the cluster needs. Other terminating volumes count as gone.
+pub fn is_needed(node: u32, desired: &Desired<'_>, observed: &Observed, raft: &Raft<'_>) -> bool {
+    if held_by_pod(node, observed).is_none() {
+        return false;
+    }
+    if raft.leader.is_none() {
+        return observed.is_formed() || observed.claims.values().any(|claim| claim.cluster_id.is_some());
+    }
+    let is_gone = |node| observed.is_terminating(node);
+    let holders = raft
+        .voters()
+        .filter(|voter| !is_gone(voter.node) && raft.is_caught_up(voter.member_id));
+    holders.count() <= raft.voters().count() / 2
+        || desired.history_lost_with(observed, raft, is_gone).is_some()
+}
+
+/// Waits with the restart of these outdated pods whose volumes are needed.
+pub(super) fn wait(held: &[u32], observed: &Observed) -> Verdict {
+    let first = held.iter().find_map(|node| held_by_pod(*node, observed));
+    first.map_or(Verdict::Pass, |(claim, pod)| {
+        Verdict::Wait(format!(
+            "waits with the restart of {}: PVC {} is in Terminating, and the cluster needs its volume",
+            pod.name, claim.name
+        ))
+    })
+}
+
+/// Reports that these outdated pods cannot restart even when all members have caught up.
+pub(super) fn trouble(held: &[u32], observed: &Observed, raft: &Raft<'_>) -> Option<Trouble> {
+    let staying = raft.voters().filter(|voter| !observed.is_terminating(voter.node));
+    if raft.leader.is_none() || staying.count() > raft.voters().count() / 2 {
+        return None;
+    }
+    let (claim, pod) = held.iter().find_map(|node| held_by_pod(*node, observed))?;
+    Some(Trouble {
+        reason: VOLUME_TERMINATING,
+        message: warning(claim, pod, raft),
+    })
+}
+
+/// The danger to a volume that the cluster needs, and the way out.
+pub fn warning(claim: &ClaimView, pod: &PodView, raft: &Raft<'_>) -> String {
+    let way_out = if raft.voters().count() == 1 {
+        "set spec.replicas to 3, so that other members get the data, or "
+    } else {
+        ""
+    };
+    format!(
+        "PVC {} is in Terminating, and Kubernetes deletes its volume as soon as pod {} is gone. The cluster needs that volume, so the \
+         operator does not restart the pod. Do not delete it: {way_out}follow 'PVCs in Terminating' in docs/operating/volumes.md",
+        claim.name, pod.name
+    )
+}

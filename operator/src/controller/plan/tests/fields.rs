@@ -1,0 +1,218 @@
+use std::collections::BTreeSet;
+
+use super::*;
+use crate::controller::plan::fields::{FIELDS_LOST, PRUNABLE, complete, next, of_released, removed};
+use crate::resources::fields::FieldRecord;
+use crate::resources::meta::CONFIRM_LOST_FIELDS;
+
+const ALL: &str = "replicator: {retention: {all: true}}";
+const SIGNED: &str = "replicator: {executor: {http: {url: 'http://a', signingSecretName: key}}}";
+const UNSIGNED: &str = "replicator: {executor: {http: {url: 'http://a'}}}";
+const ACCESS: &str = "access: {anonymous: []}";
+
+/// A cluster whose pods run with that spec, at generation 1.
+fn running(spec: &str) -> World {
+    let mut world = World::formed(3);
+    see(&mut world, spec, 1, true);
+    let template = world.template();
+    run(&mut world, template);
+    world
+}
+
+fn run(world: &mut World, template: Value) {
+    world.add_stateful_set(3);
+    let revision = pod::revision(&template).map(str::to_owned);
+    for node in 1..=3 {
+        world.pod(node).revision.clone_from(&revision);
+    }
+    world.observed.stateful_set.as_mut().unwrap().revision = revision;
+    world.observed.record.good_template = Some(template);
+}
+
+/// The operator sees a spec, while the CRD has all fields.
+fn see(world: &mut World, spec: &str, generation: i64, is_witness: bool) {
+    let annotations = world.cluster.metadata.annotations.take();
+    world.set_spec(spec);
+    world.cluster.metadata.generation = Some(generation);
+    world.cluster.metadata.annotations = annotations;
+    let last = world.observed.fields.take().unwrap_or_default();
+    let removed = removed(&last, &world.cluster, is_witness);
+    let record = next(&last, &world.cluster, &world.observed, &removed);
+    complete(&mut world.cluster, &record);
+    world.observed.fields = Some(record);
+}
+
+fn lost(world: &World) -> String {
+    let lost = world
+        .observed
+        .lost_fields()
+        .into_iter()
+        .flat_map(|record| &record.lost);
+    lost.cloned().collect::<Vec<_>>().join(" ")
+}
+
+fn confirm(world: &mut World) {
+    let value = world.observed.fields.as_ref().unwrap().confirmation();
+    assert!(world.plan().trouble.unwrap().message.ends_with(&value));
+    world.cluster.metadata.annotations = Some([(CONFIRM_LOST_FIELDS.to_owned(), value)].into());
+}
+
+#[test]
+fn a_field_is_lost_unless_a_user_is_known_to_have_removed_it() {
+    const SECRET: &str = "replicator.executor.http.signingSecretName";
+    let edited = format!("{UNSIGNED}\nreplicas: 5");
+    let with_variable = format!("{SIGNED}\nenv: [{{name: A, value: b}}]");
+    for (before, after, generation, is_witness, expected) in [
+        (
+            ALL,
+            "replicator: {retention: {}}",
+            1,
+            true,
+            "replicator.retention.all",
+        ),
+        (SIGNED, UNSIGNED, 1, true, SECRET),
+        ("tls: {}\naccess: {}", "{}", 1, false, "access tls"),
+        ("archive: {url: 's3://backups'}", "{}", 1, false, "archive"),
+        ("replicator: {retention: {all: false}}", "{}", 1, false, ""),
+        (SIGNED, &edited, 2, true, ""),
+        // The operator did not run meanwhile.
+        (SIGNED, UNSIGNED, 2, false, ""),
+        (ALL, "{}", 2, false, ""),
+        (SIGNED, &edited, 2, false, SECRET),
+        (SIGNED, UNSIGNED, 3, false, SECRET),
+        (&with_variable, UNSIGNED, 2, false, &format!("env {SECRET}")),
+        // No CRD makes these changes.
+        (SIGNED, "replicator: {executor: {log: {}}}", 7, false, ""),
+        (ALL, "replicator: {retention: {all: false}}", 7, false, ""),
+        (ALL, "replicator: {retention: {age: 1h}}", 7, false, ""),
+    ] {
+        let mut world = running(before);
+        see(&mut world, after, generation, is_witness);
+        assert_eq!(lost(&world), expected, "{before} to {after} at {generation}");
+    }
+}
+
+#[test]
+fn nothing_but_labels_changes_until_the_fields_return() {
+    let mut world = running(SIGNED);
+    see(&mut world, UNSIGNED, 1, false);
+    world.pod(1).role = None;
+    for generation in [1, 2] {
+        see(
+            &mut world,
+            &format!("{UNSIGNED}\nreplicas: {}", generation * 2 + 1),
+            generation,
+            true,
+        );
+        let plan = world.plan();
+        assert_eq!(plan.trouble.unwrap().reason, FIELDS_LOST);
+        let objects: Vec<String> = plan.objects.iter().map(ToString::to_string).collect();
+        assert_eq!(objects, ["ConfigMap demo-fields"]);
+        assert!(matches!(plan.chores.as_slice(), [Step::Label { .. }]));
+        assert_eq!(plan.step, None);
+        let stored = FieldRecord::parse(plan.objects[0].body.as_ref().unwrap());
+        assert_eq!(stored, world.observed.fields);
+    }
+    see(&mut world, SIGNED, 3, true);
+    assert_eq!((world.plan().trouble, world.next_step()), (None, String::new()));
+}
+
+#[test]
+fn an_annotation_confirms_one_loss_only() {
+    let mut world = running(ACCESS);
+    see(&mut world, "{}", 1, true);
+    confirm(&mut world);
+    see(&mut world, "{}", 1, true);
+    assert_eq!(lost(&world), "");
+    see(&mut world, ACCESS, 2, true);
+    see(&mut world, "{}", 2, true);
+    assert_eq!(lost(&world), "access");
+}
+
+#[test]
+fn only_false_or_a_limit_ends_the_retention_of_everything() {
+    let mut confirmed = running(ALL);
+    see(&mut confirmed, "{}", 1, true);
+    confirm(&mut confirmed);
+    for (mut world, generation) in [(confirmed, 1), (running(ALL), 2)] {
+        let before = world.pod(1).revision.clone();
+        see(&mut world, "{}", generation, true);
+        assert_eq!((world.plan().trouble, world.plan().revision), (None, before));
+    }
+    for retention in ["{all: false}", "{age: 1h}"] {
+        let mut world = running(ALL);
+        // The decision also stays if its field goes.
+        for (generation, retention) in [(2, retention), (3, "{}")] {
+            see(
+                &mut world,
+                &format!("replicator: {{retention: {retention}}}"),
+                generation,
+                true,
+            );
+            let set = World::stateful_set_of(&world.plan()).to_string();
+            for name in pod::RETAIN_ALL_VARIABLES {
+                let variable = json!({"name": name, "value": "false"}).to_string();
+                assert!(set.contains(&variable) && !set.contains("--retain-all"), "{set}");
+            }
+        }
+    }
+}
+
+#[test]
+fn pods_of_a_released_operator_get_the_variables_only_if_they_retain_everything() {
+    const LIMIT: &str = "replicator: {retention: {age: 1h}}";
+    let mut world = running(LIMIT);
+    let released = pod::PinnedSettings {
+        defaults: resources::pod_defaults::PodDefaults::LATEST,
+        certificates: false,
+        restore: resources::bootstrap::Stage::Over,
+        http_api: true,
+        ends_retain_all: false,
+    };
+    let template = pod::template_with(&world.cluster, &world.images, released);
+    run(&mut world, template);
+    assert_eq!(world.plan().revision, world.pod(1).revision);
+    world.retain_from(2, 1);
+    see(&mut world, LIMIT, 1, true);
+    let set = World::stateful_set_of(&world.plan()).to_string();
+    assert!(set.contains("RAFT_RETAIN_ALL"), "{set}");
+}
+
+#[test]
+fn the_objects_of_a_released_operator_show_what_its_spec_had() {
+    let both =
+        "replicator: {retention: {all: true}, executor: {http: {url: 'http://a', signingSecretName: key}}}";
+    for (spec, expected) in [
+        (
+            both,
+            "replicator.executor.http.signingSecretName replicator.retention.all",
+        ),
+        ("tls: {clients: Require}", "tls"),
+        (ACCESS, "access"),
+        ("{}", ""),
+    ] {
+        let mut world = running(spec);
+        let set = World::stateful_set_of(&world.plan()).clone();
+        let access = resources::tls::access(&world.cluster, raftlog_tls::Mode::Require);
+        let file = resources::tls::access_file_of(access.body.as_ref().unwrap());
+        for (spec, expected) in [(spec, ""), (UNSIGNED, expected)] {
+            world.observed.fields = Some(of_released(&set, file.as_ref()));
+            see(&mut world, spec, 1, false);
+            assert_eq!(lost(&world), expected, "{spec}");
+        }
+    }
+}
+
+#[test]
+fn every_prunable_field_is_in_the_crd() {
+    let definition = json!(<RaftCluster as kube::CustomResourceExt>::crd());
+    let spec = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"];
+    let is_unknown = |field: &&str| {
+        let names = field.split('.');
+        names
+            .fold(spec, |parent, name| &parent["properties"][name])
+            .is_null()
+    };
+    let unknown: BTreeSet<&str> = PRUNABLE.into_iter().filter(is_unknown).collect();
+    assert!(unknown.is_empty(), "{unknown:?}");
+}

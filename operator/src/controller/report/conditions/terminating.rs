@@ -1,0 +1,52 @@
+//! PVCs in Terminating, as a part of the condition Degraded.
+
+use super::Context;
+use super::degraded::degraded;
+use crate::controller::plan::terminating::{VOLUME_TERMINATING, held_by_pod, is_needed, warning};
+use crate::controller::report::condition::ConditionState;
+
+/// Whoever replaces a volume deletes its pod within this time after its PVC.
+const POD_FOLLOWS_SECONDS: i64 = 5;
+/// A PVC without a pod is gone within this time, also after the pod's grace period.
+const GONE_WITHIN_SECONDS: i64 = 120;
+
+impl Context<'_> {
+    /// The leader's volume comes last.
+    pub(super) fn terminating_volume(&self) -> Option<ConditionState> {
+        let leader = self.raft.leader.map(|(node, _)| node);
+        let held = self.observed.pods.keys().filter_map(|node| {
+            let (claim, pod) = held_by_pod(*node, self.observed)?;
+            (claim.deleting_seconds >= POD_FOLLOWS_SECONDS).then_some((*node, claim, pod))
+        });
+        let Some((node, claim, pod)) = held.min_by_key(|(node, ..)| Some(*node) == leader) else {
+            return self.stuck_claim();
+        };
+        let message = if self.can_spare_volume(node)
+            || !is_needed(node, self.desired, self.observed, self.raft)
+        {
+            format!(
+                "PVC {} is in Terminating, and Kubernetes deletes its volume as soon as pod {1} is gone. The other members have all data: \
+                 run kubectl delete pod {1}, and a new member with an empty volume replaces it",
+                claim.name, pod.name
+            )
+        } else {
+            warning(claim, pod, self.raft)
+        };
+        Some(degraded(VOLUME_TERMINATING, message))
+    }
+
+    /// No new pod starts until the PVC of its name is gone.
+    fn stuck_claim(&self) -> Option<ConditionState> {
+        self.wanted_pods().find_map(|(node, pod)| {
+            let claim = self.observed.claims.get(&node)?;
+            let is_unused = pod.is_none_or(|pod| pod.machine.is_none());
+            let message = format!(
+                "PVC {0} stays in Terminating, and its pod waits for a new PVC: run kubectl describe pvc {0} to see its finalizers and \
+                 the pods that use it",
+                claim.name
+            );
+            (is_unused && claim.deleting_seconds >= GONE_WITHIN_SECONDS)
+                .then(|| degraded(VOLUME_TERMINATING, message))
+        })
+    }
+}

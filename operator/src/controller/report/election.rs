@@ -1,0 +1,150 @@
+//! Holds back the Events about conditions that every change of leader changes for a moment. The status shows them at once.
+
+use std::time::{Duration, Instant};
+
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+
+use super::conditions::availability::{NO_LEADER, NO_MAJORITY};
+use crate::crd::status::RaftClusterStatus;
+
+/// The conditions that an election changes.
+const HELD: [&str; 3] = ["Ready", "Available", "QuorumAtRisk"];
+/// An election takes up to two election timeouts. Pods are ready again this long after it.
+const PROBED_WITHIN: Duration = Duration::from_secs(10);
+
+/// The election in progress, if any.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Election {
+    /// The conditions before it, which Events have announced, and its start.
+    before: Option<(Vec<Condition>, Instant)>,
+}
+
+/// The two statuses whose differences deserve Events.
+#[derive(Debug, Clone)]
+pub(super) struct Change {
+    /// The status that Events have announced.
+    pub(super) from: RaftClusterStatus,
+    /// The status to announce.
+    pub(super) to: RaftClusterStatus,
+    /// Whether it has differences that were held back, which no later change has again.
+    pub(super) is_late: bool,
+}
+
+impl Election {
+    /// Takes the last status and the present status. `patience` is the longest election timeout.
+    pub(super) fn update(
+        &mut self,
+        last: &RaftClusterStatus,
+        status: &RaftClusterStatus,
+        patience: Duration,
+        now: Instant,
+    ) -> Change {
+        let available = find(&status.conditions, "Available");
+        let elects =
+            available.is_some_and(|available| [NO_LEADER, NO_MAJORITY].contains(&&*available.reason));
+        let was_available = find(&last.conditions, "Available").is_some_and(|last| last.status == "True");
+        if self.before.is_none() && was_available && elects {
+            self.before = Some((last.conditions.clone(), now));
+        }
+        let Some((before, since)) = &self.before else {
+            return Change {
+                from: last.clone(),
+                to: status.clone(),
+                is_late: false,
+            };
+        };
+        let value = |conditions, kind| find(conditions, kind).map(|condition| &condition.status);
+        let is_as_before = HELD
+            .iter()
+            .all(|kind| value(before, kind) == value(&status.conditions, kind));
+        let has_other_cause = !elects && available.is_none_or(|available| available.status != "True");
+        let lasts = now.saturating_duration_since(*since) >= patience * 2 + PROBED_WITHIN;
+        let is_over = is_as_before || has_other_cause || lasts;
+        let change = Change {
+            from: with_held(last, before),
+            to: with_held(status, if is_over { &status.conditions } else { before }),
+            is_late: is_over,
+        };
+        if is_over {
+            self.before = None;
+        }
+        change
+    }
+
+    /// Whether Events are held back.
+    pub(super) fn is_undecided(&self) -> bool {
+        self.before.is_some()
+    }
+}
+
+fn find<'a>(conditions: &'a [Condition], kind: &str) -> Option<&'a Condition> {
+    conditions.iter().find(|condition| condition.type_ == kind)
+}
+
+/// The status with the conditions of `held` in place of those that an election changes.
+fn with_held(status: &RaftClusterStatus, held: &[Condition]) -> RaftClusterStatus {
+    let mut status = status.clone();
+    for condition in &mut status.conditions {
+        let kind = condition.type_.as_str();
+        if let Some(held) = find(held, kind).filter(|_| HELD.contains(&kind)) {
+            condition.clone_from(held);
+        }
+    }
+    status
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::Timestamp;
+
+    use super::*;
+    use crate::controller::report::condition::{ConditionState, dated};
+    use crate::controller::report::transitions::transitions;
+
+    const FINE: (&str, bool) = ("LeaderAndMajority", true);
+    const UNPROBED: (&str, bool) = ("LeaderAndMajority", false);
+    const ELECTS: (&str, bool) = (NO_LEADER, false);
+
+    /// A status with that reason of Available, and that value of Ready.
+    fn status((reason, is_ready): (&str, bool)) -> RaftClusterStatus {
+        let conditions = vec![
+            ConditionState::new("Ready", is_ready, "A", ""),
+            ConditionState::new("Available", reason == FINE.0, reason, ""),
+            ConditionState::new("QuorumAtRisk", reason == NO_LEADER, "A", ""),
+        ];
+        RaftClusterStatus {
+            conditions: dated(conditions, &[], None, Timestamp::UNIX_EPOCH),
+            ..RaftClusterStatus::default()
+        }
+    }
+
+    #[test]
+    fn only_a_lasting_lack_of_a_leader_is_announced() {
+        let outage = "NotReady NotAvailable QuorumAtRisk";
+        for steps in [
+            &[(0, ELECTS, ""), (1, UNPROBED, ""), (3, FINE, ""), (60, FINE, "")][..],
+            &[(0, (NO_MAJORITY, false), ""), (1, FINE, "")],
+            // The pod of the old leader stays away.
+            &[(0, ELECTS, ""), (3, UNPROBED, ""), (16, UNPROBED, "NotReady")],
+            &[(0, ELECTS, ""), (1, ("DiskFull", false), "NotReady NotAvailable")],
+            &[
+                (0, ELECTS, ""),
+                (15, ELECTS, ""),
+                (16, ELECTS, outage),
+                (40, ELECTS, ""),
+                (41, FINE, "Ready Available"),
+            ],
+        ] {
+            let (mut election, mut last, start) = (Election::default(), status(FINE), Instant::now());
+            for (seconds, state, expected) in steps {
+                let (next, now) = (status(*state), start + Duration::from_secs(*seconds));
+                let change = election.update(&last, &next, Duration::from_secs(3), now);
+                let events = transitions(&change.from, &change.to).into_iter();
+                let reasons: Vec<String> = events.map(|(_, reason, _)| reason).collect();
+                assert_eq!(reasons.join(" "), *expected, "after {seconds} s of {steps:?}");
+                last = next;
+            }
+            assert!(!election.is_undecided(), "{steps:?}");
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! Follows the fields of the spec from one reconciliation to the next: see [`fields`].
+
+use std::collections::BTreeSet;
+
+use kube::api::{Patch, PatchParams};
+use kube::core::DynamicObject;
+use kube::runtime::events::EventType;
+use kube::{Api, Resource as _};
+use serde_json::{Value, json};
+
+use super::Task;
+use crate::api::call;
+use crate::controller::observe::stored::{Refusal, raft_clusters};
+use crate::controller::observe::watches::CANNOT_WATCH;
+use crate::controller::plan::fields::{self, RETAIN_ALL};
+use crate::controller::view::Observed;
+use crate::crd::RaftCluster;
+use crate::resources::fields::FieldRecord;
+use crate::resources::{Kind, names, tls};
+use crate::text::excerpt;
+
+/// The field manager of a request that is never stored. It owns no field, so the request removes none.
+const DRY_RUN_MANAGER: &str = "raft-operator-dry-run";
+
+impl Task {
+    /// Adds the record of fields to `observed`, and completes the spec by it. The record in memory is ahead of its ConfigMap while the
+    /// cluster is paused.
+    pub(super) async fn follow_fields(
+        &mut self,
+        cluster: &mut RaftCluster,
+        observed: &mut Observed,
+    ) -> Result<(), Refusal> {
+        let stored = self
+            .observer
+            .own_object(Kind::ConfigMap, &names::fields(&self.key.name));
+        let last = self.fields.clone();
+        let last = last
+            .or_else(|| FieldRecord::parse(stored.as_ref()?))
+            .or_else(|| self.fields_of_released())
+            .unwrap_or_default();
+        let mut removed = fields::removed(&last, cluster, self.fields.is_some());
+        if !removed.is_empty() && !self.definition_has(&removed).await? {
+            removed.clear();
+        }
+        let record = fields::next(&last, cluster, observed, &removed);
+        if removed.contains(RETAIN_ALL) {
+            let message = "spec.replicator.retention.all was removed, and the cluster still keeps every operation: to drop old \
+                           operations, set it to false, or set a limit";
+            let about = cluster.object_ref(&());
+            self.reporter
+                .publish(&about, EventType::Warning, "HistoryKept", message)
+                .await;
+        }
+        fields::complete(cluster, &record);
+        observed.fields = (stored.is_some() || !record.is_empty()).then(|| record.clone());
+        self.fields = Some(record);
+        Ok(())
+    }
+
+    fn fields_of_released(&self) -> Option<FieldRecord> {
+        let name = &self.key.name;
+        let set = self.observer.own_object(Kind::StatefulSet, name)?;
+        let access = self.observer.own_object(Kind::ConfigMap, &names::access(name));
+        let file = access.as_ref().and_then(tls::access_file_of);
+        Some(fields::of_released(&set, file.as_ref()))
+    }
+
+    /// Whether the CRD has all these fields. The operator may not read the CRD, but server-side apply refuses a field that it lacks, also
+    /// in a dry run for the status.
+    async fn definition_has(&self, fields: &BTreeSet<String>) -> Result<bool, Refusal> {
+        let resource = raft_clusters();
+        let mut body = json!({
+            "apiVersion": resource.api_version,
+            "kind": resource.kind,
+            "metadata": {"name": self.key.name},
+        });
+        for field in fields {
+            let names = field.split('.');
+            *names.fold(&mut body["spec"], |parent, name| &mut parent[name]) = Value::Null;
+        }
+        let api: Api<DynamicObject> =
+            Api::namespaced_with(self.shared.client.clone(), &self.key.namespace, &resource);
+        let parameters = PatchParams::apply(DRY_RUN_MANAGER).force().dry_run();
+        match call(api.patch_status(&self.key.name, &parameters, &Patch::Apply(&body))).await {
+            Ok(_) => Ok(true),
+            Err(error) if error.may_be_undeclared_field() => Ok(false),
+            Err(error) => Err(Refusal {
+                reason: CANNOT_WATCH,
+                message: format!(
+                    "the operator cannot check whether the CRD has the fields that the spec no longer has, and changes nothing: {}; check \
+                     the API server",
+                    excerpt(&error.to_string())
+                ),
+            }),
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! What the operator remembers of a spec's fields, because the API server silently removes those that its CRD lacks.
+//!
+//! It has a ConfigMap of its own: an older operator, which comes back together with an older CRD, rewrites all objects that it knows.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kube::ResourceExt as _;
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use super::meta::{Component, digest, metadata};
+use super::{Kind, Resource, names};
+use crate::crd::RaftCluster;
+
+/// The key with the record.
+const KEY: &str = "fields.json";
+
+/// The record. Fields are named by their path below `spec`, with dots.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct FieldRecord {
+    /// The generation of the spec that had the fields of `present`.
+    pub generation: i64,
+    /// Fields that some CRD lacks, each with the digest that the spec would have without it.
+    pub present: BTreeMap<String, String>,
+    /// Fields that no user is known to have removed. None of them is in `present`.
+    pub lost: BTreeSet<String>,
+    /// The generation at which the last of them was missed.
+    pub lost_at: i64,
+    /// Whether the cluster keeps every operation: false once that has been ended, and none if it never did.
+    pub retains_all: Option<bool>,
+}
+
+impl FieldRecord {
+    /// Parses the ConfigMap; none if it is corrupt.
+    pub fn parse(config_map: &Value) -> Option<Self> {
+        serde_json::from_str(config_map.get("data")?.get(KEY)?.as_str()?).ok()
+    }
+
+    /// Whether there is nothing to remember.
+    pub fn is_empty(&self) -> bool {
+        self.present.is_empty() && self.lost.is_empty() && self.retains_all.is_none()
+    }
+
+    /// The value of the annotation that gives the lost fields up. An annotation that stays on the object confirms no later loss.
+    pub fn confirmation(&self) -> String {
+        digest(&json!([self.lost_at, self.lost]))
+    }
+
+    /// ConfigMap `demo-fields`.
+    pub fn resource(&self, cluster: &RaftCluster) -> Resource {
+        let name = names::fields(&cluster.name_any());
+        let body = json!({
+            "apiVersion": "v1",
+            "kind": "ConfigMap",
+            "metadata": metadata(cluster, Component::Node, &name),
+            "data": {KEY: json!(self).to_string()},
+        });
+        Resource::new(Kind::ConfigMap, name, Some(body))
+    }
+}
