@@ -116,7 +116,7 @@ step_first_steps() {
 
 # The volumes of kind have no size, so none can be filled.
 kubernetes_tests() { # FILTER...
-  local skipped=${CI_KIND:+storage::a_cluster_with_full_disks_is_not_available}
+  local skipped=${CI_KIND:+storage::full_disks_are_reported_and_replaced_during_the_outage}
   if [[ $skipped ]]; then echo "test $skipped ... ignored, on kind"; fi
   run_tests cargo test -p kubernetes-tests --test main -- "$@" ${skipped:+"--skip=$skipped"}
 }

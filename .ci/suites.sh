@@ -3,9 +3,9 @@
 # A row has a suite, the minutes that it takes at most on two cores with nothing compiled for it, and the paths that it tests.
 cluster_paths='operator/|charts/|deploy/|proto/|tests/kubernetes/'
 suites=(
-  "kubernetes_operator 19 ^($cluster_paths)"
-  "kubernetes_storage  14 ^($cluster_paths|docs/operating/(backup|recovery)\.md|cli/archive/|node/storage/)"
-  "kubernetes_security 11 ^($cluster_paths|common/(net|tls|access)/)"
+  "kubernetes_operator 21 ^($cluster_paths)"
+  "kubernetes_storage  16 ^($cluster_paths|docs/operating/(backup|recovery)\.md|cli/archive/|node/storage/)"
+  "kubernetes_security 15 ^($cluster_paths|common/(net|tls|access)/)"
   "kubernetes_others   13 ^($cluster_paths|cli/(ctl|raftctl)/|node/replicator/|sdk/)"
   'platform             5 ^(charts|deploy|tests/platform)/'
   'macos                5 ^(Cargo\.|(cli|common|node|proto|sdk/rust)/)'
@@ -42,7 +42,7 @@ minutes_of() { # SUITE
 
 operator_tests=(operators:: life:: failover::)
 storage_tests=(majority:: backups:: archives:: storage:: deletion::)
-security_tests=(security:: rotation:: upgrades::)
+security_tests=(security:: rotation:: upgrades:: rollbacks::)
 
 step_kubernetes_operator() { kubernetes_tests "${operator_tests[@]}"; }
 step_kubernetes_storage() { kubernetes_tests "${storage_tests[@]}"; }

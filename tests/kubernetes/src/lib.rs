@@ -6,7 +6,7 @@
 //! - [`sharing`] lets tests run at the same time, or alone.
 //! - [`installation`] installs the operator in a namespace that enforces restricted Pod Security, and removes it again.
 //!   [`raft_cluster`] is a RaftCluster in this namespace, and [`toolbox`] is a pod that runs raftctl.
-//! - [`terminal`] runs the commands of the manual.
+//! - [`terminal`] runs the commands of the manual, and [`printed`] finds those of messages and samples.
 //! - [`writer`] runs clients that write continuously. [`history`] checks their acknowledgements.
 //! - [`cordon`] keeps new pods off Kubernetes nodes. [`machines`] breaks them, by a given command. [`observer`] observes the
 //!   status of nodes meanwhile. [`gather`] collects the output of processes.
@@ -22,6 +22,7 @@ pub mod lines;
 pub mod logs;
 pub mod machines;
 pub mod observer;
+pub mod printed;
 pub mod raft_cluster;
 pub mod receiver;
 pub mod report;

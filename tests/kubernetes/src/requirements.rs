@@ -28,16 +28,25 @@ pub struct Images {
     pub node_released: Option<String>,
     /// The image with raft-replicator of the first release, if any.
     pub replicator_released: Option<String>,
-    /// The image of the operator of the previous release, if any.
-    pub operator_previous: Option<String>,
-    /// The image with raft-node of the previous release, if any.
-    pub node_previous: Option<String>,
-    /// The image with raft-replicator of the previous release, if any.
-    pub replicator_previous: Option<String>,
+    /// The images of the second release, 0.1.0 (93444da), if any.
+    pub second: Option<Release>,
+    /// The images of the previous release, if any.
+    pub previous: Option<Release>,
     /// The image with the key-value store, if any.
     pub key_value: Option<String>,
     /// The image with the ledger and `python3`, if any.
     pub ledger: Option<String>,
+}
+
+/// The images of a release.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Release {
+    /// The image of the operator.
+    pub operator: String,
+    /// The image with raft-node and raftctl.
+    pub node: String,
+    /// The image with raft-replicator.
+    pub replicator: String,
 }
 
 impl Images {
@@ -52,6 +61,13 @@ impl Images {
                 format!("{IMAGES} lists no image for {wanted}; give {IMAGES}={IMAGES_EXAMPLE}")
             })
         };
+        let release = |suffix: &str| {
+            Some(Release {
+                operator: given(&format!("operator-{suffix}"))?,
+                node: given(&format!("node-{suffix}"))?,
+                replicator: given(&format!("replicator-{suffix}"))?,
+            })
+        };
         Ok(Self {
             operator: one("operator")?,
             node: one("node")?,
@@ -59,9 +75,8 @@ impl Images {
             node_next: given("node-next"),
             node_released: given("node-released"),
             replicator_released: given("replicator-released"),
-            operator_previous: given("operator-previous"),
-            node_previous: given("node-previous"),
-            replicator_previous: given("replicator-previous"),
+            second: release("second"),
+            previous: release("previous"),
             key_value: given("key-value"),
             ledger: given("ledger"),
         })
@@ -83,6 +98,15 @@ pub fn cluster() -> Images {
 /// Returns an image that only some tests need, or skips the test.
 pub fn image<'a>(name: &str, given: Option<&'a str>) -> &'a str {
     given.unwrap_or_else(|| skip(&format!("{IMAGES} lists no image for {name}")))
+}
+
+/// Returns the images of a release, or skips the test.
+pub fn release<'a>(suffix: &str, given: Option<&'a Release>) -> &'a Release {
+    given.unwrap_or_else(|| {
+        skip(&format!(
+            "{IMAGES} lacks operator-{suffix}, node-{suffix} or replicator-{suffix}"
+        ))
+    })
 }
 
 /// Returns the value of a variable, or skips the test.

@@ -83,11 +83,15 @@ pub fn blocks(path: &str, heading: &str) -> Vec<String> {
     blocks
 }
 
-/// Builds raftctl for the profile of this test, unless that is done, and returns its directory.
+/// Builds raftctl for the profile of this test, unless that is done, and returns its directory. `RAFT_TEST_PROGRAMS` names a directory
+/// to use instead.
 ///
 /// # Panics
 /// When the build fails.
 pub fn programs() -> String {
+    if let Some(directory) = std::env::var_os("RAFT_TEST_PROGRAMS") {
+        return root().join(directory).display().to_string();
+    }
     let test = std::env::current_exe().expect("the test's own path");
     let directory = test
         .parent()

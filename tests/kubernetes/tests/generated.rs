@@ -122,6 +122,11 @@ fn the_chart_accepts_only_documented_values() {
             "aggregate-to-edit",
             "kind: ClusterRoleBinding",
         ),
+        (
+            "tolerations[0].key=node.kubernetes.io/not-ready,tolerations[0].operator=Exists",
+            "key: node.kubernetes.io/unreachable\n          operator: Exists\n          effect: NoExecute\n          tolerationSeconds: 5",
+            "key: node.kubernetes.io/not-ready\n          operator: Exists\n          effect",
+        ),
         ("aggregatedRoles=false", "kind: ClusterRole\n", "aggregate-to"),
         (
             "serviceMonitor.enabled=true",

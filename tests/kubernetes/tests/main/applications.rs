@@ -59,10 +59,12 @@ pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &
         });
     };
     until_taken(&["good"]);
-    assert_eq!(cluster.until("OperationsParked", true).reason, "GivenUp");
+    let parked = cluster.until("OperationsParked", true);
+    assert_eq!(parked.reason, "GivenUp");
     assert!(cluster.condition("Ready").unwrap().is);
     let shell = Shell::new(&installed);
-    shell.expect("parked demo list", 0, "given-up");
+    let (_, printed) = parked.message.split_once("kubectl raft ").unwrap();
+    shell.expect(printed, 0, "given-up");
     shell.expect("executor demo resume", 3, "execution has not stopped");
     receiver.repair();
     shell.expect("parked demo retry --all", 0, "Retrying 2 parked operations");
@@ -71,13 +73,13 @@ pub(crate) fn curl_submits_and_a_failing_subject_is_parked_and_retried(images: &
 }
 
 /// A port-forward to the Service of the cluster, which ends when this is dropped.
-struct PortForward {
+pub(crate) struct PortForward {
     process: Child,
-    address: String,
+    pub(crate) address: String,
 }
 
 impl PortForward {
-    fn open(installed: &Installation) -> Self {
+    pub(crate) fn open(installed: &Installation) -> Self {
         let mut process = Command::new("kubectl")
             .args(["--namespace", installed.namespace()])
             .args(["port-forward", "--address=127.0.0.1", "service/demo", ":5001"])

@@ -1,5 +1,6 @@
 //! The loss of the leader, while clients write.
 
+use kubernetes_tests::cordon::Cordon;
 use kubernetes_tests::installation::Installation;
 use kubernetes_tests::machines::{Fault, Machines};
 use kubernetes_tests::observer::Observer;
@@ -284,4 +285,38 @@ fn leading(cluster: &RaftCluster<'_>) -> String {
             others => Err(format!("{others:?}")),
         }
     })
+}
+
+pub(crate) fn a_change_of_leader_causes_no_warning(images: &Images) {
+    let installed = Installation::alone("elections", images);
+    let cluster = RaftCluster::create(&installed, "demo", &small(3));
+    cluster.until_ready(3);
+    let count = |reason: &str| {
+        cluster
+            .event_reasons()
+            .iter()
+            .filter(|other| *other == reason)
+            .count()
+    };
+    for _ in 0..5 {
+        let leader = eventually("a leader", || cluster.text("/status/leader"));
+        eventually("a transfer", || cluster.raftctl(1, &["leader", "transfer"]));
+        eventually("another leader", || {
+            let next = cluster.text("/status/leader")?;
+            (next != leader).then_some(()).ok_or(next)
+        });
+        cluster.until_ready(3);
+    }
+    assert_eq!(count("NotAvailable"), 0);
+
+    // The end of a real outage is announced, however recent the first Event Available is.
+    let cordon = Cordon::of_all(&installed);
+    installed.kubectl(&["delete", "pod", "demo-0", "demo-1"]);
+    cluster.until_event("NotAvailable", "");
+    drop(cordon);
+    eventually("a second Event Available", || {
+        (count("Available") >= 2)
+            .then_some(())
+            .ok_or_else(|| "there is one".into())
+    });
 }

@@ -9,6 +9,8 @@ use kubernetes_tests::logs::Log;
 use kubernetes_tests::requirements::Images;
 use kubernetes_tests::wait::eventually;
 
+use crate::applications::PortForward;
+
 const PODS: [&str; 5] = ["demo-0", "demo-1", "demo-2", "demo-3", "demo-4"];
 
 pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &Images) {
@@ -36,9 +38,32 @@ pub(crate) fn the_sample_cluster_prints_the_documented_log_lines(images: &Images
     // The command follows the log until `grep` has ended.
     let logs = format!("{logs} | grep --max-count=1 operation-");
     eventually("a line of the test client", || typed(&logs));
+    check_curl(&installed, &readme);
     check_logs(&installed);
     check_addresses(&installed);
     run("helm", &["test", RELEASE, "--namespace", installed.namespace()]);
+}
+
+/// The README's calls of curl, through a port-forward.
+fn check_curl(installed: &Installation, readme: &str) {
+    let forward = PortForward::open(installed);
+    let calls = readme.lines().filter(|line| line.starts_with("curl "));
+    let answers = calls.map(|call| {
+        let call = call.replace("localhost:5001", &forward.address);
+        // A call that follows the log does not end by itself.
+        run(
+            "bash",
+            &[
+                "-c",
+                &format!("grep --max-count=1 . <({call} --silent --noproxy '*' --max-time 60 2>&-)"),
+            ],
+        )
+    });
+    let [submitted, followed] = &answers.collect::<Vec<_>>()[..] else {
+        panic!("expected two calls of curl");
+    };
+    assert!(submitted.contains("\"index\""), "{submitted}");
+    assert!(followed.contains("hello"), "{followed}");
 }
 
 /// Ready pods, leader, term and commit index.

@@ -26,6 +26,8 @@ mod many;
 mod monitoring;
 mod operators;
 mod plugin;
+mod printed;
+mod rollbacks;
 mod rotation;
 mod security;
 mod storage;
@@ -80,7 +82,9 @@ const TESTS: &[Test] = &[
     test!(plugin::kubectl_raft_needs_only_the_name_of_a_cluster),
     test!(applications::curl_submits_and_a_failing_subject_is_parked_and_retried),
     test!(executors::a_hanging_endpoint_keeps_pods_in_their_service),
-    test!(storage::a_cluster_with_full_disks_is_not_available),
+    test!(storage::full_disks_are_reported_and_replaced_during_the_outage),
+    test!(storage::a_terminating_volume_is_saved_and_the_storage_class_changes),
+    test!(printed::every_printed_command_runs),
     test!(storage::a_retained_history_survives_the_replacement_of_every_member),
     // These run alone.
     test!(life::a_cluster_is_scaled_and_repaired_under_load),
@@ -92,6 +96,11 @@ const TESTS: &[Test] = &[
     test!(failover::a_new_leader_is_elected_when_the_leaders_machine_fails),
     test!(rotation::both_authorities_are_replaced_under_load),
     test!(storage::a_member_on_a_lost_machine_is_reported_and_replaced),
+    test!(failover::a_change_of_leader_causes_no_warning),
+    test!(operators::a_single_operator_leaves_a_crashed_machine),
+    test!(rollbacks::fields_that_helm_rollback_prunes_stall_their_cluster),
+    test!(rollbacks::an_older_crd_opens_no_cluster_of_a_running_operator),
+    test!(upgrades::the_second_release_is_upgraded_under_load_operator_first),
     test!(upgrades::the_previous_release_is_upgraded_under_load_operator_first),
     test!(trouble::an_invalid_object_from_an_older_schema_is_degraded),
 ];

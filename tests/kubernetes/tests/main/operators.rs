@@ -19,6 +19,8 @@ use test_support::variables::{self, SEED};
 
 /// The time limit for the takeover by another replica.
 const FAILOVER_MS: i64 = 20_000;
+/// The time limit for a new pod of a single operator. Kubernetes needs 50 seconds to notice a crash, and by default waits five minutes more.
+const REPLACED_MS: i64 = 120_000;
 /// The annotation of pods with the revision of their template.
 const REVISION: &str = "raftlog.io/revision";
 const OLDER: &str = "older";
@@ -170,6 +172,24 @@ pub(crate) fn a_standby_operator_takes_over_within_twenty_seconds(images: &Image
         installed.kubectl(&["rollout", "status", "deployment/raft-operator", "--timeout=2m"]);
         cluster.until_ready(1);
     }
+}
+
+pub(crate) fn a_single_operator_leaves_a_crashed_machine(images: &Images) {
+    let machines = Machines::given();
+    let installed = Installation::alone("single", images);
+    let holder = until_held(&installed);
+    let operators = installed.objects("pods", OPERATOR).unwrap();
+    let machine = operators[0]["spec"]["nodeName"].as_str().unwrap();
+    let broken = machines.break_it(machine, Fault::Crash);
+    let began = now_ms();
+    until_another_holds(&installed, &holder);
+    let took = now_ms().saturating_sub(began);
+    report(&format!(
+        "Kubernetes node of the only operator crashed: a new operator acted after {took} ms"
+    ));
+    drop(broken);
+    installed.kubectl(&["wait", "node", machine, "--for=condition=Ready", "--timeout=2m"]);
+    assert!(took <= REPLACED_MS, "{took} ms");
 }
 
 /// The pods of two clusters have the template of an older operator.

@@ -7,6 +7,7 @@ use kubernetes_tests::installation::{Installation, OPERATOR, RELEASE};
 use kubernetes_tests::machines::{Fault, Machines};
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::terminal::Terminal;
 use kubernetes_tests::toolbox::Toolbox;
 use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::Writer;
@@ -17,17 +18,16 @@ use test_support::wait::poll;
 const REPLACED_WITHIN: Duration = Duration::from_mins(10);
 
 /// More operations of 64 KiB than a volume of 64 MiB can hold are submitted within this time, even by a slow host.
-const LOAD: [&str; 7] = [
+const LOAD: [&str; 6] = [
     "bench",
     "--size=65536",
     "--clients=4",
     "--warm-up=1s",
     "--duration=40s",
     "--data-dir=/tmp",
-    "--stream",
 ];
 
-pub(crate) fn a_cluster_with_full_disks_is_not_available(images: &Images) {
+pub(crate) fn full_disks_are_reported_and_replaced_during_the_outage(images: &Images) {
     let installed = Installation::new("full", images);
     // Without snapshots, the log grows until the disk is full.
     let mut spec = small(3);
@@ -49,6 +49,87 @@ pub(crate) fn a_cluster_with_full_disks_is_not_available(images: &Images) {
     cluster.until_event("NotAvailable", "submissions are refused");
     let wide = installed.kubectl(&["get", "raft", "demo", "--output", "wide"]);
     assert!(wide.contains("DISK") && wide.contains('%'), "{wide}");
+
+    cluster.patch(&json!({"storage": {"size": "512Mi"}}));
+    let claim = installed.object("pvc", "data-demo-0").unwrap();
+    let class = claim["spec"]["storageClassName"].as_str().unwrap();
+    if installed.object("storageclass", class).unwrap()["allowVolumeExpansion"] != true {
+        replace_as_advised(&cluster, "Degraded");
+        for _ in 0..2 {
+            replace_as_advised(&cluster, "StorageResizeUnsupported");
+        }
+    }
+    cluster.until_ready(3);
+    cluster.raftctl(1, &["submit", "with free space"]).unwrap();
+    toolbox.until_verified(&cluster, 3);
+}
+
+/// Waits until a condition has the commands for the next volume, runs them, and waits until the condition has moved on.
+fn replace_as_advised(cluster: &RaftCluster<'_>, kind: &str) {
+    let advised = || -> Result<Option<String>, String> {
+        let message = cluster.condition(kind)?.message;
+        let commands = message
+            .split_once(": run ")
+            .and_then(|(_, rest)| rest.split_once(", and wait"));
+        Ok(commands.map(|(commands, _)| commands.replace(" and ", " && ")))
+    };
+    let commands = eventually("the commands for the next volume", || {
+        advised()?.ok_or_else(|| "there are none".into())
+    });
+    Terminal::open(cluster.installation(), &[])
+        .run(&commands)
+        .unwrap();
+    eventually("other advice", || {
+        (advised()?.as_ref() != Some(&commands))
+            .then_some(())
+            .ok_or_else(|| commands.clone())
+    });
+}
+
+pub(crate) fn a_terminating_volume_is_saved_and_the_storage_class_changes(images: &Images) {
+    let installed = Installation::new("terminating", images);
+    let cluster = RaftCluster::create(&installed, "demo", &small(1));
+    cluster.until_ready(1);
+    cluster.raftctl(1, &["submit", "the only copy"]).unwrap();
+    let pods = cluster.pod_uids();
+    installed.kubectl(&["delete", "pvc", "data-demo-0", "--wait=false"]);
+    let degraded = cluster.until_degraded("VolumeTerminating");
+    assert!(
+        degraded.message.contains("set spec.replicas to 3"),
+        "{degraded:?}"
+    );
+    cluster.patch(&json!({"podAnnotations": {"restarted": "once"}}));
+    cluster.until_reason("Stalled", true, "VolumeTerminating");
+    cluster.until_event("Waiting", "the cluster needs its volume");
+    assert_eq!(cluster.pod_uids(), pods);
+    cluster.patch(&json!({"replicas": 3}));
+    cluster.until_ready(3);
+    cluster.until("Degraded", false);
+
+    let class_of = |claim: &Value| claim["spec"]["storageClassName"].as_str().map(str::to_owned);
+    let present = class_of(&installed.object("pvc", "data-demo-0").unwrap()).unwrap();
+    let classes = installed.kubectl(&[
+        "get",
+        "storageclasses",
+        "--output=jsonpath={.items[*].metadata.name}",
+    ]);
+    // The default class of kind is its only class.
+    if let Some(other) = classes.split_whitespace().find(|class| *class != present) {
+        cluster.patch(&json!({"storage": {"storageClassName": other}}));
+        for _ in 0..3 {
+            replace_as_advised(&cluster, "StorageResizeUnsupported");
+        }
+        cluster.until_ready(3);
+        cluster.until("Stalled", false);
+        let claims = installed.objects("pvc", &cluster.selector()).unwrap();
+        assert!(
+            claims
+                .iter()
+                .all(|claim| class_of(claim).as_deref() == Some(other))
+        );
+    }
+    let first = eventually("the first operation", || cluster.raftctl(1, &["get", "1"]));
+    assert!(first.contains("the only copy"), "{first}");
 }
 
 pub(crate) fn a_retained_history_survives_the_replacement_of_every_member(images: &Images) {

@@ -74,15 +74,12 @@ pub(crate) fn invalid_specs_are_rejected_with_the_required_change(images: &Image
         let why = refused.map(|_| ()).unwrap_err();
         assert!(why.contains(says), "{name} {spec}: {why}");
     }
-    let paused = json!({"paused": true, "replicas": 3, "storage": {"storageClassName": "a", "size": "64Mi"}});
+    let paused = json!({"paused": true, "replicas": 3, "storage": {"size": "64Mi"}});
     let cluster = RaftCluster::create(&installed, "demo", &paused);
-    for (patch, says) in [
-        (json!({"storage": {"size": "32Mi"}}), "may not shrink"),
-        (json!({"storage": {"storageClassName": "b"}}), "cannot change"),
-    ] {
-        let why = cluster.try_patch(&patch).unwrap_err();
-        assert!(why.contains(says), "{patch}: {why}");
-    }
+    let why = cluster
+        .try_patch(&json!({"storage": {"size": "32Mi"}}))
+        .unwrap_err();
+    assert!(why.contains("may not shrink"), "{why}");
     let why = installed
         .try_kubectl(&["scale", "raft/demo", "--replicas=4"])
         .unwrap_err();

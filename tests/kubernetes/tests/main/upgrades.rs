@@ -1,17 +1,18 @@
-//! Clusters of earlier releases, which had only feature level 1. The first release had no TLS.
+//! Clusters of earlier releases. The first two had only feature level 1, and the first had no TLS.
 
-use kubernetes_tests::installation::Installation;
+use kubernetes_tests::installation::{Installation, OPERATOR};
 use kubernetes_tests::raft_cluster::{RaftCluster, small};
 use kubernetes_tests::report::{now_ms, report};
-use kubernetes_tests::requirements::{self, Images};
+use kubernetes_tests::requirements::{self, Images, Release};
 use kubernetes_tests::toolbox::Toolbox;
 use kubernetes_tests::wait::eventually;
 use kubernetes_tests::writer::Writer;
 use serde_json::{Value, json};
 
 const REPLICAS: u32 = 3;
-/// The commit of the previous release.
-const PREVIOUS: &str = "93444da";
+/// The commits of the second release, and of the previous release.
+const SECOND: &str = "93444da";
+const PREVIOUS: &str = "5ddadeb2";
 
 /// The spec requires TLS from the beginning, which the images do not know. There is no way back after the feature level is raised.
 pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images: &Images) {
@@ -58,15 +59,9 @@ pub(crate) fn the_first_release_gets_tls_under_load_and_can_return_before(images
     writer.check(&[], REPLICAS);
 }
 
-pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images: &Images) {
-    let operator = requirements::image("operator-previous", images.operator_previous.as_deref());
-    let node = requirements::image("node-previous", images.node_previous.as_deref());
-    let replicator = requirements::image("replicator-previous", images.replicator_previous.as_deref());
-    let (repository, tag) = operator.rsplit_once(':').unwrap();
-    let values = format!(
-        "image.repository={repository},image.tag={tag},defaultImages.node={node},defaultImages.replicator={replicator}"
-    );
-    let installed = Installation::of_commit("previous", images, PREVIOUS, &[&values]);
+pub(crate) fn the_second_release_is_upgraded_under_load_operator_first(images: &Images) {
+    let release = requirements::release("second", images.second.as_ref());
+    let installed = install("second", images, SECOND, release);
     let cluster = RaftCluster::create(&installed, "demo", &small(REPLICAS));
     cluster.until_ready(REPLICAS);
     // Only the new operator reports this condition.
@@ -78,7 +73,7 @@ pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images:
     installed.set(&[]);
     cluster.until("Stalled", false);
     cluster.until_ready(REPLICAS);
-    assert_eq!(cluster.text("/status/images/node").as_deref(), Ok(node));
+    assert_eq!(cluster.text("/status/images/node").as_ref(), Ok(&release.node));
     writer.wait_for_progress();
 
     cluster.patch(&json!({"image": {"node": images.node, "replicator": images.replicator}}));
@@ -89,8 +84,65 @@ pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images:
     let gap = writer.longest_gap_ms(began);
     let count = writer.check(&[], REPLICAS).len();
     report(&format!(
+        "upgraded from {SECOND}: {count} operations, longest time without an acknowledgement {gap} ms"
+    ));
+}
+
+/// The new operator restarts no pod, although it would give a new cluster with a limit another template.
+pub(crate) fn the_previous_release_is_upgraded_under_load_operator_first(images: &Images) {
+    let release = requirements::release("previous", images.previous.as_ref());
+    let installed = install("previous", images, PREVIOUS, release);
+    let create = |name, replicas, retention: Value| {
+        let mut spec = small(replicas);
+        spec["replicator"] = json!({"retention": retention});
+        RaftCluster::create(&installed, name, &spec)
+    };
+    let cluster = create("demo", REPLICAS, json!({"all": true}));
+    let limited = create("limited", 1, json!({"age": "1h"}));
+    cluster.until_ready(REPLICAS);
+    limited.until_ready(1);
+    let pods = [cluster.pod_uids(), limited.pod_uids()];
+    let toolbox = Toolbox::new(&installed, None);
+    let writer = Writer::start(&toolbox, &cluster);
+    let began = now_ms();
+
+    installed.set(&[]);
+    eventually("only the new operator", || {
+        let operators = installed.objects("pods", OPERATOR)?;
+        (operators.len() == 1)
+            .then_some(())
+            .ok_or("the old one still runs")?;
+        installed.object("configmap", "demo-fields")
+    });
+    // The status of this generation is that of the new operator.
+    for (cluster, replicas) in [(&cluster, REPLICAS), (&limited, 1)] {
+        cluster.patch(&json!({"service": {"annotations": {"seen": "yes"}}}));
+        cluster.until_ready(replicas);
+    }
+    assert_eq!([cluster.pod_uids(), limited.pod_uids()], pods);
+
+    cluster.patch(&json!({"image": {"node": images.node, "replicator": images.replicator}}));
+    cluster.until_ready(REPLICAS);
+    cluster.until_reason("HistoryIncomplete", false, "Complete");
+    let gap = writer.longest_gap_ms(began);
+    let count = writer.check(&[], REPLICAS).len();
+    report(&format!(
         "upgraded from {PREVIOUS}: {count} operations, longest time without an acknowledgement {gap} ms"
     ));
+}
+
+/// Installs the chart of a release with its images.
+fn install(test: &str, images: &Images, commit: &str, release: &Release) -> Installation {
+    let Release {
+        operator,
+        node,
+        replicator,
+    } = release;
+    let (repository, tag) = operator.rsplit_once(':').unwrap();
+    let values = format!(
+        "image.repository={repository},image.tag={tag},defaultImages.node={node},defaultImages.replicator={replicator}"
+    );
+    Installation::of_commit(test, images, commit, &[&values])
 }
 
 /// Waits until only the delay keeps the cluster at level 1.

@@ -1,0 +1,106 @@
+//! Finds the commands that the operator's messages, the chart and the samples print.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use crate::command::{root, run};
+
+/// The files with messages and samples.
+const FILES: [&str; 5] = [
+    "operator/src",
+    "deploy/samples",
+    "charts/raft-operator/templates/NOTES.txt",
+    ":!*/tests/*",
+    ":!*/tests.rs",
+];
+/// A command in a sentence ends at one of these characters, or before one of these words.
+const ENDS: [&str; 9] = [",", "\",", ";", "`", ": ", ". ", "\")", "\" ", "\"\n"];
+const NEXT_WORDS: [&str; 6] = ["and", "ends", "for", "in", "or", "to"];
+
+/// All calls of `kubectl` and `raftctl`, as words. Each placeholder has become the name of an object of the `RaftCluster` `demo`.
+///
+/// # Panics
+/// When a file cannot be read.
+pub fn commands() -> BTreeSet<Vec<String>> {
+    let files = run("git", &[&["ls-files", "--"], &FILES[..]].concat());
+    let text = |file: &str| {
+        let text = fs::read_to_string(root().join(file)).expect("the file");
+        match file.strip_suffix(".rs") {
+            Some(_) => messages(&text),
+            None => text.replace("{{ $namespace }}", "default"),
+        }
+    };
+    files.lines().flat_map(|file| find(&text(file))).collect()
+}
+
+/// Source code without comments and tests, in which each string has one line.
+fn messages(source: &str) -> String {
+    let code = source
+        .split("#[cfg(test)]\nmod tests {")
+        .next()
+        .unwrap_or_default();
+    let lines = code
+        .lines()
+        .map(str::trim_start)
+        .filter(|line| !line.starts_with("//"));
+    let lines = lines.map(|line| {
+        line.strip_suffix('\\')
+            .map_or_else(|| format!("{line}\n"), str::to_owned)
+    });
+    lines.collect()
+}
+
+fn find(text: &str) -> Vec<Vec<String>> {
+    let starts = ["kubectl ", "raftctl "]
+        .into_iter()
+        .flat_map(|binary| text.match_indices(binary));
+    let commands = starts.filter_map(|(start, _)| {
+        let line = text.get(start..)?.split_inclusive('\n').next()?;
+        let end = ENDS.iter().filter_map(|end| line.find(end)).min();
+        let words = line.get(..end.unwrap_or(line.len()))?.split_whitespace();
+        let words: Vec<&str> = words.take_while(|word| !NEXT_WORDS.contains(word)).collect();
+        let kinds = [""].into_iter().chain(words.iter().copied());
+        Some(
+            words
+                .iter()
+                .zip(kinds)
+                .map(|(word, kind)| fill(word, kind))
+                .collect::<Vec<_>>(),
+        )
+    });
+    // A single word names the binary.
+    commands.filter(|words| words.len() > 1).collect()
+}
+
+/// The word with examples in place of its placeholders. `kind` is the word before it.
+fn fill(word: &str, kind: &str) -> String {
+    let word = word
+        .replace("{object}", "Service/demo")
+        .replace("{force}", "")
+        .replace("{labels}", "team=blue")
+        .replace("{CONFIRM_LOST_FIELDS}", "raftlog.io/confirm-lost-fields");
+    let Some((before, _)) = word.split_once('{') else {
+        return word;
+    };
+    let example = match kind {
+        "pvc" => "data-demo-0",
+        "pod" | "exec" | "logs" if before.is_empty() => "demo-0",
+        _ => "demo",
+    };
+    format!("{before}{example}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_end_where_their_sentence_goes_on() {
+        let source = "// kubectl a\nformat!(\"run kubectl logs {pod} \\\n    --previous for details, or raftctl verify\")\n";
+        let found: Vec<String> = find(&messages(source))
+            .iter()
+            .map(|words| words.join(" "))
+            .collect();
+        assert_eq!(found, ["kubectl logs demo-0 --previous", "raftctl verify"]);
+    }
+}

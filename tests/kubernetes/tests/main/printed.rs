@@ -1,0 +1,53 @@
+//! The commands that messages and samples print.
+
+use kubernetes_tests::installation::Installation;
+use kubernetes_tests::printed;
+use kubernetes_tests::raft_cluster::{RaftCluster, small};
+use kubernetes_tests::requirements::Images;
+
+use crate::plugin::Shell;
+
+/// Commands of kubectl that change something. The API server only checks them.
+const CHANGING: [&str; 6] = ["annotate", "apply", "create", "delete", "label", "uncordon"];
+/// Answers to a valid command about something that this cluster does not have, or that it has no reason to do.
+const NOT_APPLICABLE: [&str; 5] = [
+    "(NotFound)",
+    "container state-machine is not valid for pod",
+    "[NOT_APPLICABLE]",
+    "no objects passed to apply",
+    "unknown query",
+];
+
+pub(crate) fn every_printed_command_runs(images: &Images) {
+    let installed = Installation::new("printed", images);
+    let cluster = RaftCluster::create(&installed, "demo", &small(1));
+    cluster.until_ready(1);
+    let shell = Shell::new(&installed);
+    let mut failures = Vec::new();
+    for words in printed::commands() {
+        let words: Vec<&str> = words.iter().map(String::as_str).collect();
+        let result = match &words[..] {
+            ["raftctl", arguments @ ..] => cluster.raftctl(1, arguments).map(drop),
+            ["kubectl", "raft", command, _, arguments @ ..] => {
+                shell.expect(&format!("{command} demo {}", arguments.join(" ")), 0, "");
+                Ok(())
+            }
+            ["kubectl", verb, arguments @ ..] => {
+                let dry_run = CHANGING.contains(verb).then_some("--dry-run=server");
+                // A shell would replace the value of a Secret, and the rest of its line with it.
+                let end = arguments.iter().position(|word| word.contains("$("));
+                let arguments = &arguments[..end.map_or(arguments.len(), |end| end + 1)];
+                let all: Vec<&str> = [*verb]
+                    .into_iter()
+                    .chain(dry_run)
+                    .chain(arguments.iter().copied())
+                    .collect();
+                installed.try_kubectl(&all).map(drop)
+            }
+            _ => unreachable!("{words:?}"),
+        };
+        let failure = result.err();
+        failures.extend(failure.filter(|why| !NOT_APPLICABLE.iter().any(|answer| why.contains(answer))));
+    }
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
