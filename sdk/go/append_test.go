@@ -223,6 +223,12 @@ func TestOutcomeAfterRefusals(t *testing.T) {
 	}
 }
 
+func TestBackpressureIsNotBlamedOnTheRate(t *testing.T) {
+	t.Parallel()
+	advice := (&failure{reason: ReasonBackpressure}).advice()
+	equal(t, strings.Contains(advice, "executor") && !strings.Contains(advice, " rate"), true)
+}
+
 func TestSubmissionThatWouldFailASharedRequestIsRefusedAtOnce(t *testing.T) {
 	t.Parallel()
 	node := &fakeNode{}

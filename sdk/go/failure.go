@@ -143,7 +143,8 @@ func (f *failure) advice() string {
 	case ReasonDiskFull:
 		return "free space on the leader's volume"
 	case ReasonBackpressure:
-		return "lower the rate of calls"
+		// Not a lower rate: an executor that fails or is missing causes this at any rate.
+		return "if this lasts, `raftctl explain` shows whether an executor holds the cluster up"
 	case ReasonFeatureUnavailable:
 		return "see `raftctl feature-level`"
 	case ReasonOtherPast, ReasonWrongCluster:

@@ -140,13 +140,17 @@ fn log_growth(situation: &Situation<'_>, view: &View) -> Option<Finding> {
             "Its log grows until it is full; then it takes no new entries".to_owned(),
         )
     };
+    let next = if failure.is_some() {
+        "remove that reason; the node tries again by itself, and `raftctl status` shows the result"
+    } else {
+        "start or repair that replicator and its executor, which `raftctl status` shows; the node then continues by itself"
+    };
     Some(Finding {
         problem,
         impact,
         nodes: vec![view.node],
         cause,
         consequence,
-        next: "remove that reason; the node tries again by itself, and `raftctl status` shows the result"
-            .to_owned(),
+        next: next.to_owned(),
     })
 }

@@ -55,12 +55,7 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
             reason::DISK_FULL,
             "the disk of the leader is full, or those of too many other members: free space (raftctl health lists them) and try again",
         ),
-        Refusal::LogFull => error::status(
-            Code::ResourceExhausted,
-            reason::BACKPRESSURE,
-            "the leader's log is full until its replicator has executed more operations and a snapshot succeeds; see 'raftctl health', \
-             and try again",
-        ),
+        Refusal::LogFull => log_full(None),
         Refusal::InvalidOperation(why) => {
             error::status(Code::InvalidArgument, reason::INVALID_OPERATION, why)
         }
@@ -92,6 +87,16 @@ pub(crate) fn proposal(refusal: Refusal) -> Status {
             "leadership was lost before the commit: the outcome is unknown; retry with the same session and sequence",
         ),
     }
+}
+
+/// The error for a proposal that a full log has no space for. `failure` is that of this leader's replicator, if it has one.
+pub(crate) fn log_full(failure: Option<&str>) -> Status {
+    let failure = failure.map_or_else(String::new, |failure| format!("; {failure}"));
+    let message = format!(
+        "the leader's log is full, or those of too many other members, until more operations are executed and a snapshot \
+         succeeds{failure}; 'raftctl health' says which executor or snapshot fails or lags: correct that, and try again"
+    );
+    error::status(Code::ResourceExhausted, reason::BACKPRESSURE, message)
 }
 
 /// The error for an `Append` below feature level 3.
@@ -155,32 +160,33 @@ pub(crate) fn not_executed_in_time(index: OperationIndex, name: &str, replicator
 /// Why the replicator `name` has not executed an operation yet.
 pub(crate) fn execution_obstacle(name: &str, replicator: &ReplicatorView) -> String {
     let executed = replicator.progress.executed_index;
-    let behind = format!("the leader's replicator {name} has executed operations up to {executed}");
+    execution_failure(name, replicator)
+        .unwrap_or_else(|| format!("the leader's replicator {name} has executed operations up to {executed}"))
+}
+
+/// Why the replicator `name` executes nothing; `None` if it is merely behind, as far as it tells.
+pub(crate) fn execution_failure(name: &str, replicator: &ReplicatorView) -> Option<String> {
     if !replicator.connected {
-        return format!("the leader's replicator {name} is not connected");
+        return Some(format!("the leader's replicator {name} is not connected"));
     }
-    let Some(executor) = &replicator.executor else {
-        return behind;
-    };
-    let kind = &executor.kind;
-    match &executor.failure {
+    let executor = replicator.executor.as_ref()?;
+    let state = match &executor.failure {
         Some(failure) => {
             let state = if executor.stopped { "has stopped" } else { "fails" };
-            let place = match failure.index {
+            let at = match failure.index {
                 0 => String::new(),
                 index => format!(" at operation {index}"),
             };
-            format!(
-                "the executor {kind} of {name} {state}{place}: {}",
-                failure.message
-            )
+            format!("{state}{at}: {}", failure.message)
         }
-        None if executor.restore.is_some() => {
-            format!("the executor {kind} of {name} is restoring a snapshot")
+        None if executor.restore.is_some() => "is restoring a snapshot".to_owned(),
+        None if !executor.connected => "is not connected".to_owned(),
+        None if executor.parking.as_ref().is_some_and(|parking| parking.full) => {
+            "cannot park further operations".to_owned()
         }
-        None if !executor.connected => format!("the executor {kind} of {name} is not connected"),
-        None => behind,
-    }
+        None => return None,
+    };
+    Some(format!("the executor {} of {name} {state}", executor.kind))
 }
 
 /// The error for a query that failed. Queries change nothing, so clients can repeat them at any node.

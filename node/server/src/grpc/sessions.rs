@@ -60,6 +60,11 @@ impl OperationsService {
 
     /// The error for a refused operation. The use of another client's session gets an audit line.
     pub(crate) fn refused(&self, refused: Refusal, origin: &Origin) -> Status {
+        if refused == Refusal::LogFull {
+            let replicator = &self.core.published().replicator;
+            let failure = refusal::execution_failure(&self.config.replicator_name, replicator);
+            return refusal::log_full(failure.as_deref());
+        }
         let intruder = origin
             .identity
             .as_ref()

@@ -946,7 +946,10 @@ fn remedy(reason: &str) -> &'static str {
             "open a new session and submit again, but first look for it in the log if an earlier attempt had an unknown outcome"
         }
         reason::SEQUENCE_REUSED => "if it is not a retry, submit it with a new sequence",
-        reason::BACKPRESSURE => "submit again at a lower rate",
+        // Not a lower rate: an executor that fails or is missing causes this at any rate.
+        reason::BACKPRESSURE => {
+            "if this lasts, `raftctl explain` shows whether an executor holds the cluster up"
+        }
         reason::CONFIGURATION_CHANGED | reason::NOT_CAUGHT_UP | reason::WOULD_LOSE_QUORUM => {
             "see `raftctl member list`"
         }

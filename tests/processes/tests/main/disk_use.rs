@@ -184,6 +184,20 @@ async fn operations_are_refused_while_a_full_log_cannot_be_compacted() {
     let told = (refused.code(), reason_of(&refused));
     let expected = (Code::ResourceExhausted, Some(reason::BACKPRESSURE.into()));
     assert_eq!(told, expected, "{refused:?}");
+    let options = raftlog_client::Options {
+        timeout: std::time::Duration::from_secs(2),
+        ..raftlog_client::Options::default()
+    };
+    eventually("advice about executors, and none about the rate", async || {
+        let answer = cluster
+            .client(options)
+            .submit(raftlog_client::Submission::new(vec![b'.'; 100 << 10]))
+            .await;
+        let told = answer.map_or_else(|error| error.to_string(), |_| "accepted".to_owned());
+        let is_right = told.contains("which executor") && !told.contains(" rate");
+        is_right.then_some(()).ok_or(told)
+    })
+    .await;
     assert!(
         (100..150).contains(&accepted),
         "12 MiB are {accepted} operations of 100 KiB"
