@@ -7,8 +7,8 @@ use raftlog_client::{Client, Error, Options};
 use raftlog_proto::{
     reason,
     v1::{
-        ControlExecutionRequest, ListParkedRequest, ParkedOperation, ParkedSelection, ParkedState,
-        control_execution_request::Command,
+        ControlExecutionRequest, ExecutionOutcome, ListParkedRequest, ParkedOperation, ParkedSelection,
+        ParkedState, control_execution_request::Command,
     },
 };
 use serde::Serialize;
@@ -25,7 +25,7 @@ use crate::{
     text,
 };
 
-/// Time limit for the status of each node.
+/// Time limit for the status of each node, and for the errors that its replicator knows.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Stands for the leader in a request, where only its replicator executes.
 const LEADER: u32 = 0;
@@ -56,14 +56,28 @@ pub(crate) struct Parked {
     pub(crate) node: u32,
     #[serde(skip)]
     pub(crate) kind: ParkedState,
+    /// The leader's term at the time of the error; 0 if that is unknown.
+    #[serde(skip)]
+    error_term: u64,
+}
+
+/// What replicators have answered.
+#[derive(Debug, Default)]
+pub(crate) struct Listing {
+    /// By index.
+    pub(crate) parked: Vec<Parked>,
+    /// What became of the operations that were selected by index: each index, the node that knows, and the outcome.
+    pub(crate) outcomes: Vec<(u64, u32, ExecutionOutcome)>,
+    /// Only the leader's replicator executes, so one answer holds for the whole cluster.
+    pub(crate) on_leader: bool,
 }
 
 impl Parked {
-    /// The error, or where it is: errors are not replicated, so a later leader lacks them.
+    /// The error, or where it is: errors are not replicated, so only the replicator that made the attempt has them.
     pub(crate) fn error_or_hint(&self) -> &str {
         match self.kind {
             ParkedState::GivenUp | ParkedState::Retrying if self.error.is_empty() => {
-                "the error is in the log of the previous leader's replicator"
+                "only the replicator of a previous leader has the error, and it does not answer or was replaced"
             }
             _ => &self.error,
         }
@@ -86,6 +100,20 @@ impl Parked {
             bytes: operation.bytes,
             node,
             kind,
+            error_term: operation.error_term,
+        }
+    }
+
+    /// Whether it has failed, perhaps under another leader than that of `term`.
+    fn may_lack_error(&self, term: u64) -> bool {
+        self.kind != ParkedState::Waiting && (self.error.is_empty() || self.error_term < term)
+    }
+
+    /// Takes the failure that another member knows of the same operation, if it is later.
+    fn take_later_error(&mut self, other: Self) {
+        let age = |it: &Self| (!it.error.is_empty(), it.error_term);
+        if self.kind != ParkedState::Waiting && age(&other) > age(self) {
+            (self.attempts, self.error, self.error_term) = (other.attempts, other.error, other.error_term);
         }
     }
 }
@@ -95,14 +123,15 @@ pub(crate) struct Targets {
     client: Client,
     /// Never empty.
     nodes: Vec<u32>,
+    /// All members. The node that is called passes a request on, so one address is enough.
+    members: Vec<u32>,
+    /// The latest term that a member reports.
+    term: u64,
 }
 
 impl Targets {
     pub(crate) async fn find(common: &Common, arguments: &TargetArgs) -> Result<Self, Failure> {
-        let client = common.client(Options {
-            timeout: arguments.timeout,
-            ..Options::default()
-        })?;
+        let client = client(common, arguments.timeout)?;
         let limit = ANSWER_TIMEOUT.min(arguments.timeout);
         let views = cluster_status::fetch_distinct(&client, limit, common.origin).await;
         let situation = Situation::new(&views);
@@ -123,29 +152,89 @@ impl Targets {
                 message: "the nodes are of a version without this command: upgrade them and their replicators first".to_owned(),
             });
         }
-        let nodes = arguments
-            .node
-            .map_or_else(|| executing(&situation), |node| vec![node]);
-        Ok(Self { client, nodes })
+        let mut targets = Self::executing(client, &situation);
+        if let Some(node) = arguments.node {
+            targets.nodes = vec![node];
+        } else if situation.members.iter().all(|view| view.executor.is_none())
+            && targets.executes_on_leader().await
+        {
+            targets.nodes = vec![LEADER];
+        }
+        Ok(targets)
     }
 
-    /// The selected operations of all replicators that answer, by index, and the failure of the others.
-    pub(crate) async fn list(
-        &self,
-        selection: Option<ParkedSelection>,
-    ) -> (Vec<Parked>, Result<(), Failure>) {
+    /// The replicators that execute, as far as the members tell.
+    fn executing(client: Client, situation: &Situation<'_>) -> Self {
+        let latest = situation.leading().or(situation.members.first().copied());
+        let members = latest.iter().flat_map(|view| &view.members);
+        let mut members: Vec<u32> = members.map(|member| member.node).collect();
+        members.sort_unstable();
+        members.dedup();
+        let nodes = if members.is_empty() || is_on_leader(situation) {
+            vec![LEADER]
+        } else {
+            members.clone()
+        };
+        let terms = situation.members.iter().map(|view| view.term);
+        Self {
+            client,
+            nodes,
+            members,
+            term: terms.max().unwrap_or(0),
+        }
+    }
+
+    /// Asks a replicator, for want of a status that tells.
+    async fn executes_on_leader(&self) -> bool {
+        let request = ListParkedRequest {
+            limit: 1,
+            ..ListParkedRequest::default()
+        };
+        self.client
+            .list_parked(request)
+            .await
+            .is_ok_and(|page| page.on_leader)
+    }
+
+    /// The selected operations of all replicators that answer, and the failure of the others.
+    pub(crate) async fn list(&self, selection: &ParkedSelection) -> (Listing, Result<(), Failure>) {
         let answers = self
-            .each(|client, node| pages(client, node, selection.clone()))
+            .each(&self.nodes, |client, node| pages(client, node, selection.clone()))
             .await;
-        let (mut all, mut errors) = (Vec::new(), Vec::new());
+        let (mut all, mut errors) = (Listing::default(), Vec::new());
         for (node, answer) in answers {
             match answer {
-                Ok(parked) => all.extend(parked),
+                Ok(listing) => {
+                    all.parked.extend(listing.parked);
+                    all.outcomes.extend(listing.outcomes);
+                    all.on_leader = listing.on_leader && self.nodes.len() == 1;
+                }
                 Err(error) => errors.push((node, error)),
             }
         }
-        all.sort_by_key(|parked| (parked.index, parked.node));
+        all.parked.sort_by_key(|parked| (parked.index, parked.node));
+        if all.on_leader {
+            self.add_errors(&mut all.parked, selection).await;
+        }
         (all, verdict(errors, self.nodes.len()))
+    }
+
+    /// Adds the errors that earlier leaders have seen to the list of one replicator. Members that do not answer in time are left out.
+    async fn add_errors(&self, parked: &mut [Parked], selection: &ParkedSelection) {
+        let Some(lacking) = parked.iter().find(|parked| parked.may_lack_error(self.term)) else {
+            return;
+        };
+        let mut others = self.members.clone();
+        others.retain(|node| *node != lacking.node);
+        let limit = ANSWER_TIMEOUT.min(self.client.options().timeout);
+        let ask = |client, node| tokio::time::timeout(limit, pages(client, node, selection.clone()));
+        let answers = self.each(&others, ask).await.into_iter();
+        let answers = answers.filter_map(|(_, answer)| answer.ok()?.ok());
+        for other in answers.flat_map(|listing| listing.parked) {
+            if let Ok(at) = parked.binary_search_by_key(&other.index, |parked| parked.index) {
+                parked[at].take_later_error(other);
+            }
+        }
     }
 
     /// Sends a command to all replicators, and prints what it did. `describe` makes a sentence for a number of operations.
@@ -164,7 +253,7 @@ impl Targets {
             }
         };
         let (mut effects, mut errors) = (Vec::new(), Vec::new());
-        for (node, answer) in self.each(send).await {
+        for (node, answer) in self.each(&self.nodes, send).await {
             match answer {
                 Ok(answer) => effects.push(Effect {
                     node: answer.node,
@@ -201,13 +290,14 @@ impl Targets {
         verdict(errors, self.nodes.len())
     }
 
-    /// Calls all replicators at the same time, and returns the answers by node.
+    /// Calls the replicators of these nodes at the same time, and returns the answers by node.
     async fn each<T: Send + 'static, F: Future<Output = T> + Send + 'static>(
         &self,
+        nodes: &[u32],
         call: impl Fn(Client, u32) -> F,
     ) -> Vec<(u32, T)> {
         let mut calls = JoinSet::new();
-        for &node in &self.nodes {
+        for &node in nodes {
             let call = call(self.client.clone(), node);
             calls.spawn(async move { (node, call.await) });
         }
@@ -232,61 +322,44 @@ struct Effect {
     on_leader: bool,
 }
 
-/// What the replicators that answer in time know about an operation, if they have parked it.
+/// What the replicators that answer in time know about these operations, beyond their status.
 pub(crate) async fn find(
     common: &Common,
     situation: &Situation<'_>,
-    index: u64,
+    indexes: Vec<u64>,
     timeout: Duration,
-) -> Vec<Parked> {
-    let may_hold = situation
-        .members
-        .iter()
-        .filter_map(|view| view.executor.as_ref()?.parked.as_ref());
-    let mut may_hold = may_hold.filter(|parked| parked.operations > 0 && parked.first_index <= index);
-    let options = Options {
-        timeout,
-        ..Options::default()
+) -> Listing {
+    let Ok(client) = client(common, timeout) else {
+        return Listing::default();
     };
-    let (Some(_), Ok(client)) = (may_hold.next(), common.client(options)) else {
-        return Vec::new();
-    };
-    let nodes = executing(situation);
     let selection = ParkedSelection {
-        indexes: vec![index],
+        indexes,
         ..ParkedSelection::default()
     };
-    Targets { client, nodes }.list(Some(selection)).await.0
+    Targets::executing(client, situation).list(&selection).await.0
 }
 
-/// The nodes whose replicators execute.
-fn executing(situation: &Situation<'_>) -> Vec<u32> {
-    let mut executors = situation
-        .members
-        .iter()
-        .filter_map(|view| view.executor.as_ref())
-        .peekable();
-    if executors.peek().is_some() && executors.all(|executor| executor.on_leader) {
-        return vec![LEADER];
-    }
-    let latest = situation.leading().or(situation.members.first().copied());
-    let mut nodes: Vec<u32> = latest
-        .iter()
-        .flat_map(|view| &view.members)
-        .map(|member| member.node)
-        .collect();
-    nodes.sort_unstable();
-    nodes.dedup();
-    if nodes.is_empty() { vec![LEADER] } else { nodes }
+/// Whether the members say that only the leader's replicator executes.
+pub(crate) fn is_on_leader(situation: &Situation<'_>) -> bool {
+    let members = situation.members.iter();
+    let mut executors = members.filter_map(|view| view.executor.as_ref()).peekable();
+    executors.peek().is_some() && executors.all(|executor| executor.on_leader)
 }
 
-async fn pages(client: Client, node: u32, selection: Option<ParkedSelection>) -> Result<Vec<Parked>, Error> {
-    let mut all: Vec<Parked> = Vec::new();
+fn client(common: &Common, timeout: Duration) -> Result<Client, Failure> {
+    common.client(Options {
+        timeout,
+        ..Options::default()
+    })
+}
+
+async fn pages(client: Client, node: u32, selection: ParkedSelection) -> Result<Listing, Error> {
+    let mut parked: Vec<Parked> = Vec::new();
     loop {
-        let after_index = all.last().map_or(0, |last| last.index);
+        let after_index = parked.last().map_or(0, |last| last.index);
         let request = ListParkedRequest {
             node,
-            selection: selection.clone(),
+            selection: Some(selection.clone()),
             after_index,
             limit: 0,
         };
@@ -295,10 +368,15 @@ async fn pages(client: Client, node: u32, selection: Option<ParkedSelection>) ->
             .operations
             .into_iter()
             .filter(|operation| operation.index > after_index);
-        let before = all.len();
-        all.extend(later.map(|operation| Parked::of(operation, page.node)));
-        if !page.more || all.len() == before {
-            return Ok(all);
+        let before = parked.len();
+        parked.extend(later.map(|operation| Parked::of(operation, page.node)));
+        if !page.more || parked.len() == before {
+            let known = |(index, outcome): (u64, i32)| Some((index, page.node, outcome.try_into().ok()?));
+            return Ok(Listing {
+                parked,
+                outcomes: page.outcomes.into_iter().filter_map(known).collect(),
+                on_leader: page.on_leader,
+            });
         }
     }
 }
@@ -323,4 +401,32 @@ fn verdict(errors: Vec<(u32, Error)>, asked: usize) -> Result<(), Failure> {
         text::count(nodes.len() as u64, "replicator"),
         nodes.join(", and --node ")
     )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_of_the_latest_term_is_shown() {
+        let parked = |(error, error_term): (&str, u64)| {
+            let operation = ParkedOperation {
+                state: ParkedState::GivenUp.into(),
+                error: error.to_owned(),
+                error_term,
+                ..ParkedOperation::default()
+            };
+            Parked::of(operation, 1)
+        };
+        for (own, other, expected) in [
+            (("", 0), ("of 0.2.0", 0), "of 0.2.0"),
+            (("own", 2), ("later", 3), "later"),
+            (("own", 4), ("earlier", 3), "own"),
+            (("own", 0), ("", 0), "own"),
+        ] {
+            let mut own = parked(own);
+            own.take_later_error(parked(other));
+            assert_eq!(own.error, expected);
+        }
+    }
 }

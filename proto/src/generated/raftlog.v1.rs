@@ -9,7 +9,8 @@ pub enum ErrorReason {
     NoLeader = 1,
     /// Refused before the append. Nothing was appended.
     NotAppended = 2,
-    /// Too many requests are in progress, or too many connections are open. Nothing was appended.
+    /// Too many requests are in progress, too many connections are open, or logs are full because executors or snapshots fail or lag. The
+    /// message says which. Nothing was appended.
     Backpressure = 3,
     /// The leader's disk is full. Nothing was appended.
     DiskFull = 4,
@@ -436,6 +437,9 @@ pub struct RestoreProgress {
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ListParkedRequest {
     /// The node whose replicator answers. 0: the leader if only its replicator executes, otherwise the node that is called.
+    ///
+    /// If only the leader's replicator executes, its answer is never outdated: the call fails with NO_LEADER or NO_REPLICATOR instead, and
+    /// can be repeated. The number of a follower gives that follower's copy, which may be behind.
     #[prost(uint32, tag = "1")]
     pub node: u32,
     /// Absent: all.
@@ -462,6 +466,10 @@ pub struct ListParkedResponse {
     /// Only the leader's replicator executes, so these are the operations of the whole cluster. Otherwise each replicator has its own.
     #[prost(bool, tag = "4")]
     pub on_leader: bool,
+    /// For a selection by indexes: what became of each operation that the replicator is done with, unless that is unknown. EXECUTED does not
+    /// say by which replicator. Unlike ExecutionOutcomes, this survives restarts and failovers. Empty from version 0.2.0.
+    #[prost(map = "uint64, enumeration(ExecutionOutcome)", tag = "5")]
+    pub outcomes: ::std::collections::HashMap<u64, i32>,
 }
 /// Exactly one field is set.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -494,6 +502,10 @@ pub struct ParkedOperation {
     /// Its size, as it counts towards --parked-max.
     #[prost(uint64, tag = "7")]
     pub bytes: u64,
+    /// If only the leader's replicator executes: the leader's term at the last of these attempts, or 0 if that is unknown. Errors are not
+    /// replicated, so the member with the highest term has the latest error.
+    #[prost(uint64, tag = "8")]
+    pub error_term: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ControlExecutionRequest {

@@ -30,7 +30,8 @@ const (
 	ErrorReason_NO_LEADER ErrorReason = 1
 	// Refused before the append. Nothing was appended.
 	ErrorReason_NOT_APPENDED ErrorReason = 2
-	// Too many requests are in progress, or too many connections are open. Nothing was appended.
+	// Too many requests are in progress, too many connections are open, or logs are full because executors or snapshots fail or lag. The
+	// message says which. Nothing was appended.
 	ErrorReason_BACKPRESSURE ErrorReason = 3
 	// The leader's disk is full. Nothing was appended.
 	ErrorReason_DISK_FULL ErrorReason = 4

@@ -670,6 +670,9 @@ func (x *RestoreProgress) GetTotalBytes() uint64 {
 type ListParkedRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The node whose replicator answers. 0: the leader if only its replicator executes, otherwise the node that is called.
+	//
+	// If only the leader's replicator executes, its answer is never outdated: the call fails with NO_LEADER or NO_REPLICATOR instead, and
+	// can be repeated. The number of a follower gives that follower's copy, which may be behind.
 	Node uint32 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
 	// Absent: all.
 	Selection *ParkedSelection `protobuf:"bytes,2,opt,name=selection,proto3" json:"selection,omitempty"`
@@ -748,7 +751,10 @@ type ListParkedResponse struct {
 	// The node whose replicator has answered.
 	Node uint32 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
 	// Only the leader's replicator executes, so these are the operations of the whole cluster. Otherwise each replicator has its own.
-	OnLeader      bool `protobuf:"varint,4,opt,name=on_leader,json=onLeader,proto3" json:"on_leader,omitempty"`
+	OnLeader bool `protobuf:"varint,4,opt,name=on_leader,json=onLeader,proto3" json:"on_leader,omitempty"`
+	// For a selection by indexes: what became of each operation that the replicator is done with, unless that is unknown. EXECUTED does not
+	// say by which replicator. Unlike ExecutionOutcomes, this survives restarts and failovers. Empty from version 0.2.0.
+	Outcomes      map[uint64]ExecutionOutcome `protobuf:"bytes,5,rep,name=outcomes,proto3" json:"outcomes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value,enum=raftlog.v1.ExecutionOutcome"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -809,6 +815,13 @@ func (x *ListParkedResponse) GetOnLeader() bool {
 		return x.OnLeader
 	}
 	return false
+}
+
+func (x *ListParkedResponse) GetOutcomes() map[uint64]ExecutionOutcome {
+	if x != nil {
+		return x.Outcomes
+	}
+	return nil
 }
 
 // Exactly one field is set.
@@ -885,7 +898,10 @@ type ParkedOperation struct {
 	// As in LoggedOperation.
 	TimeMicros uint64 `protobuf:"varint,6,opt,name=time_micros,json=timeMicros,proto3" json:"time_micros,omitempty"`
 	// Its size, as it counts towards --parked-max.
-	Bytes         uint64 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Bytes uint64 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	// If only the leader's replicator executes: the leader's term at the last of these attempts, or 0 if that is unknown. Errors are not
+	// replicated, so the member with the highest term has the latest error.
+	ErrorTerm     uint64 `protobuf:"varint,8,opt,name=error_term,json=errorTerm,proto3" json:"error_term,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -965,6 +981,13 @@ func (x *ParkedOperation) GetTimeMicros() uint64 {
 func (x *ParkedOperation) GetBytes() uint64 {
 	if x != nil {
 		return x.Bytes
+	}
+	return 0
+}
+
+func (x *ParkedOperation) GetErrorTerm() uint64 {
+	if x != nil {
+		return x.ErrorTerm
 	}
 	return 0
 }
@@ -1211,20 +1234,24 @@ const file_raftlog_v1_executor_proto_rawDesc = "" +
 	"\tselection\x18\x02 \x01(\v2\x1b.raftlog.v1.ParkedSelectionR\tselection\x12\x1f\n" +
 	"\vafter_index\x18\x03 \x01(\x04R\n" +
 	"afterIndex\x12\x14\n" +
-	"\x05limit\x18\x04 \x01(\rR\x05limit\"\x96\x01\n" +
+	"\x05limit\x18\x04 \x01(\rR\x05limit\"\xbb\x02\n" +
 	"\x12ListParkedResponse\x12;\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1b.raftlog.v1.ParkedOperationR\n" +
 	"operations\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\rR\x04node\x12\x1b\n" +
-	"\ton_leader\x18\x04 \x01(\bR\bonLeader\"h\n" +
+	"\ton_leader\x18\x04 \x01(\bR\bonLeader\x12H\n" +
+	"\boutcomes\x18\x05 \x03(\v2,.raftlog.v1.ListParkedResponse.OutcomesEntryR\boutcomes\x1aY\n" +
+	"\rOutcomesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x04R\x03key\x122\n" +
+	"\x05value\x18\x02 \x01(\x0e2\x1c.raftlog.v1.ExecutionOutcomeR\x05value:\x028\x01\"h\n" +
 	"\x0fParkedSelection\x12\x18\n" +
 	"\aindexes\x18\x01 \x03(\x04R\aindexes\x12\x1d\n" +
 	"\asubject\x18\x02 \x01(\tH\x00R\asubject\x88\x01\x01\x12\x10\n" +
 	"\x03all\x18\x03 \x01(\bR\x03allB\n" +
 	"\n" +
-	"\b_subject\"\xd9\x01\n" +
+	"\b_subject\"\xf8\x01\n" +
 	"\x0fParkedOperation\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x18\n" +
 	"\asubject\x18\x02 \x01(\tR\asubject\x12-\n" +
@@ -1233,7 +1260,9 @@ const file_raftlog_v1_executor_proto_rawDesc = "" +
 	"\x05error\x18\x05 \x01(\tR\x05error\x12\x1f\n" +
 	"\vtime_micros\x18\x06 \x01(\x04R\n" +
 	"timeMicros\x12\x14\n" +
-	"\x05bytes\x18\a \x01(\x04R\x05bytes\"\xd0\x01\n" +
+	"\x05bytes\x18\a \x01(\x04R\x05bytes\x12\x1d\n" +
+	"\n" +
+	"error_term\x18\b \x01(\x04R\terrorTerm\"\xd0\x01\n" +
 	"\x17ControlExecutionRequest\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x123\n" +
 	"\x05retry\x18\x02 \x01(\v2\x1b.raftlog.v1.ParkedSelectionH\x00R\x05retry\x121\n" +
@@ -1278,7 +1307,7 @@ func file_raftlog_v1_executor_proto_rawDescGZIP() []byte {
 }
 
 var file_raftlog_v1_executor_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_raftlog_v1_executor_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_raftlog_v1_executor_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_raftlog_v1_executor_proto_goTypes = []any{
 	(ExecutionOutcome)(0),            // 0: raftlog.v1.ExecutionOutcome
 	(ExecutorFailureKind)(0),         // 1: raftlog.v1.ExecutorFailureKind
@@ -1295,6 +1324,7 @@ var file_raftlog_v1_executor_proto_goTypes = []any{
 	(*ParkedOperation)(nil),          // 12: raftlog.v1.ParkedOperation
 	(*ControlExecutionRequest)(nil),  // 13: raftlog.v1.ControlExecutionRequest
 	(*ControlExecutionResponse)(nil), // 14: raftlog.v1.ControlExecutionResponse
+	nil,                              // 15: raftlog.v1.ListParkedResponse.OutcomesEntry
 }
 var file_raftlog_v1_executor_proto_depIdxs = []int32{
 	7,  // 0: raftlog.v1.ExecutorStatus.failure:type_name -> raftlog.v1.ExecutorFailure
@@ -1307,14 +1337,16 @@ var file_raftlog_v1_executor_proto_depIdxs = []int32{
 	1,  // 7: raftlog.v1.ExecutorFailure.kind:type_name -> raftlog.v1.ExecutorFailureKind
 	11, // 8: raftlog.v1.ListParkedRequest.selection:type_name -> raftlog.v1.ParkedSelection
 	12, // 9: raftlog.v1.ListParkedResponse.operations:type_name -> raftlog.v1.ParkedOperation
-	2,  // 10: raftlog.v1.ParkedOperation.state:type_name -> raftlog.v1.ParkedState
-	11, // 11: raftlog.v1.ControlExecutionRequest.retry:type_name -> raftlog.v1.ParkedSelection
-	11, // 12: raftlog.v1.ControlExecutionRequest.drop:type_name -> raftlog.v1.ParkedSelection
-	13, // [13:13] is the sub-list for method output_type
-	13, // [13:13] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	15, // 10: raftlog.v1.ListParkedResponse.outcomes:type_name -> raftlog.v1.ListParkedResponse.OutcomesEntry
+	2,  // 11: raftlog.v1.ParkedOperation.state:type_name -> raftlog.v1.ParkedState
+	11, // 12: raftlog.v1.ControlExecutionRequest.retry:type_name -> raftlog.v1.ParkedSelection
+	11, // 13: raftlog.v1.ControlExecutionRequest.drop:type_name -> raftlog.v1.ParkedSelection
+	0,  // 14: raftlog.v1.ListParkedResponse.OutcomesEntry.value:type_name -> raftlog.v1.ExecutionOutcome
+	15, // [15:15] is the sub-list for method output_type
+	15, // [15:15] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_raftlog_v1_executor_proto_init() }
@@ -1335,7 +1367,7 @@ func file_raftlog_v1_executor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_raftlog_v1_executor_proto_rawDesc), len(file_raftlog_v1_executor_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   12,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

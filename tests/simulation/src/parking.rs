@@ -18,8 +18,8 @@ pub(crate) struct Book {
     owed: BTreeSet<OperationIndex>,
     /// Those of them that an executor has dropped or skipped, durably or not.
     closed: BTreeSet<OperationIndex>,
-    /// Operations whose drop was confirmed to the administrator, each with the term of the leader.
-    confirmed_drops: BTreeMap<OperationIndex, Option<Term>>,
+    /// Operations whose drop or skip was confirmed to the administrator or to clients, each with the term of the leader.
+    confirmed: BTreeMap<OperationIndex, Option<Term>>,
 }
 
 impl Book {
@@ -48,8 +48,8 @@ impl Book {
         self.closed.insert(index);
     }
 
-    pub(crate) fn drop_confirmed(&mut self, index: OperationIndex, term: Option<Term>) {
-        self.confirmed_drops.insert(index, term);
+    pub(crate) fn confirmed(&mut self, index: OperationIndex, term: Option<Term>) {
+        self.confirmed.insert(index, term);
     }
 
     /// An executor starts after `executed` with these parked operations.
@@ -68,14 +68,14 @@ impl Book {
         })?;
         // A deposed leader may not know of a drop.
         let mut drops = self
-            .confirmed_drops
+            .confirmed
             .iter()
             .filter(|(_, of)| **of <= term)
             .map(|(index, _)| index);
         let again = drops
             .find(|index| parked.contains(index) || **index > executed && !takeover.settled.contains(index));
-        demand(again.is_none(), "a confirmed drop is durable", || {
-            format!("replicator {node} would deliver operation {again:?}, which was dropped")
+        demand(again.is_none(), "a confirmed drop or skip is durable", || {
+            format!("replicator {node} would deliver operation {again:?}, which was dropped or skipped")
         })
     }
 

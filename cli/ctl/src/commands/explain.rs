@@ -63,9 +63,9 @@ pub(crate) async fn run(common: &Common, arguments: &ExplainArgs) -> Result<(), 
             let mut location = locate(index, &situation, &logs, letters);
             location.attributes = attributes;
             // Without an answer of a replicator, the user may lack the permission.
-            if !logs.is_empty() {
-                let parked = parking::find(common, &situation, index, arguments.timeout).await;
-                location.add_parked(parked, &situation);
+            if !logs.is_empty() && location.is_in_doubt(&situation) {
+                let listing = parking::find(common, &situation, vec![index], arguments.timeout).await;
+                location.add_listing(&listing, &situation);
             }
             Some(location)
         }

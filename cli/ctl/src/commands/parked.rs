@@ -9,7 +9,7 @@ use crate::{
     common::Common,
     failure::Failure,
     output::{Format, Output, Records},
-    parking::{Parked, TargetArgs, Targets},
+    parking::{Listing, Parked, TargetArgs, Targets},
     text::{count, printable},
 };
 
@@ -74,7 +74,7 @@ pub(crate) async fn run(common: &Common, arguments: &ParkedArgs) -> Result<(), F
     let targets = Targets::find(common, &arguments.target).await?;
     let (verb, command) = match &arguments.command {
         ParkedCommand::List(selection) => {
-            let (parked, verdict) = targets.list(Some(selection.message())).await;
+            let (Listing { parked, .. }, verdict) = targets.list(&selection.message()).await;
             if parked.is_empty() && verdict.is_ok() && common.output == Format::Table {
                 let which = if selection.message().all { "" } else { " such" };
                 // A closed stderr does not matter.

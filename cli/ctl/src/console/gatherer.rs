@@ -55,7 +55,7 @@ impl Source for Gatherer {
             self.reads.measure(&nodes, &places)
         );
         let situation = Situation::new(&nodes);
-        add_states(&mut operations, &situation);
+        add_states(&self.common, &mut operations, &situation).await;
         let findings = diagnosis::findings(&situation);
         let unavailable =
             findings.iter().any(|finding| finding.impact != Impact::Notice) && !situation.is_available();
@@ -95,9 +95,9 @@ impl Source for Gatherer {
         let situation = Situation::new(&nodes);
         let mut location = diagnosis::locate(index, &situation, &[], None);
         // Without places, the page may not read operations.
-        if !places.is_empty() {
-            let parked = parking::find(&self.common, &situation, index, ANSWER_TIMEOUT).await;
-            location.add_parked(parked, &situation);
+        if !places.is_empty() && location.is_in_doubt(&situation) {
+            let listing = parking::find(&self.common, &situation, vec![index], ANSWER_TIMEOUT).await;
+            location.add_listing(&listing, &situation);
         }
         Details {
             index,
@@ -125,14 +125,25 @@ impl Source for Gatherer {
         // Also tells whether the page may read operations.
         self.operations.places(&nodes).await?;
         let mut operations = self.operations.matching(prefix).await?;
-        add_states(&mut operations, &Situation::new(&nodes));
+        add_states(&self.common, &mut operations, &Situation::new(&nodes)).await;
         Ok(operations)
     }
 }
 
-fn add_states(operations: &mut [Operation], situation: &Situation<'_>) {
-    for operation in operations {
-        let state = match diagnosis::locate(operation.index, situation, &[], None).state {
+async fn add_states(common: &Common, operations: &mut [Operation], situation: &Situation<'_>) {
+    let locate = |operation: &Operation| diagnosis::locate(operation.index, situation, &[], None);
+    let locations: Vec<_> = operations.iter().map(locate).collect();
+    let unknown = locations.iter().filter(|it| it.state == State::OutcomeUnknown);
+    let unknown: Vec<u64> = unknown.map(|it| it.index).collect();
+    // The leader's replicator knows what earlier leaders have done. Members that may be down would hold up the page.
+    let listing = if !unknown.is_empty() && situation.leader.is_some() && parking::is_on_leader(situation) {
+        parking::find(common, situation, unknown, ANSWER_TIMEOUT).await
+    } else {
+        parking::Listing::default()
+    };
+    for (operation, mut location) in operations.iter_mut().zip(locations) {
+        location.add_listing(&listing, situation);
+        let state = match location.state {
             // The replicator has answered later than the nodes.
             State::Unknown | State::NotAppended | State::Appended => State::Committed,
             state => state,

@@ -8,7 +8,7 @@ use crate::{
     cluster_status::View,
     diagnosis::{dead_letters::Letter, situation::Situation, words},
     executor_status::ExecutorView,
-    parking::Parked,
+    parking::{Listing, Parked},
     text,
 };
 
@@ -98,14 +98,69 @@ pub(crate) struct Location {
 }
 
 impl Location {
-    /// Adds the word of the replicators that have parked it. The status shows only the latest outcomes, and none above the executed index.
-    pub(crate) fn add_parked(&mut self, parked: Vec<Parked>, situation: &Situation<'_>) {
+    /// Whether the replicators may know more than their status. That shows only the latest outcomes of each process, and none above the
+    /// executed index.
+    pub(crate) fn is_in_doubt(&self, situation: &Situation<'_>) -> bool {
+        let members = || situation.members.iter();
+        let mut parking = members().filter_map(|view| view.executor.as_ref()?.parked.as_ref());
+        let may_be_parked = parking.any(|parked| parked.operations > 0 && parked.first_index <= self.index);
+        let is_open =
+            self.state == State::OutcomeUnknown || !self.unknown_on.is_empty() || self.dead_letter.is_some();
+        may_be_parked || is_open && members().any(|view| view.may_skip())
+    }
+
+    /// Adds the word of the replicators that were asked.
+    pub(crate) fn add_listing(&mut self, listing: &Listing, situation: &Situation<'_>) {
+        let index = self.index;
+        for &(_, node, outcome) in listing.outcomes.iter().filter(|(of, ..)| *of == index) {
+            self.add_outcome((node, outcome), listing.on_leader);
+            self.text = describe(self, situation, index);
+        }
+        let parked = listing.parked.iter().filter(|parked| parked.index == index);
+        self.add_parked(parked.cloned().collect(), situation);
+    }
+
+    /// Adds a final outcome that a replicator has on disk. If only the leader's replicator executes, it corrects the other members.
+    fn add_outcome(&mut self, (node, outcome): (u32, ExecutionOutcome), on_leader: bool) {
+        let is_skipped = outcome == ExecutionOutcome::Skipped;
+        match outcome {
+            ExecutionOutcome::Executed | ExecutionOutcome::Skipped | ExecutionOutcome::Dropped => {}
+            _ => return,
+        }
+        let is_open = |other: &u32| !on_leader && *other != node;
+        self.parked_on.retain(is_open);
+        self.unknown_on.retain(is_open);
+        self.not_executed.retain(|waiting| is_open(&waiting.node));
+        if on_leader && !is_skipped {
+            // A dead letter is written before its skip is committed.
+            (self.skipped_on, self.dead_letter) = (Vec::new(), None);
+        }
+        if outcome == ExecutionOutcome::Dropped {
+            insert(&mut self.dropped_on, node);
+        } else if is_skipped && !on_leader {
+            insert(&mut self.skipped_on, node);
+        }
+        (self.state, self.skipped) =
+            if is_skipped || !self.skipped_on.is_empty() || self.dead_letter.is_some() {
+                (State::Skipped, Some(true))
+            } else if !self.parked_on.is_empty() {
+                (State::Parked, None)
+            } else if !self.dropped_on.is_empty() {
+                (State::Dropped, None)
+            } else if self.not_executed.is_empty() {
+                (State::Executed, self.unknown_on.is_empty().then_some(false))
+            } else {
+                (State::PartlyExecuted, None)
+            };
+    }
+
+    fn add_parked(&mut self, parked: Vec<Parked>, situation: &Situation<'_>) {
         if parked.is_empty() {
             return;
         }
-        self.parked_on.extend(parked.iter().map(|parked| parked.node));
-        self.parked_on.sort_unstable();
-        self.parked_on.dedup();
+        for parked in &parked {
+            insert(&mut self.parked_on, parked.node);
+        }
         // The others leave it to the leader.
         let leaves = |node: u32| {
             situation
@@ -119,6 +174,13 @@ impl Location {
         self.not_executed.retain(|waiting| is_open(&waiting.node));
         (self.state, self.skipped, self.parked) = (State::Parked, None, parked);
         self.text = describe(self, situation, self.index);
+    }
+}
+
+/// Adds a node to an ascending list, unless that has it.
+fn insert(nodes: &mut Vec<u32>, node: u32) {
+    if let Err(at) = nodes.binary_search(&node) {
+        nodes.insert(at, node);
     }
 }
 
@@ -268,7 +330,9 @@ fn describe(location: &Location, situation: &Situation<'_>, last: u64) -> String
             "Operation {index} is committed, but was parked and then dropped on {}. To execute it after all, submit it again.",
             words::nodes(&location.dropped_on)
         )),
-        State::Skipped if location.skipped_on.is_empty() => {}
+        State::Skipped if location.skipped_on.is_empty() => sentences.extend(location.dead_letter.is_none().then(|| {
+            format!("Operation {index} is committed, but was skipped. The dead letters of the leader at that time have the error.")
+        })),
         State::Skipped => sentences.push(format!(
             "Operation {index} is committed, but was skipped on {}, where the dead letters have the error.",
             words::nodes(&location.skipped_on)
@@ -319,7 +383,7 @@ fn describe_parked(location: &Location) -> Vec<String> {
     let Some(parked) = location.parked.first() else {
         return vec![first, format!("`raftctl parked list {index}` shows why.")];
     };
-    // A later leader does not know the attempts of an earlier one.
+    // The member that made the attempts may not have answered.
     let failure = match text::printable(parked.error.trim_end_matches('.').as_bytes()) {
         error if error.is_empty() => format!("; {}", parked.error_or_hint()),
         error => format!(" after {}: {error}", text::count(parked.attempts, "attempt")),

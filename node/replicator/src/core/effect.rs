@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftlog_raft::ids::{ClusterId, MemberId, NodeNumber, OperationIndex, Term};
 use raftlog_storage::{FileName, Op, OpId};
-use replicate_log::{Operation, OperationPosition, ParkingReport, Position, Progress};
+use replicate_log::{Cause, Operation, OperationPosition, ParkingReport, Position, Progress};
 use thiserror::Error;
 
 use super::event::{FetchId, ReadIndexId, StreamId};
@@ -58,7 +58,9 @@ pub enum Effect {
         /// The command.
         command: Command,
     },
-    /// The effect of a command on this many operations is durable, or the command has failed.
+    /// The drops and skips of these operations are durable, so clients may learn of them.
+    Decided(Vec<(OperationIndex, Cause)>),
+    /// The effect of a command on this many operations is durable, which the executor waits to hear. Or the command has failed.
     Answer(CommandId, Result<u64, CommandError>),
     /// Reconnect the executor: [`Event::ExecutorDetached`](super::Event::ExecutorDetached) follows, and then
     /// [`Event::ExecutorAttached`](super::Event::ExecutorAttached).

@@ -67,7 +67,7 @@ pub use log::record::OperationRecord;
 pub use log::retention::Retention;
 #[cfg(feature = "fuzzing")]
 pub(crate) use parking::fuzz as fuzz_parked;
-pub use parking::{CommandError, Obstacle, ParkedCounts};
+pub use parking::{CommandError, Listed, Obstacle, ParkedCounts};
 pub use replicator::Replicator;
 pub use status::{Readiness, Status};
 

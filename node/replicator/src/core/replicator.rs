@@ -5,7 +5,6 @@ use raftlog_raft::feature::FeatureLevel;
 use raftlog_raft::ids::{ClusterId, OperationIndex};
 use raftlog_raft::planted::Planted;
 use raftlog_storage::{Disk, OpenError, WalEvent};
-use raftlog_time::UnixMicros;
 use replicate_log::{
     Cause, Hello, Operation, OperationPosition, Position, Progress, StartAction, ToReplicator,
 };
@@ -22,10 +21,10 @@ use super::log::{Log, recovery};
 use super::node_stream::NodeLink;
 use super::node_stream::admission::Admission;
 use super::node_stream::feed::Rejected;
-use super::parking::{Obstacle, PARKING_FILES, ParkedCounts, Parking};
+use super::parking::{Listed, Obstacle, PARKING_FILES, ParkedCounts, Parking};
 use super::requests::{Fetches, ReadIndexes};
 use super::status::{Readiness, Status};
-use crate::scheduler::{ParkedEntry, Selection};
+use crate::scheduler::Selection;
 
 /// The replicator: its log, the execution of that log, the stream of its node, and requests of clients.
 #[derive(Debug)]
@@ -199,14 +198,30 @@ impl Replicator {
         self.parking.cause(index)
     }
 
-    /// Up to `limit` of the selected parked operations after an index, in ascending order, each with its time.
-    pub fn parked(
-        &self,
-        selection: &Selection,
-        after: OperationIndex,
-        limit: usize,
-    ) -> Vec<(ParkedEntry, UnixMicros)> {
+    /// Whether the executor has skipped the operation, and that is not durable yet. [`Effect::Decided`] follows, unless its turn ends.
+    pub fn is_undecided(&self, index: OperationIndex) -> bool {
+        self.parking.is_undecided(index)
+    }
+
+    /// Whether the node's next message about the mark may correct the [cause](Self::cause) of an operation.
+    pub fn may_be_outdated(&self, index: OperationIndex) -> bool {
+        self.parking.may_be_outdated(index)
+    }
+
+    /// Whether [`Replicator::parked`] is not outdated. If only the leader's replicator executes, it also needs a read index as proof that
+    /// the node still leads.
+    pub fn is_parking_current(&self) -> bool {
+        self.parking.is_current()
+    }
+
+    /// Up to `limit` of the selected parked operations after an index, in ascending order.
+    pub fn parked(&self, selection: &Selection, after: OperationIndex, limit: usize) -> Vec<Listed> {
         self.parking.list(selection, after).take(limit).collect()
+    }
+
+    /// Whether the executor can park or skip operations. Other executors keep no record of what became of them.
+    pub fn can_give_up(&self) -> bool {
+        self.config.executor.can_give_up()
     }
 
     /// Whether the executor parks operations that it gives up.

@@ -4,17 +4,16 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use raftlog_proto::v1::{ExecutorStatus, ReplicateLogResponse};
+use raftlog_proto::v1::{ExecutionOutcome, ExecutorStatus, ReplicateLogResponse};
 use raftlog_raft::entry::{ContentHash, OPERATION_BYTES_MAX, OPERATIONS_MAX};
 use raftlog_raft::ids::{ClusterId, OperationIndex};
-use raftlog_time::UnixMicros;
 use replicate_log::{Hello, Operation, OperationPosition, ParkingReport, Progress, ToReplicator};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::executor::Wanted;
-use crate::core::{CommandError, FetchError, ReadIndexError, Status, StreamId};
-use crate::scheduler::{Command, ParkedEntry, Selection};
+use crate::core::{CommandError, FetchError, Listed, ReadIndexError, Status, StreamId};
+use crate::scheduler::{Command, Selection};
 
 /// Maximum number of requests queued for the core.
 const REQUESTS_MAX: usize = 256;
@@ -25,6 +24,16 @@ const LOOKUPS_MAX: usize = 8;
 
 /// Consecutive operations, and the commit index.
 pub(super) type Fetched = Result<(Vec<Operation>, OperationIndex), FetchError>;
+
+/// The answer to [`Request::ListParked`].
+#[derive(Debug)]
+pub(super) struct ParkedPage {
+    pub(super) parked: Vec<Listed>,
+    /// The known outcomes of the operations that were selected by index.
+    pub(super) outcomes: Vec<(OperationIndex, ExecutionOutcome)>,
+    /// See [`Replicator::is_parking_current`](crate::core::Replicator::is_parking_current).
+    pub(super) is_current: bool,
+}
 
 /// A request to the core's task.
 #[derive(Debug)]
@@ -50,7 +59,7 @@ pub(super) enum Request {
         selection: Selection,
         after: OperationIndex,
         limit: usize,
-        answer: oneshot::Sender<Vec<(ParkedEntry, UnixMicros)>>,
+        answer: oneshot::Sender<ParkedPage>,
     },
     Command {
         command: Command,

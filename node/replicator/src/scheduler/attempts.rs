@@ -120,9 +120,9 @@ impl Scheduler {
         let operations = delivery.claims.iter().map(|claim| &claim.operation);
         if !operations
             .clone()
-            .all(|operation| self.backlog.contains(operation.index))
+            .all(|operation| self.backlog.may_attempt(operation.index))
         {
-            // A command has removed some of them.
+            // A command has removed some of them, or paused their queues.
             return self.dissolve(delivery);
         }
         let operations: Vec<_> = operations.cloned().collect();

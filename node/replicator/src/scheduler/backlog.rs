@@ -2,6 +2,7 @@
 //!
 //! A delivery *claims* the first operations of a queue, and no other delivery gets any of that queue until it has released them all. A queue
 //! is *held* while its first operation is parked, or waits for room to be parked. The parked operations of a queue precede the others.
+//! A queue is *paused* while a command that has changed it is not durable.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, VecDeque};
@@ -51,14 +52,21 @@ struct Entry {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// Ascending. Empty only while there are claims.
+    /// Ascending. Empty only while there are claims or pauses.
     indexes: VecDeque<OperationIndex>,
     claims: usize,
+    pauses: usize,
     hold: Option<Box<Hold>>,
     listed: Option<Listing>,
 }
 
-/// The list in which a queue without claims waits for a delivery, with its first operation.
+impl Queue {
+    fn is_free(&self) -> bool {
+        self.claims == 0 && self.pauses == 0
+    }
+}
+
+/// The list in which a free queue waits for a delivery, with its first operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Listing {
     Ready(OperationIndex),
@@ -78,9 +86,8 @@ struct Lists {
 
 impl Lists {
     fn relist(&mut self, queue: &mut Queue, planted: Planted) {
-        let is_free = queue.claims == 0;
-        let mut first = queue.indexes.front().filter(|_| is_free);
-        if planted.has(Bug::SubjectTwiceAtATime) && queue.hold.is_none() {
+        let mut first = queue.indexes.front().filter(|_| queue.is_free());
+        if planted.has(Bug::SubjectTwiceAtATime) && queue.hold.is_none() && queue.pauses == 0 {
             first = queue.indexes.front();
         }
         let listing = first.and_then(|&first| match &queue.hold {
@@ -120,6 +127,8 @@ pub(super) struct Backlog {
     to_park: BTreeSet<OperationIndex>,
     parked: usize,
     parked_bytes: usize,
+    /// The sum of the pauses of all queues.
+    pauses: usize,
     /// The number of queues that have ended so far.
     ended_queues: u64,
 }
@@ -234,10 +243,10 @@ impl Backlog {
         let queue = self
             .queues
             .get_mut(key)
-            .expect("operations and claims keep their queue");
+            .expect("operations, claims and pauses keep their queue");
         change(queue);
         self.lists.relist(queue, self.planted);
-        if queue.claims == 0 && queue.indexes.is_empty() {
+        if queue.is_free() && queue.indexes.is_empty() {
             self.queues.remove(key);
             self.ended_queues += 1;
         }
@@ -245,6 +254,25 @@ impl Backlog {
 
     pub(super) fn release(&mut self, key: &Key) {
         self.update(key, |queue| queue.claims -= 1);
+    }
+
+    /// Pauses the queue with this operation, also for operations that join it later, until it is [unpaused](Backlog::unpause).
+    pub(super) fn pause(&mut self, index: OperationIndex) -> Key {
+        let key = self.entries[&index].key.clone();
+        self.update(&key, |queue| queue.pauses += 1);
+        self.pauses += 1;
+        key
+    }
+
+    pub(super) fn unpause(&mut self, key: &Key) {
+        self.update(key, |queue| queue.pauses -= 1);
+        self.pauses -= 1;
+    }
+
+    /// Whether the operation is in the backlog, and its queue is not paused.
+    pub(super) fn may_attempt(&self, index: OperationIndex) -> bool {
+        let entry = self.entries.get(&index);
+        entry.is_some_and(|entry| self.pauses == 0 || self.queues[&entry.key].pauses == 0)
     }
 
     /// Claims the oldest operations of queues that are ready, and of at most `queues_max` of them, in log order.

@@ -4,7 +4,7 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_time::Time;
 use replicate_log::Operation;
 
-use super::backlog::Hold;
+use super::backlog::{Hold, Key};
 use super::deliveries::Phase;
 use super::{
     Change, Command, CommandId, Effect, Failed, Failure, Notice, ParkedState, ParkedStatus, Refused,
@@ -16,7 +16,7 @@ use super::{
 pub(super) struct Letter {
     operation: Operation,
     failure: Failure,
-    /// The command that has skipped the operation.
+    /// The command that is answered once the letter is written.
     command: Option<CommandId>,
     /// Present while execution has stopped because the letter could not be written.
     pub(super) unrecorded: Option<Failure>,
@@ -32,19 +32,51 @@ impl Letter {
     }
 }
 
+/// What waits until a command is durable.
+#[derive(Debug, Default)]
+pub(super) struct Unconfirmed {
+    /// The queues that it has paused, once for each operation that it has changed.
+    queues: Vec<Key>,
+    /// The operations that it has skipped. All subjects wait for these, since by default they share one order.
+    skipped: Vec<Failure>,
+}
+
+impl Unconfirmed {
+    pub(super) fn skips(&self) -> bool {
+        !self.skipped.is_empty()
+    }
+}
+
 impl Scheduler {
     pub(super) fn command(&mut self, id: CommandId, command: Command) {
         let answer = match command {
-            Command::Retry(selection) => self.select(selection).map(|held| self.retry_held(&held)),
-            Command::Drop(selection) => self.select(selection).map(|held| self.drop_parked(held)),
-            Command::Resume => self.resume(),
-            Command::Skip(index) => match self.skip_failing(id, index) {
-                // The answer follows the dead letter.
-                Ok(()) => return,
-                Err(refused) => Err(refused),
-            },
+            Command::Retry(selection) => self.select(selection).map(|held| self.retry_held(id, &held)),
+            Command::Drop(selection) => self.select(selection).map(|held| self.drop_parked(id, held)),
+            Command::Resume => self.resume(id),
+            Command::Skip(index) => self.skip_failing(id, index).map(|()| 1),
         };
-        self.report.answers.push((id, answer));
+        if !self.awaits_letter(id) {
+            self.report.answers.push((id, answer));
+        }
+    }
+
+    fn awaits_letter(&self, id: CommandId) -> bool {
+        self.letters.values().any(|letter| letter.command == Some(id))
+    }
+
+    pub(super) fn confirmed(&mut self, id: CommandId) {
+        let Unconfirmed { queues, skipped } = self.unconfirmed.remove(&id).unwrap_or_default();
+        for key in &queues {
+            self.backlog.unpause(key);
+        }
+        self.effects
+            .extend(skipped.into_iter().map(Notice::Skipped).map(Effect::Notice));
+    }
+
+    /// Pauses the queue with this operation until the command is confirmed.
+    fn pause(&mut self, id: CommandId, index: OperationIndex) {
+        let key = self.backlog.pause(index);
+        self.unconfirmed.entry(id).or_default().queues.push(key);
     }
 
     /// Operations of held queues, in log order.
@@ -65,7 +97,7 @@ impl Scheduler {
     }
 
     /// An operation is retried after the earlier operations of its subject, so these are retried as well.
-    fn retry_held(&mut self, held: &[OperationIndex]) -> u64 {
+    fn retry_held(&mut self, id: CommandId, held: &[OperationIndex]) -> u64 {
         for &index in held {
             if let Some((first, hold)) = self.backlog.hold_of(index)
                 && hold.status.state != ParkedState::Waiting
@@ -79,6 +111,7 @@ impl Scheduler {
                     ..Hold::default()
                 };
                 self.backlog.hold(first, hold, &mut self.report.changes);
+                self.pause(id, first);
             }
         }
         held.iter()
@@ -86,16 +119,18 @@ impl Scheduler {
             .count() as u64
     }
 
-    fn drop_parked(&mut self, mut held: Vec<OperationIndex>) -> u64 {
+    fn drop_parked(&mut self, id: CommandId, mut held: Vec<OperationIndex>) -> u64 {
         held.retain(|index| self.backlog.is_parked(*index));
         for &index in &held {
+            self.pause(id, index);
             self.backlog.remove(index);
             self.report.changes.push(Change::Dropped(index));
         }
         held.len() as u64
     }
 
-    fn resume(&mut self) -> Result<u64, Refused> {
+    /// A stop is not durable: the next scheduler tries the operation again anyway. So these attempts need not wait for a confirmation.
+    fn resume(&mut self, command: CommandId) -> Result<u64, Refused> {
         let mut resumed = 0;
         while let Some(id) = self.deliveries.first_given_up() {
             let mut delivery = self.deliveries.remove(id);
@@ -108,6 +143,7 @@ impl Scheduler {
             .values_mut()
             .filter(|letter| letter.unrecorded.is_some())
         {
+            letter.command = Some(command);
             self.effects.push(letter.record());
             resumed += 1;
         }
@@ -178,10 +214,19 @@ impl Scheduler {
     pub(super) fn recorded(&mut self, index: OperationIndex, result: Result<(), String>) {
         let mut letter = self.letters.remove(&index).expect("the letter was to be written");
         let command = letter.command.take();
-        let (notice, answer) = match result {
+        let error = match result {
             Ok(()) => {
                 self.report.changes.push(Change::Skipped(index));
-                (Notice::Skipped(letter.failure), Ok(1))
+                match command {
+                    Some(id) => self
+                        .unconfirmed
+                        .entry(id)
+                        .or_default()
+                        .skipped
+                        .push(letter.failure),
+                    None => self.effects.push(Effect::Notice(Notice::Skipped(letter.failure))),
+                }
+                String::new()
             }
             Err(error) => {
                 let mut failure = letter.failure.clone();
@@ -190,10 +235,15 @@ impl Scheduler {
                     .append(&format!("; and it cannot be recorded as a dead letter: {error}"));
                 letter.unrecorded = Some(failure.clone());
                 self.letters.insert(index, letter);
-                (Notice::Stopped(failure), Err(Refused::NotRecorded(index, error)))
+                self.effects.push(Effect::Notice(Notice::Stopped(failure)));
+                error
             }
         };
-        self.effects.push(Effect::Notice(notice));
-        self.report.answers.extend(command.map(|id| (id, answer)));
+        if let Some(id) = command.filter(|id| !self.awaits_letter(*id)) {
+            // A command that has skipped anything succeeds, so that it is confirmed.
+            let skipped = self.unconfirmed.get(&id).map(|it| it.skipped.len() as u64);
+            let answer = skipped.ok_or(Refused::NotRecorded(index, error));
+            self.report.answers.push((id, answer));
+        }
     }
 }

@@ -39,6 +39,8 @@ pub enum Event {
     MayPark(bool),
     /// A request of an administrator. A [`Report`](super::Report) answers it.
     Command(CommandId, Command),
+    /// The changes of a command that has succeeded are durable, and committed if only the leader's replicator executes.
+    Confirmed(CommandId),
     /// The process stops: begin no further attempts.
     Stop,
 }

@@ -13,6 +13,8 @@
 //! - Attempts stay within the window after the executed index, apart from the few operations of `lookahead`.
 //! - An operation is parked only if it is given up, if it follows a parked operation of its subject, or if it has failed before and after the
 //!   success of another subject.
+//! - No attempt depends on a retry, a drop or a skip before that command is [confirmed](Event::Confirmed). A later scheduler may not know of
+//!   it, and would then deliver an operation after later ones.
 //!
 //! The work for an operation is logarithmic in the size of the backlog. Commands take linear time.
 
@@ -39,7 +41,7 @@ use raftlog_time::Time;
 
 use attempts::Turns;
 use backlog::Backlog;
-use commands::Letter;
+use commands::{Letter, Unconfirmed};
 pub use config::{BatchLimit, Config};
 use deliveries::Deliveries;
 use inherited::Inherited;
@@ -68,6 +70,8 @@ pub struct Scheduler {
     lookahead: Lookahead,
     /// Skipped operations whose dead letters are not on disk yet. They have left the backlog.
     letters: BTreeMap<OperationIndex, Letter>,
+    /// Commands whose changes are not durable yet. The replicator's core limits their number.
+    unconfirmed: BTreeMap<CommandId, Unconfirmed>,
     may_park: bool,
     is_stopping: bool,
     effects: Vec<Effect>,
@@ -87,6 +91,7 @@ impl Scheduler {
             turns: Turns::default(),
             lookahead: Lookahead::default(),
             letters: BTreeMap::new(),
+            unconfirmed: BTreeMap::new(),
             may_park: takeover.may_park,
             is_stopping: false,
             effects: Vec::new(),
@@ -112,6 +117,7 @@ impl Scheduler {
             Event::Recorded { index, result } => self.recorded(index, result),
             Event::MayPark(may_park) => self.may_park = may_park,
             Event::Command(id, command) => self.command(id, command),
+            Event::Confirmed(id) => self.confirmed(id),
             Event::Stop => self.is_stopping = true,
         }
     }
@@ -189,7 +195,8 @@ impl Scheduler {
     fn may_begin(&self) -> bool {
         let is_stopped =
             self.deliveries.first_given_up().is_some() && !self.config.planted.has(Bug::AttemptAfterStop);
-        !self.is_stopping && !is_stopped && self.letters.is_empty()
+        let is_skipping = !self.letters.is_empty() || self.unconfirmed.values().any(Unconfirmed::skips);
+        !self.is_stopping && !is_stopped && !is_skipping
     }
 
     /// Admits and parks operations, and moves the executed index, until none of these makes room for another.

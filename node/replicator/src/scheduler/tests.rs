@@ -137,9 +137,19 @@ impl Rig {
         attempts.join(" ")
     }
 
-    fn command(&mut self, command: Command) -> Result<u64, Refused> {
+    fn unconfirmed(&mut self, command: Command) -> Result<u64, Refused> {
         self.handle(Event::Command(CommandId(1), command));
         self.answers.pop().unwrap()
+    }
+
+    fn confirm(&mut self) {
+        self.handle(Event::Confirmed(CommandId(1)));
+    }
+
+    fn command(&mut self, command: Command) -> Result<u64, Refused> {
+        let answer = self.unconfirmed(command);
+        self.confirm();
+        answer
     }
 }
 
@@ -303,4 +313,36 @@ fn stopped_execution_continues_after_resume_or_skip() {
     assert_eq!(rig.command(Command::Skip(failing)), Ok(1));
     assert_eq!(rig.answer(9, rejects()), "3");
     assert_eq!(rig.executed, 3);
+}
+
+#[test]
+fn only_the_subjects_of_a_drop_or_a_retry_wait_until_it_is_confirmed() {
+    let first = || Selection::Indexes(vec![OperationIndex(1)]);
+    for (command, expected) in [
+        (Command::Drop(first()), "2 3"),
+        (Command::Drop(Selection::All), "3"),
+        (Command::Retry(first()), "1 2 3"),
+    ] {
+        let mut rig = Rig::new(config(OnFailure::Park), "aa");
+        assert_eq!(rig.answer(9, failing(&[1], Failed::never("400"))), "1");
+        rig.unconfirmed(command).unwrap();
+        rig.log = Rig::new(config(OnFailure::Park), "aaab").log;
+        rig.handle(Event::Committed(rig.log[2..].to_vec()));
+        assert_eq!(rig.answer(9, works()), "4");
+        rig.confirm();
+        assert_eq!(rig.answer(9, works()), expected);
+    }
+}
+
+#[test]
+fn all_subjects_wait_until_a_skip_is_confirmed() {
+    for failed in [Failed::never("400"), Failed::later("500")] {
+        let mut rig = Rig::new(config(OnFailure::Stop), "abc");
+        assert_eq!(rig.answer(1, failing(&[1], failed)), "1");
+        assert_eq!(rig.unconfirmed(Command::Skip(OperationIndex(1))), Ok(1));
+        assert_eq!(rig.answer(9, works()), "");
+        assert_eq!(rig.executed, 1, "below feature level 3, the mark confirms it");
+        rig.confirm();
+        assert_eq!(rig.answer(9, works()), "2 3");
+    }
 }

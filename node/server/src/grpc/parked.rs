@@ -5,7 +5,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use raftlog_access::Permission;
-use raftlog_core::Leader;
+use raftlog_core::{Leader, Role};
 use raftlog_proto::v1::cluster_client::ClusterClient;
 use raftlog_proto::v1::cluster_server::{ClusterServer, SERVICE_NAME};
 use raftlog_proto::v1::replicator_client::ReplicatorClient;
@@ -63,7 +63,13 @@ impl ClusterService {
         let (node, timeout) = (request.get_ref().node, timeout_of(&request));
         let call = async {
             match self.next_hop(request, node, Permission::Read).await? {
-                Hop::Replicator(mut client, message) => of_replicator(client.list_own_parked(message).await),
+                Hop::Replicator(mut client, mut message) => {
+                    // The leader's replicator has no mere copy: it answers for the cluster, or not at all.
+                    if self.core.published().role == Role::Leader {
+                        message.node = 0;
+                    }
+                    of_replicator(client.list_own_parked(message).await)
+                }
                 Hop::Node(address, mut client, request) => {
                     of_node(&address, client.list_parked(request).await)
                 }

@@ -355,8 +355,15 @@ impl<'a> LocalStream<'a> {
             self.window.add_permits(ready.indexes().count());
             let (mut response, mut parked) = (self.response(ready.term), None);
             if self.wait_for == v1::WaitFor::Executed {
-                let early = self.executed(&ready, answers, responses).await?;
-                if let Some((index, status)) = self.first_parked(&ready).await {
+                let mut told = self
+                    .executed(&ready, answers, responses)
+                    .await?
+                    .unwrap_or_default();
+                let outcomes = self.service.results.outcomes();
+                if let Err((index, status)) = self
+                    .ask_for_outcomes(&ready, outcomes.as_deref(), &mut told)
+                    .await
+                {
                     // The operations before it are answered, and the others are only committed.
                     let committed = answers.reorder.committed_from(&ready);
                     response.committed = split_at(&committed, index).1;
@@ -365,9 +372,8 @@ impl<'a> LocalStream<'a> {
                     ready.not_compared.retain(|other| *other < index.0);
                     parked = Some(status);
                 }
-                let outcomes = self.service.results.outcomes();
-                let is_skipped = |index| match &early {
-                    Some(skipped) => *skipped.get(&index)?,
+                let is_skipped = |index| match told.get(&index) {
+                    Some(skipped) => *skipped,
                     None => outcomes.as_ref()?.is_skipped(index),
                 };
                 response.has_outcomes = true;
@@ -384,23 +390,34 @@ impl<'a> LocalStream<'a> {
             .map_or(Ok(()), |refused| Err(self.service.refused(refused, self.origin)))
     }
 
-    /// The first of the operations that is or may have been parked, and the error for it. The replicator is done with all of them.
-    async fn first_parked(&self, ready: &Ready) -> Option<(OperationIndex, Status)> {
+    /// Asks the replicator, which is done with all the operations, for those that its latest `outcomes` leave in doubt: it also knows what
+    /// earlier processes and leaders have done. Fails at the first operation that is or may have been parked.
+    async fn ask_for_outcomes(
+        &self,
+        ready: &Ready,
+        outcomes: Option<&v1::ExecutionOutcomes>,
+        told: &mut Skipped,
+    ) -> Result<(), (OperationIndex, Status)> {
         let service = self.service;
-        if !service.results.may_park() {
-            return None;
-        }
-        let indexes = ready.indexes().map(OperationIndex);
+        let Some(outcomes) = outcomes.filter(|outcomes| outcomes.may_park || outcomes.may_skip) else {
+            return Ok(());
+        };
+        let is_in_doubt = |index: &u64| outcomes.may_park || outcomes.is_skipped(*index).is_none();
+        let indexes = ready.indexes().filter(is_in_doubt).map(OperationIndex);
         let awaited: Vec<_> = indexes
             .map(|index| (index, service.results.wait_for(index)))
+            // If too many clients wait, the response can say that an operation may have been skipped, but not that it may be parked.
+            .filter(|(_, result)| result.is_some() || outcomes.may_park)
             .collect();
         for (index, result) in awaited {
             let outcome = service.awaited(index, result, self.origin.execute_until).await;
-            if let Err(status) = outcome.and_then(|outcome| service.check_not_parked(index, &outcome)) {
-                return Some((index, status));
-            }
+            let outcome = outcome.map_err(|status| (index, status))?;
+            service
+                .check_not_parked(index, &outcome)
+                .map_err(|status| (index, status))?;
+            told.insert(index.0, outcome.skipped);
         }
-        None
+        Ok(())
     }
 
     /// Waits until the operations of `ready` are executed. Reports meanwhile that they are committed, because the client may give up at

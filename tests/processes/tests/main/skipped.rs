@@ -77,23 +77,29 @@ async fn submit_explain_and_the_page_report_skipped_operations() {
 
     let mut ui = cluster.start_raftctl("ui", &["ui", "--port", "0"]);
     let page = console::address_of_page(&mut ui).await;
-    eventually("the outcomes on the page", async || {
-        let state = console::state(&page).await?;
-        let states = [0, 1].map(|place| &state["operations"][place]["state"]);
-        (states == ["executed", "skipped"])
-            .then_some(())
-            .ok_or_else(|| state.to_string())
-    })
-    .await;
+    let wait_for_page = async || {
+        eventually("the outcomes on the page", async || {
+            let state = console::state(&page).await?;
+            let states = [0, 1].map(|place| &state["operations"][place]["state"]);
+            (states == ["executed", "skipped"])
+                .then_some(())
+                .ok_or_else(|| state.to_string())
+        })
+        .await
+    };
+    wait_for_page().await;
 
     cluster.replicator(leader).kill().await;
     cluster.replicator(leader).start();
     cluster.wait_until_ready().await;
-    let forgotten = located(&cluster, "1", "unknown").await;
-    assert_eq!(
-        (&forgotten["skipped"], &forgotten["executed_on"]),
-        (&Value::Null, &json!([]))
-    );
+    for (index, state, skipped) in [("1", "skipped", true), ("2", "executed", false)] {
+        let remembered = located(&cluster, index, state).await;
+        assert_eq!(
+            (&remembered["skipped"], &remembered["executed_on"]),
+            (&json!(skipped), &json!([]))
+        );
+    }
+    wait_for_page().await;
 }
 
 /// Submits four operations in a session, and returns the skipped indexes and those with an unknown outcome.
@@ -127,7 +133,7 @@ async fn stream(cluster: &Cluster) -> [Vec<u64>; 2] {
 }
 
 #[test_support::test]
-async fn stream_reports_skipped_operations_until_the_replicator_restarts() {
+async fn stream_reports_skipped_operations_also_after_the_replicator_restarts() {
     let mut cluster = start(1).await;
     assert_eq!(stream(&cluster).await, [vec![2, 4], vec![]]);
     eventually(
@@ -141,6 +147,5 @@ async fn stream_reports_skipped_operations_until_the_replicator_restarts() {
     .await;
     cluster.replicator(1).terminate().await;
     cluster.replicator(1).start();
-    located(&cluster, "4", "unknown").await;
-    assert_eq!(stream(&cluster).await, [vec![], vec![1, 2, 3, 4]]);
+    assert_eq!(stream(&cluster).await, [vec![2, 4], vec![]]);
 }

@@ -85,6 +85,13 @@ impl Cluster {
             }
             Effect::Loaded(operations) => self.retry(number, operations),
             Effect::Command { id, command } => self.apply_command(number, id, &command),
+            Effect::Decided(decided) => {
+                if let Some(term) = self.pod(number).turn.as_ref().map(|turn| turn.term) {
+                    for (index, _) in decided {
+                        self.book(number).confirmed(index, term);
+                    }
+                }
+            }
             Effect::Answer(id, result) => {
                 let dropped = self
                     .pod(number)
@@ -93,7 +100,7 @@ impl Cluster {
                     .and_then(|turn| Some((turn.drops.remove(&id)?, turn.term)));
                 if let (Some((index, term)), Ok(_)) = (dropped, result) {
                     self.count(Seen::DropConfirmed);
-                    self.book(number).drop_confirmed(index, term);
+                    self.book(number).confirmed(index, term);
                 }
             }
             other => unreachable!("{other:?} does not concern parked operations"),

@@ -180,6 +180,7 @@ impl Cluster {
             Effect::Parking(..)
             | Effect::TakeOver { .. }
             | Effect::MayPark(_)
+            | Effect::Decided(_)
             | Effect::Loaded(_)
             | Effect::Command { .. }
             | Effect::Answer(..) => self.carry_out_parking(number, effect),

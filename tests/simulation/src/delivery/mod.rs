@@ -53,6 +53,8 @@ enum Happening {
     Event(u64, Event),
     /// The scheduler of this tenure gets the parked operations that it has asked for.
     Load(u64, Vec<OperationIndex>),
+    /// The changes of a command become durable, and the scheduler of this tenure hears of it.
+    Confirm(u64, CommandId),
     Commit(OperationIndex),
     Sync,
     Crash,
@@ -72,6 +74,7 @@ struct Run<'a> {
     planned: u64,
     scheduler: Scheduler,
     tenure: u64,
+    commands: u64,
     commit: OperationIndex,
     /// The last operation that the scheduler has got.
     given: OperationIndex,
@@ -94,6 +97,7 @@ impl<'a> Run<'a> {
             planned: 0,
             scheduler: Scheduler::new(scenario.config, BATCH_LIMIT, takeover),
             tenure: 0,
+            commands: 0,
             commit: OperationIndex(0),
             given: OperationIndex(0),
             store: Store::default(),
@@ -158,7 +162,8 @@ impl<'a> Run<'a> {
 
     fn happen(&mut self, happening: Happening) -> Verdict {
         match happening {
-            Happening::Event(tenure, _) | Happening::Load(tenure, _) if tenure != self.tenure => {}
+            Happening::Event(tenure, _) | Happening::Load(tenure, _) | Happening::Confirm(tenure, _)
+                if tenure != self.tenure => {}
             Happening::Event(_, event) => {
                 if let Event::Answered { id, answer, .. } = &event {
                     self.rules.answered(self.now, *id, answer);
@@ -172,6 +177,10 @@ impl<'a> Run<'a> {
                     .map(|index| self.scenario.operation(*index).clone());
                 self.scheduler
                     .handle(self.now, Event::Loaded(operations.collect()));
+            }
+            Happening::Confirm(_, id) => {
+                self.store.sync(self.store.unsynced());
+                self.scheduler.handle(self.now, Event::Confirmed(id));
             }
             Happening::Commit(commit) => self.commit = commit,
             Happening::Sync => self.store.sync(self.store.unsynced()),
@@ -231,8 +240,9 @@ impl<'a> Run<'a> {
     fn command(&mut self, command: Command) {
         self.tell(|| format!("{command:?}"));
         self.rules.commanded(&command);
+        self.commands += 1;
         self.scheduler
-            .handle(self.now, Event::Command(CommandId(0), command));
+            .handle(self.now, Event::Command(CommandId(self.commands), command));
     }
 
     /// With room for parked operations, only a failing operation holds up its subject.
@@ -283,6 +293,9 @@ impl<'a> Run<'a> {
             let state = &self.store.current;
             self.tell(|| format!("executed {}, parked {:?}", state.executed, state.parked.keys()));
             self.rules.report(&report, state)?;
+            for (id, _) in report.answers.iter().filter(|(_, answer)| answer.is_ok()) {
+                self.soon(Happening::Confirm(self.tenure, *id));
+            }
         }
         effects.into_iter().try_for_each(|effect| self.act(effect))
     }
@@ -296,6 +309,7 @@ impl<'a> Run<'a> {
                 });
                 self.rules
                     .attempt(self.now, id, &operations, &self.store.current)?;
+                self.rules.depends_on_durable(&operations, &self.store)?;
                 let endpoint = Endpoint {
                     scenario: self.scenario,
                     now: self.now,

@@ -3,12 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftlog_raft::ids::OperationIndex;
-use raftlog_replicator::scheduler::{Answer, AttemptId, Change, Command, Kind, Notice, Report};
+use raftlog_replicator::scheduler::{
+    Answer, AttemptId, Change, Command, Kind, Notice, OnFailure, ParkedState, Report,
+};
 use raftlog_time::Time;
 use replicate_log::Operation;
 
 use super::scenario::{BATCH_LIMIT, Poison, Scenario};
-use super::store::State;
+use super::store::{State, Store};
 use crate::invariants::{Verdict, demand};
 
 #[derive(Debug)]
@@ -181,6 +183,27 @@ impl<'a> Rules<'a> {
         self.tenure.running.insert(id, indexes);
         self.tenure.evidence.attempt(id);
         Ok(())
+    }
+
+    /// An attempt begins only once a crash can no longer undo the retry, drop or skip that has let it begin.
+    pub(super) fn depends_on_durable(&self, operations: &[Operation], store: &Store) -> Verdict {
+        let config = &self.scenario.config;
+        // Nothing waits for the skips of the policy.
+        let is_commanded = config.policy.on_failure != OnFailure::Skip;
+        let early = operations.iter().map(|operation| operation.index).find(|&index| {
+            let parked = store.durable.parked.get(&index);
+            let mut undecided = store.current.settled.difference(&store.durable.settled);
+            let precedes = |earlier: &OperationIndex| {
+                config.is_serial() || self.predecessors(index).any(|it| it == *earlier)
+            };
+            parked.is_some_and(|entry| entry.status.state == ParkedState::GivenUp)
+                || is_commanded && undecided.any(precedes)
+        });
+        demand(
+            early.is_none(),
+            "no command takes effect before it is durable",
+            || format!("attempt at {early:?}"),
+        )
     }
 
     pub(super) fn answered(&mut self, now: Time, id: AttemptId, answer: &Answer) {

@@ -58,7 +58,7 @@ impl State {
 #[derive(Debug, Default)]
 pub(super) struct Store {
     pub(super) current: State,
-    durable: State,
+    pub(super) durable: State,
     unsynced: VecDeque<Record>,
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use raftlog_raft::ids::OperationIndex;
 use thiserror::Error;
 
+use super::durability::{Durability, Wait};
 use crate::core::effect::{Busy, Effect};
 use crate::scheduler::{Command, CommandId, Refused};
 
@@ -28,33 +29,12 @@ pub enum CommandError {
     LeadershipLost,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stage {
-    AtExecutor,
-    /// It waits until this many changes are saved.
-    Saving(u64),
-    /// It waits until the report of this version is committed.
-    Replicating(u64),
-}
-
 #[derive(Debug)]
-struct Pending {
-    stage: Stage,
-    /// The number of operations that it has applied to.
-    operations: u64,
-    /// The operation that it skips; 0 for other commands.
-    skips: OperationIndex,
-}
-
-/// How far the reports of a turn are durable in the cluster.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Durable {
-    /// Every replicator executes for itself.
-    Locally,
-    /// The report of this version is committed.
-    Version(u64),
-    /// The set is not replicated, so a skip is durable only once the mark has passed it.
-    Mark(OperationIndex),
+enum Pending {
+    /// The executor has not answered. It skips this operation; 0 for other commands.
+    AtExecutor(OperationIndex),
+    /// The executor has applied it to this many operations.
+    Applied(u64, Wait),
 }
 
 #[derive(Debug, Default)]
@@ -65,15 +45,11 @@ impl Commands {
         if self.0.len() >= COMMANDS_MAX {
             return effects.push(Effect::Answer(id, Err(CommandError::Busy(Busy(COMMANDS_MAX)))));
         }
-        let pending = Pending {
-            stage: Stage::AtExecutor,
-            operations: 0,
-            skips: match command {
-                Command::Skip(index) => index,
-                _ => OperationIndex(0),
-            },
+        let skips = match command {
+            Command::Skip(index) => index,
+            _ => OperationIndex(0),
         };
-        self.0.insert(id, pending);
+        self.0.insert(id, Pending::AtExecutor(skips));
         effects.push(Effect::Command { id, command });
     }
 
@@ -85,15 +61,18 @@ impl Commands {
         changes: u64,
         effects: &mut Vec<Effect>,
     ) {
-        match (self.0.get_mut(&id), result) {
-            (Some(pending), Ok(operations)) => {
-                (pending.stage, pending.operations) = (Stage::Saving(changes), operations);
+        let Some(&Pending::AtExecutor(skips)) = self.0.get(&id) else {
+            return;
+        };
+        match result {
+            Ok(operations) => {
+                self.0
+                    .insert(id, Pending::Applied(operations, Wait::new(changes, skips)));
             }
-            (Some(_), Err(refused)) => {
+            Err(refused) => {
                 self.0.remove(&id);
                 effects.push(Effect::Answer(id, Err(CommandError::Refused(refused))));
             }
-            (None, _) => {}
         }
     }
 
@@ -101,25 +80,15 @@ impl Commands {
         self.0.is_empty()
     }
 
-    /// Answers the commands whose effect is durable. This many changes are `saved`, and the report of this `version` has them.
-    pub(super) fn answer(
-        &mut self,
-        (saved, version): (u64, u64),
-        durable: Durable,
-        effects: &mut Vec<Effect>,
-    ) {
+    /// Answers the commands whose effect is durable.
+    pub(super) fn answer(&mut self, now: Durability, effects: &mut Vec<Effect>) {
         self.0.retain(|&id, pending| {
-            if matches!(pending.stage, Stage::Saving(changes) if changes <= saved) {
-                pending.stage = Stage::Replicating(version);
-            }
-            let is_durable = match (pending.stage, durable) {
-                (Stage::AtExecutor | Stage::Saving(_), _) => false,
-                (Stage::Replicating(_), Durable::Locally) => true,
-                (Stage::Replicating(version), Durable::Version(confirmed)) => version <= confirmed,
-                (Stage::Replicating(_), Durable::Mark(mark)) => pending.skips <= mark,
+            let Pending::Applied(operations, wait) = pending else {
+                return true;
             };
+            let is_durable = wait.is_over(now);
             if is_durable {
-                effects.push(Effect::Answer(id, Ok(pending.operations)));
+                effects.push(Effect::Answer(id, Ok(*operations)));
             }
             !is_durable
         });

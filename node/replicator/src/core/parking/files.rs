@@ -3,6 +3,9 @@
 //! Copies are only appended, so a snapshot can be sent from a prefix of the file while it grows. To get rid of released operations, or to
 //! take those of a snapshot, a spare file is filled and takes the place of the current file. The manifest says which file counts, and
 //! how much of it.
+//!
+//! A copy has the failures up to the time when it was made. The latest failures are in a file of their own. They only inform people, so
+//! neither a full disk nor the corruption of that file holds anything up.
 
 use std::collections::BTreeMap;
 
@@ -21,6 +24,7 @@ pub(in crate::core) const PARKING_FILES: OpId = OpId(u64::MAX - 1);
 pub(super) const STEP_BYTES: usize = 1 << 20;
 
 const MANIFEST: FileName = FileName::named("parked");
+const ERRORS: FileName = FileName::named("parked-errors");
 const FIRST: FileName = FileName::named("parked-a");
 const SECOND: FileName = FileName::named("parked-b");
 
@@ -57,6 +61,7 @@ impl Copies {
 enum Purpose {
     Append(FileName, Frames),
     Manifest(Bytes),
+    Errors(Bytes),
     /// These frames, each with its offset in the data and its length.
     Read(Vec<(OperationIndex, usize, usize)>),
     Remove,
@@ -80,6 +85,8 @@ pub(super) struct Files {
     other: Other,
     /// The manifest on disk; empty if there is one that has to be written again.
     manifest: Option<Bytes>,
+    /// The file with the latest failures on disk; empty if there is none.
+    errors: Bytes,
     pending: Option<(Op, Purpose)>,
     /// The pending operation has failed for lack of space, and waits for [`Files::retry`].
     waits_for_space: bool,
@@ -99,10 +106,15 @@ impl Files {
             offset,
             problem,
         };
+        let errors = match read(disk, ERRORS, 0, FRAME_BYTES_MAX) {
+            Err(error) if error.kind == DiskErrorKind::Missing => Bytes::new(),
+            read => read?,
+        };
         let mut files = Self {
             current: Copies::new(FIRST),
             other: Other::Absent,
             manifest: None,
+            errors,
             pending: None,
             waits_for_space: false,
             is_full: false,
@@ -256,6 +268,28 @@ impl Files {
         false
     }
 
+    /// The latest failures on disk.
+    pub(super) fn errors(&self) -> Vec<(OperationIndex, Failures)> {
+        format::decode_errors(self.errors.clone()).unwrap_or_default()
+    }
+
+    /// Replaces the file with the latest failures. Returns whether that needs a disk operation.
+    pub(super) fn save_errors(&mut self, data: Bytes, effects: &mut Vec<Effect>) -> bool {
+        if data == self.errors {
+            return false;
+        }
+        let op = if data.is_empty() {
+            Op::Remove { file: ERRORS }
+        } else {
+            Op::Replace {
+                file: ERRORS,
+                data: data.clone(),
+            }
+        };
+        self.start(op, Purpose::Errors(data), effects);
+        true
+    }
+
     /// Removes a file that is no longer needed; whether there is one.
     pub(super) fn tidy(&mut self, effects: &mut Vec<Effect>) -> bool {
         let is_useless = matches!(self.other, Other::Useless);
@@ -305,9 +339,12 @@ impl Files {
 
     /// Takes the result of the pending operation, and returns the frames if it was a read. An error is fatal.
     pub(super) fn done(&mut self, result: Result<Outcome, DiskError>) -> Result<Frames, String> {
-        self.is_full = matches!(&result, Err(error) if error.kind == DiskErrorKind::Full);
-        if self.is_full {
-            self.waits_for_space = true;
+        self.is_full = false;
+        if matches!(&result, Err(error) if error.kind == DiskErrorKind::Full) {
+            // The next save writes the errors again.
+            self.pending
+                .take_if(|(_, purpose)| matches!(purpose, Purpose::Errors(_)));
+            (self.is_full, self.waits_for_space) = (self.pending.is_some(), self.pending.is_some());
             return Ok(Vec::new());
         }
         let outcome = result.map_err(|error| error.to_string())?;
@@ -323,6 +360,7 @@ impl Files {
                 }
             }
             (Some(Purpose::Manifest(data)), _) => self.manifest = Some(data),
+            (Some(Purpose::Errors(data)), _) => self.errors = data,
             (Some(Purpose::Remove), _) => self.other = Other::Absent,
             (Some(Purpose::Read(frames)), Outcome::Data(data)) => {
                 let frames = frames.into_iter().map(|(index, at, length)| {

@@ -5,9 +5,11 @@
 //! | --- | --- |
 //! | file `parked` | one [`Manifest`] |
 //! | file `parked-a` or `parked-b` | a [copy](encode_copy) of each operation, up to the length in the manifest |
+//! | file `parked-errors` | one with the [latest failures](encode_errors), which version 0.2.0 ignores |
 //! | state in a snapshot, after its header | the set, and then the frames of such a file |
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::parked::ParkedSet;
 use raftlog_storage::{RECORD_BYTES_MAX, Record as _};
 use replicate_log::Operation;
@@ -16,8 +18,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::core::log::record::OperationRecord;
 
 const FRAME_HEADER_BYTES: usize = 12;
-/// The longest error that a copy has.
+/// The longest error that a file has.
 const ERROR_BYTES_MAX: usize = 1_024;
+/// The file with the latest failures takes no further failure once it has this size.
+const ERRORS_BYTES_MAX: usize = 1_000_000;
 /// The longest frame.
 pub(super) const FRAME_BYTES_MAX: usize = RECORD_BYTES_MAX + 2 * ERROR_BYTES_MAX;
 
@@ -32,6 +36,43 @@ const SECOND_FILE: u8 = 4;
 pub(super) struct Failures {
     pub(super) attempts: u64,
     pub(super) error: String,
+    /// The leader's term at the last of them; 0 if every replicator executes, or if that is unknown. A copy does not have it.
+    pub(super) term: Term,
+}
+
+impl Failures {
+    /// Takes what the executor reports. Returns whether that is worth a save: a further attempt with the same error is not.
+    pub(super) fn update(&mut self, reported: Self) -> bool {
+        if (self.attempts, &self.error) == (reported.attempts, &reported.error) {
+            // No attempt has failed, so the term stays.
+            return false;
+        }
+        let is_new = (self.term, &self.error) != (reported.term, &reported.error);
+        *self = reported;
+        is_new
+    }
+
+    /// `attempts u64, length of the error u16`, and the error.
+    fn encode(&self, out: &mut Vec<u8>) {
+        let error = &self.error[..self.error.floor_char_boundary(ERROR_BYTES_MAX)];
+        out.put_u64_le(self.attempts);
+        out.put_u16_le(u16::try_from(error.len()).expect("the error is truncated"));
+        out.put_slice(error.as_bytes());
+    }
+
+    fn decode(from: &mut Bytes, term: Term) -> Option<Self> {
+        let attempts = from.try_get_u64_le().ok()?;
+        let length = usize::from(from.try_get_u16_le().ok()?);
+        if length > from.len().min(ERROR_BYTES_MAX) {
+            return None;
+        }
+        let error = String::from_utf8_lossy(&from.split_to(length)).into_owned();
+        Some(Self {
+            attempts,
+            error,
+            term,
+        })
+    }
 }
 
 /// The file that is replaced as a whole, and thereby makes a change durable.
@@ -106,30 +147,51 @@ fn whole_set(mut from: Bytes) -> Result<ParkedSet, String> {
     }
 }
 
-/// A frame with `attempts u64, length of the error u16`, the error, and the operation as in the log.
+/// A frame with the failures so far, and the operation as in the log.
 pub(super) fn encode_copy(operation: Operation, failures: &Failures) -> Bytes {
-    let error = &failures.error[..failures.error.floor_char_boundary(ERROR_BYTES_MAX)];
     let mut out = Vec::new();
     put_frame(&mut out, |out| {
-        out.put_u64_le(failures.attempts);
-        out.put_u16_le(u16::try_from(error.len()).expect("the error is truncated"));
-        out.put_slice(error.as_bytes());
+        failures.encode(out);
         OperationRecord(operation).encode(out);
     });
     out.into()
 }
 
 pub(super) fn decode_copy(frame: &Bytes) -> Result<(Operation, Failures), String> {
-    const SHORT: &str = "a parked operation is cut short";
     let mut from = body(frame);
-    let attempts = from.try_get_u64_le().map_err(|_| SHORT)?;
-    let length = usize::from(from.try_get_u16_le().map_err(|_| SHORT)?);
-    if length > from.len().min(ERROR_BYTES_MAX) {
-        return Err(SHORT.to_owned());
-    }
-    let error = String::from_utf8_lossy(&from.split_to(length)).into_owned();
+    let failures = Failures::decode(&mut from, Term(0)).ok_or("a parked operation is cut short")?;
     let OperationRecord(operation) = OperationRecord::decode(from)?;
-    Ok((operation, Failures { attempts, error }))
+    Ok((operation, failures))
+}
+
+/// A frame with `version u8`, and then `index u64, term u64` and the failures of each operation that has an error, as far as they fit.
+/// Empty if none has an error.
+pub(super) fn encode_errors<'a>(all: impl Iterator<Item = (OperationIndex, &'a Failures)>) -> Bytes {
+    let mut failed = all.filter(|(_, failures)| !failures.error.is_empty()).peekable();
+    let mut out = Vec::new();
+    if failed.peek().is_some() {
+        put_frame(&mut out, |out| {
+            out.put_u8(VERSION);
+            while let Some((index, failures)) = failed.next_if(|_| out.len() < ERRORS_BYTES_MAX) {
+                out.put_u64_le(index.0);
+                out.put_u64_le(failures.term.0);
+                failures.encode(out);
+            }
+        });
+    }
+    out.into()
+}
+
+/// Decodes a whole file; `None` if it is corrupt, or of another version.
+pub(super) fn decode_errors(mut file: Bytes) -> Option<Vec<(OperationIndex, Failures)>> {
+    let mut from = body(&take_frame(&mut file).ok()??);
+    from.try_get_u8().ok().filter(|version| *version == VERSION)?;
+    let mut errors = Vec::new();
+    while !from.is_empty() {
+        let (index, term) = (from.try_get_u64_le().ok()?, from.try_get_u64_le().ok()?);
+        errors.push((OperationIndex(index), Failures::decode(&mut from, Term(term))?));
+    }
+    Some(errors)
 }
 
 fn put_frame(out: &mut Vec<u8>, put_body: impl FnOnce(&mut Vec<u8>)) {
@@ -168,6 +230,10 @@ pub(crate) fn fuzz(bytes: &[u8]) {
     let mut framed = Vec::new();
     put_frame(&mut framed, |out| out.put_slice(bytes));
     for mut input in [Bytes::copy_from_slice(bytes), framed.into()] {
+        if let Some(errors) = decode_errors(input.clone()) {
+            let again = encode_errors(errors.iter().map(|(index, failures)| (*index, failures)));
+            assert!(again.is_empty() || decode_errors(again).is_some());
+        }
         if let Ok((manifest, set)) = Manifest::decode(input.clone()) {
             assert_eq!(Manifest::decode(manifest.encode(&set)), Ok((manifest, set)));
         }
@@ -187,10 +253,24 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use raftlog_raft::ids::{OperationIndex, Term};
     use raftlog_raft::parked::Fate;
 
     use super::*;
+
+    #[test]
+    fn the_file_of_errors_has_the_oldest_that_fit() {
+        let failures = Failures {
+            attempts: 1,
+            error: "x".repeat(2 * ERROR_BYTES_MAX),
+            term: Term(3),
+        };
+        let file = encode_errors((1..5_000).map(|index| (OperationIndex(index), &failures)));
+        let errors = decode_errors(file).unwrap();
+        assert_eq!(
+            (errors.len(), errors[0].0, errors[0].1.term),
+            (953, OperationIndex(1), Term(3))
+        );
+    }
 
     #[test]
     fn every_changed_or_missing_byte_is_noticed() {
@@ -212,11 +292,17 @@ mod tests {
         let failures = Failures {
             attempts: 3,
             error: "status 400".to_owned(),
+            term: Term(0),
         };
+        let errors = encode_errors([(operation.index, &failures)].into_iter());
+        assert_eq!(
+            decode_errors(errors.clone()),
+            Some(vec![(operation.index, failures.clone())])
+        );
         let (file, copy) = (manifest.encode(&set), encode_copy(operation.clone(), &failures));
         assert_eq!(Manifest::decode(file.clone()), Ok((manifest, set)));
         assert_eq!(decode_copy(&copy), Ok((operation, failures)));
-        for frame in [file, copy] {
+        for frame in [file, copy, errors] {
             for at in 0..frame.len() {
                 let mut changed = frame.to_vec();
                 changed[at] ^= 1;

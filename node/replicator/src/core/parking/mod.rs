@@ -12,10 +12,13 @@
 //! | the mark waits for | | the save of the committed set that belongs to it |
 //! | snapshots | have nothing, and replace nothing | have the set and the copies on disk, and replace both |
 //!
+//! A drop or a skip is final, so nobody learns of it before it is durable: the next turn might deliver the operation after all.
+//!
 //! The log is compacted only up to the durable executed index and the mark, so an operation without a copy is still in it. A node that
 //! replays its log passes on outdated sets, with operations whose copies are gone. It never leads with such a set.
 
 mod commands;
+mod durability;
 mod files;
 mod format;
 mod store;
@@ -38,13 +41,14 @@ use super::log::durable_state::DurableState;
 use super::log::reader::Reader;
 use crate::scheduler::{Change, Command, CommandId, ParkedStatus, Refused, Report, Takeover};
 pub use commands::CommandError;
-use commands::{Commands, Durable};
+use commands::Commands;
+use durability::{Durability, Durable, Wait};
 pub(super) use files::PARKING_FILES;
 use format::Failures;
 #[cfg(feature = "fuzzing")]
 pub(crate) use format::fuzz;
 use store::{Details, Store};
-pub use view::{Obstacle, ParkedCounts};
+pub use view::{Listed, Obstacle, ParkedCounts};
 
 #[derive(Debug)]
 pub(super) struct Parking {
@@ -82,6 +86,10 @@ struct Turn {
     /// `None` if every replicator executes.
     term: Option<Term>,
     set: Arc<ParkedSet>,
+    /// What clients learn: `set` without the drops and skips of `undecided`.
+    shown: ParkedSet,
+    /// The drops and skips that are not durable yet, by report. Each is of another operation that is parked or still in the log.
+    undecided: Vec<(Wait, Vec<(OperationIndex, Fate)>)>,
     /// The stream and the node's number for the turn, if the node takes reports.
     reports_to: Option<(StreamId, u64)>,
     reported: Option<Arc<ParkedSet>>,
@@ -334,7 +342,9 @@ impl Parking {
             .filter(|(index, fate)| *index > executed && !fate.is_parked());
         let parked = set.parked_from(OperationIndex(0));
         let takeover = Takeover {
-            parked: parked.map(|(index, fate)| self.entry(index, fate).0).collect(),
+            parked: parked
+                .map(|(index, fate)| self.listed(index, fate).entry)
+                .collect(),
             settled: settled.map(|(index, _)| index).collect(),
             may_park: self.may_park(),
         };
@@ -342,6 +352,8 @@ impl Parking {
         self.turn = Some(Turn {
             term,
             set: Arc::clone(&set),
+            shown: ParkedSet::clone(&set),
+            undecided: Vec::new(),
             reports_to: node.and_then(|node| Some((node.stream, node.parking.as_ref()?.turn))),
             reported: None,
             may_park: takeover.may_park,
@@ -380,11 +392,13 @@ impl Parking {
     /// Takes a report of the executor, before execution learns of the executed index in it.
     pub(super) fn take(&mut self, report: Report, execution: &mut Execution, effects: &mut Vec<Effect>) {
         let Some(turn) = &mut self.turn else { return };
+        let term = turn.term.unwrap_or_default();
         let failures = |status: ParkedStatus| Failures {
             attempts: status.attempts,
             error: status.error,
+            term,
         };
-        let mut has_changed = false;
+        let (mut has_changed, mut has_new_error, mut undecided) = (false, false, Vec::new());
         for change in report.changes {
             let (index, fate) = match change {
                 Change::Parked { operation, status } => {
@@ -397,26 +411,31 @@ impl Parking {
                 Change::Status { index, .. } if !turn.set.is_parked(index) => continue,
                 Change::Status { index, status } => {
                     let fate = view::fate(status.state);
-                    self.store
-                        .details
-                        .entry(index)
-                        .and_modify(|details| details.failures = failures(status));
+                    if let Some(details) = self.store.details.get_mut(&index) {
+                        has_new_error |= details.failures.update(failures(status));
+                    }
                     (index, Some(fate))
                 }
                 Change::Executed(index) => (index, None),
                 Change::Dropped(index) => (index, Some(Fate::Dropped)),
                 Change::Skipped(index) => (index, Some(Fate::Skipped)),
             };
-            let before = turn.set.fate(index);
-            if before != fate {
+            if turn.set.fate(index) != fate {
                 has_changed |= Arc::make_mut(&mut turn.set).set(index, fate);
-                self.counts
-                    .follow(&turn.set, (before, fate), self.store.weight(index));
             }
+            match fate {
+                Some(fate) if !fate.is_parked() => undecided.push((index, fate)),
+                _ => self
+                    .counts
+                    .show(&mut turn.shown, (index, fate), self.store.weight(index)),
+            }
+        }
+        self.changes += u64::from(has_changed || has_new_error);
+        if let Some(last) = undecided.iter().map(|(index, _)| *index).max() {
+            turn.undecided.push((Wait::new(self.changes, last), undecided));
         }
         if has_changed {
             self.store.limit_load_to(&turn.set);
-            self.changes += 1;
             if execution.held().is_none() && !self.config.planted.has(Bug::ParkedNotSynced) {
                 execution.hold_at(Some(execution.executed()));
             }
@@ -492,7 +511,26 @@ impl Parking {
             (Some(_), Some(node)) if self.is_replicated => Durable::Version(node.confirmed),
             (Some(mark), _) => Durable::Mark(mark.index),
         };
-        self.commands.answer((self.saved, self.version), durable, effects);
+        let now = Durability {
+            saved: self.saved,
+            version: self.version,
+            durable,
+        };
+        self.decide(now, effects);
+        self.commands.answer(now, effects);
+    }
+
+    /// Shows the drops and skips that are durable.
+    fn decide(&mut self, now: Durability, effects: &mut Vec<Effect>) {
+        let Some(turn) = &mut self.turn else { return };
+        for (_, decided) in turn.undecided.extract_if(.., |(wait, _)| wait.is_over(now)) {
+            for &(index, fate) in &decided {
+                self.counts
+                    .show(&mut turn.shown, (index, Some(fate)), self.store.weight(index));
+            }
+            let causes = decided.into_iter().map(|(index, fate)| (index, fate.into()));
+            effects.push(Effect::Decided(causes.collect()));
+        }
     }
 
     /// Returns whether a save has begun. Changes of the executor wait for others, so that few saves are needed.
@@ -530,7 +568,7 @@ impl Parking {
             self.report(set, effects);
         }
         self.store
-            .forget_details(self.turn.as_ref().map(|turn| &*turn.set));
+            .forget_details(self.turn.as_ref().map(|turn| &turn.shown));
         self.count();
     }
 

@@ -49,13 +49,15 @@ impl Details {
 
 #[derive(Debug)]
 enum Job {
-    /// Copies the `missing` operations from the log, and then writes the manifest.
+    /// Copies the `missing` operations from the log, and then writes the errors and the manifest.
     Save {
         set: Arc<ParkedSet>,
         /// The operations whose copies are needed afterwards.
         needed: BTreeSet<OperationIndex>,
         missing: VecDeque<OperationIndex>,
         reads_log: bool,
+        /// Until they are written.
+        errors: Option<Bytes>,
     },
     /// Moves these copies to the spare file, and leaves all others behind.
     Rewrite(VecDeque<OperationIndex>),
@@ -105,6 +107,11 @@ impl Store {
         let (files, found) = Files::open(disk, |operation, failures| {
             details.insert(operation.index, Details::of(operation, failures));
         })?;
+        for (index, failures) in files.errors() {
+            details
+                .entry(index)
+                .and_modify(|details| details.failures = failures);
+        }
         let (manifest, set) = found.unzip();
         let store = Self {
             config: config.clone(),
@@ -169,12 +176,17 @@ impl Store {
             .copied()
             .filter(|&index| !self.files.has(index) && !skips)
             .collect();
+        let failures = needed
+            .iter()
+            .filter_map(|index| Some((*index, &self.details.get(index)?.failures)));
+        let errors = Some(format::encode_errors(failures));
         self.is_outdated = false;
         self.job = Some(Job::Save {
             set,
             needed,
             missing,
             reads_log: false,
+            errors,
         });
     }
 
@@ -285,9 +297,18 @@ impl Store {
 
     fn finish_save(&mut self, effects: &mut Vec<Effect>) -> bool {
         let on_leader = self.is_on_leader();
-        let Some(Job::Save { set, needed, .. }) = &mut self.job else {
+        let Some(Job::Save {
+            set, needed, errors, ..
+        }) = &mut self.job
+        else {
             unreachable!("a save is in progress");
         };
+        if errors
+            .take()
+            .is_some_and(|errors| self.files.save_errors(errors, effects))
+        {
+            return false;
+        }
         needed.retain(|&index| self.files.has(index));
         if !self.files.save(set, (on_leader, !needed.is_empty()), effects) {
             return false;
@@ -455,7 +476,17 @@ impl Store {
     /// durable.
     pub(super) fn take_snapshot(&mut self) -> Option<OperationIndex> {
         let is_written = matches!(self.job, Some(Job::Receive)) && self.files.is_idle() && self.takes_chunk();
-        let incoming = self.incoming.take_if(|_| is_written)?;
+        let mut incoming = self.incoming.take_if(|_| is_written)?;
+        for (index, details) in &mut incoming.details {
+            // No other member knows the failures of this replicator's own attempts.
+            if let Some(own) = self
+                .details
+                .remove(index)
+                .filter(|own| !own.failures.error.is_empty())
+            {
+                details.failures = own.failures;
+            }
+        }
         self.take_spare();
         (self.set, self.details) = (Arc::new(incoming.set.unwrap_or_default()), incoming.details);
         self.needed = None;

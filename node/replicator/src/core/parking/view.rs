@@ -1,6 +1,6 @@
 //! What clients, administrators and the status learn of the parked set.
 
-use raftlog_raft::ids::OperationIndex;
+use raftlog_raft::ids::{OperationIndex, Term};
 use raftlog_raft::parked::{Fate, ParkedSet};
 use raftlog_time::UnixMicros;
 use replicate_log::Cause;
@@ -8,8 +8,19 @@ use replicate_log::Cause;
 use super::Parking;
 use crate::scheduler::{ParkedEntry, ParkedState, ParkedStatus, Selection};
 
-/// The parked operations in numbers. They follow the replicator's own executor at once, like the outcomes in the same status, and the
-/// leader's set with the next save.
+/// A parked operation in a list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Listed {
+    /// The operation and its status.
+    pub entry: ParkedEntry,
+    /// Its time; 0 if it has none.
+    pub time: UnixMicros,
+    /// The leader's term at its last failure here; 0 if every replicator executes, or if that is unknown.
+    pub error_term: Term,
+}
+
+/// The parked operations in numbers. They follow the replicator's own executor like the outcomes in the same status, and the leader's
+/// set with the next save.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ParkedCounts {
     /// All parked operations.
@@ -25,13 +36,16 @@ pub struct ParkedCounts {
 }
 
 impl ParkedCounts {
-    /// The fate of an operation of this weight has changed in `set`. The cost does not grow with the set, unlike that of a new count.
-    pub(super) fn follow(
+    /// Changes an operation of this weight in the set that these numbers are of. The cost does not grow with the set, unlike that of a
+    /// new count.
+    pub(super) fn show(
         &mut self,
-        set: &ParkedSet,
-        (before, after): (Option<Fate>, Option<Fate>),
+        set: &mut ParkedSet,
+        (index, after): (OperationIndex, Option<Fate>),
         weight: u64,
     ) {
+        let before = set.fate(index);
+        set.set(index, after);
         let given_up = |fate| u64::from(fate == Some(Fate::GivenUp));
         let bytes = |fate: Option<Fate>| weight * u64::from(fate.is_some_and(Fate::is_parked));
         *self = Self {
@@ -80,28 +94,57 @@ pub(super) fn fate(state: ParkedState) -> Fate {
 }
 
 impl Parking {
-    /// The most recent set that this replicator knows.
+    /// The most recent set that this replicator knows, without drops and skips that are not durable.
     fn latest(&self) -> &ParkedSet {
-        self.turn.as_ref().map_or(&self.settled, |turn| &turn.set)
+        self.turn.as_ref().map_or(&self.settled, |turn| &turn.shown)
+    }
+
+    /// Whether the executor has skipped the operation, and that is not durable yet.
+    pub(in crate::core) fn is_undecided(&self, index: OperationIndex) -> bool {
+        self.turn.as_ref().is_some_and(|turn| {
+            !turn.undecided.is_empty() && turn.set.fate(index).is_some() && turn.shown.fate(index).is_none()
+        })
+    }
+
+    /// Whether the node has said that it leads, which it does only after it has sent all that earlier leaders have committed.
+    fn node_leads(&self) -> bool {
+        self.node
+            .as_ref()
+            .is_some_and(|node| node.leading.leads.is_some())
+    }
+
+    /// Whether a list is complete and not outdated, provided that the node still leads.
+    pub(in crate::core) fn is_current(&self) -> bool {
+        !self.is_on_leader() || self.node_leads() && (self.turn.is_some() || self.is_settled_saved())
+    }
+
+    /// Whether the node's next message about the mark may correct the [cause](Self::cause) of an operation that the mark has passed.
+    pub(in crate::core) fn may_be_outdated(&self, index: OperationIndex) -> bool {
+        self.is_on_leader()
+            && !self.node_leads()
+            && index <= self.through
+            && matches!(self.cause(index), Some(Cause::Parked | Cause::Unknown))
     }
 
     /// Why an operation that the executor is done with, or that the executed index has passed, does not count as executed.
     pub(in crate::core) fn cause(&self, index: OperationIndex) -> Option<Cause> {
-        let set = self.latest();
-        let is_known = self.turn.is_some() || self.is_replicated && index <= self.through;
-        match set.fate(index) {
+        let is_known = match &self.turn {
+            Some(turn) => index > turn.set.unknown_through() && !self.is_undecided(index),
+            None => self.is_replicated && index > self.settled.unknown_through() && index <= self.through,
+        };
+        match self.latest().fate(index) {
             Some(fate) => Some(fate.into()),
             None if !self.config.executor.can_give_up() => None,
-            None => (!is_known || index <= set.unknown_through()).then_some(Cause::Unknown),
+            None => (!is_known).then_some(Cause::Unknown),
         }
     }
 
-    /// The selected parked operations after an index, in ascending order, each with its time.
+    /// The selected parked operations after an index, in ascending order.
     pub(in crate::core) fn list<'a>(
         &'a self,
         selection: &'a Selection,
         after: OperationIndex,
-    ) -> impl Iterator<Item = (ParkedEntry, UnixMicros)> + 'a {
+    ) -> impl Iterator<Item = Listed> + 'a {
         let mut indexes = match selection {
             Selection::Indexes(indexes) => indexes.clone(),
             _ => Vec::new(),
@@ -119,11 +162,11 @@ impl Parking {
         let parked = self.latest().parked_from(after.saturating_add(1));
         parked
             .filter(is_selected)
-            .map(|(index, fate)| self.entry(index, fate))
+            .map(|(index, fate)| self.listed(index, fate))
     }
 
     /// An operation without a copy has only its index and state.
-    pub(super) fn entry(&self, index: OperationIndex, fate: Fate) -> (ParkedEntry, UnixMicros) {
+    pub(super) fn listed(&self, index: OperationIndex, fate: Fate) -> Listed {
         let details = self.store.details.get(&index).cloned().unwrap_or_default();
         let status = ParkedStatus {
             state: match fate {
@@ -140,11 +183,20 @@ impl Parking {
             weight: details.weight,
             status,
         };
-        (entry, details.time)
+        Listed {
+            entry,
+            time: details.time,
+            error_term: details.failures.term,
+        }
     }
 
     pub(in crate::core) fn counts(&self) -> ParkedCounts {
-        self.counts
+        // The executed index may pass a skip before that is durable.
+        let has_own = self.turn.as_ref().is_some_and(|turn| !turn.set.is_empty());
+        ParkedCounts {
+            has_fates: self.counts.has_fates || has_own,
+            ..self.counts
+        }
     }
 
     pub(in crate::core) fn revision(&self) -> u64 {

@@ -53,7 +53,7 @@ fn parked(operation: &Operation) -> Change {
 fn copies(rig: &mut Rig) -> Vec<Operation> {
     let listed = rig.core.parked(&Selection::All, OperationIndex(0), usize::MAX);
     rig.handle(Event::LoadParked(
-        listed.iter().map(|(entry, _)| entry.index).collect(),
+        listed.iter().map(|listed| listed.entry.index).collect(),
     ));
     while rig.disk_step() {}
     let loaded = rig.take_others().into_iter().find_map(|effect| match effect {
@@ -64,7 +64,7 @@ fn copies(rig: &mut Rig) -> Vec<Operation> {
 }
 
 /// The node passes on a mark, and the indexes that are parked by then; `None` below feature level 3.
-fn mark(rig: &mut Rig, stream: StreamId, (leads, mark): (Option<u64>, u64), parked: Option<&[u64]>) {
+fn mark(rig: &mut Rig, stream: StreamId, leading: (Option<u64>, u64), parked: Option<&[u64]>) {
     let set = parked.map(|indexes| {
         let mut set = ParkedSet::default();
         for &index in indexes {
@@ -72,13 +72,17 @@ fn mark(rig: &mut Rig, stream: StreamId, (leads, mark): (Option<u64>, u64), park
         }
         Arc::new(set)
     });
-    let leading = Leading {
-        leads: leads.map(Term),
-        execute_after: OperationIndex(mark),
-    };
     let parking = CommittedParking {
         set,
         ..CommittedParking::default()
+    };
+    announce(rig, stream, leading, parking);
+}
+
+fn announce(rig: &mut Rig, stream: StreamId, (leads, mark): (Option<u64>, u64), parking: CommittedParking) {
+    let leading = Leading {
+        leads: leads.map(Term),
+        execute_after: OperationIndex(mark),
     };
     for message in [ToReplicator::Parking(parking), ToReplicator::Leading(leading)] {
         rig.handle(Event::Received { stream, message });
@@ -147,7 +151,7 @@ fn the_counts_do_not_wait_for_the_save() {
         (becomes(2, ParkedState::Retrying), (2, 1, 1)),
         (becomes(3, ParkedState::GivenUp), (2, 1, 1)),
         (Change::Skipped(OperationIndex(4)), (2, 1, 1)),
-        (Change::Dropped(OperationIndex(1)), (1, 0, 2)),
+        (Change::Executed(OperationIndex(1)), (1, 0, 2)),
         (Change::Executed(OperationIndex(2)), (0, 0, 0)),
     ] {
         report(&mut rig, [change]);
@@ -377,4 +381,84 @@ fn unknown_outcomes_stay_unknown_after_a_restart_at_level_3() {
     rig.restart(false);
     assert_eq!(rig.disk.content(FileName::named("parked")), None);
     assert_eq!(rig.core.cause(OperationIndex(3)), Some(Cause::Unknown));
+}
+
+#[test]
+fn drops_and_skips_are_shown_only_once_they_are_committed() {
+    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
+    mark(&mut rig, stream, (Some(1), 1), Some(&[1]));
+    rig.settle();
+    let (dropped, skipped) = (OperationIndex(1), OperationIndex(2));
+    let shown = |rig: &Rig| {
+        let listed = rig.core.parked(&Selection::All, OperationIndex(0), 9).len();
+        let counted = rig.core.parking_status().0.operations;
+        (listed, counted, rig.core.cause(dropped), rig.core.cause(skipped))
+    };
+    report(&mut rig, [Change::Dropped(dropped), Change::Skipped(skipped)]);
+    rig.settle();
+    assert_eq!(shown(&rig), (1, 1, Some(Cause::Parked), Some(Cause::Unknown)));
+    assert!(rig.core.is_undecided(skipped));
+
+    let Some(Effect::Parking(_, report)) = rig.take_others().pop() else {
+        panic!("the node gets the set");
+    };
+    let committed = CommittedParking {
+        set: Some(report.set),
+        turn: report.turn,
+        confirmed: report.version,
+    };
+    announce(&mut rig, stream, (Some(1), 1), committed);
+    assert_eq!(shown(&rig), (0, 0, Some(Cause::Dropped), Some(Cause::Skipped)));
+    assert!(matches!(&rig.take_others()[..], [Effect::Decided(decided)] if decided.len() == 2));
+}
+
+#[test]
+fn the_set_is_current_only_once_the_node_has_said_that_it_leads() {
+    let (mut rig, stream) = fed(config(ExecuteOn::Leader), &log(&[1; 3]));
+    mark(&mut rig, stream, (None, 1), Some(&[1]));
+    rig.settle();
+    let first = OperationIndex(1);
+    assert!(!rig.core.is_parking_current() && rig.core.may_be_outdated(first));
+    mark(&mut rig, stream, (Some(2), 2), Some(&[1, 2]));
+    assert!(
+        !rig.core.is_parking_current(),
+        "the subject of operation 2 is not read yet"
+    );
+    rig.settle();
+    assert!(rig.core.is_parking_current() && !rig.core.may_be_outdated(first));
+}
+
+#[test]
+fn the_latest_error_survives_a_restart_and_its_file_may_be_corrupt() {
+    let operations = log(&[1]);
+    let (mut rig, _) = fed(config(ExecuteOn::EveryNode), &operations);
+    report(&mut rig, operations.iter().map(parked));
+    rig.settle();
+    let failure = |rig: &Rig| {
+        let status = rig
+            .core
+            .parked(&Selection::All, OperationIndex(0), 1)
+            .remove(0)
+            .entry
+            .status;
+        (status.attempts, status.error)
+    };
+    for (attempts, error) in [(1, "500"), (2, "502")] {
+        let status = ParkedStatus {
+            state: ParkedState::Retrying,
+            attempts,
+            error: error.to_owned(),
+        };
+        let index = OperationIndex(1);
+        report(&mut rig, [Change::Status { index, status }]);
+        rig.settle();
+        rig.restart(true);
+        assert_eq!(failure(&rig), (attempts, error.to_owned()));
+    }
+    let file = FileName::named("parked-errors");
+    assert!(rig.disk.rot(file, 20));
+    rig.restart(false);
+    assert_eq!(failure(&rig), (0, String::new()));
+    rig.settle();
+    assert_eq!(rig.disk.content(file), None);
 }

@@ -218,7 +218,6 @@ impl Driver {
     fn operations_released(&mut self) {
         self.take_executed();
         self.executor.outcomes.released();
-        self.revise_dropped_outcomes();
         self.executor.results.released();
         self.core.handle(Event::Released);
         self.executor
@@ -324,6 +323,11 @@ impl Driver {
                 .results
                 .answers(&mut to_node.wanted, executed, outcomes)
             {
+                let undecided = results.extract_if(.., |result| self.core.is_undecided(result.index));
+                to_node.wanted.put_back(undecided.map(|result| result.index));
+                if results.is_empty() {
+                    continue;
+                }
                 for result in &mut results {
                     parking::add_cause(result, &self.core, &self.executor.outcomes);
                 }
@@ -397,7 +401,7 @@ impl Driver {
                 answer,
             } => {
                 // The caller may have disconnected.
-                let _ = answer.send(self.core.parked(&selection, after, limit));
+                let _ = answer.send(self.list_parked(&selection, after, limit));
             }
             Request::Command { command, answer } => {
                 let id = CommandId(self.last_id);
@@ -422,12 +426,19 @@ impl Driver {
         if let ToReplicator::Feed { operations, .. } = &message {
             self.inbox.look_for_subjects(operations);
         }
-        let ToReplicator::ResultsWanted { indexes } = message else {
-            return self.core.handle(Event::Received { stream, message });
-        };
-        let to_node = self.streams.get_mut(&stream);
-        if to_node.is_some_and(|to_node| !to_node.wanted.add(indexes)) {
-            self.refuse(stream, "the node waits for too many results");
+        match (message, self.streams.get_mut(&stream)) {
+            (ToReplicator::ResultsWanted { mut indexes }, Some(to_node)) => {
+                let outdated = indexes.extract_if(.., |index| self.core.may_be_outdated(*index));
+                to_node.wanted.postpone(outdated);
+                if !to_node.wanted.add(indexes) {
+                    self.refuse(stream, "the node waits for too many results");
+                }
+            }
+            (message @ ToReplicator::Leading(_), Some(to_node)) => {
+                to_node.wanted.take_up_postponed();
+                self.core.handle(Event::Received { stream, message });
+            }
+            (message, _) => self.core.handle(Event::Received { stream, message }),
         }
     }
 
@@ -489,7 +500,15 @@ impl Driver {
             Effect::MayPark(may_park) => self.order(Order::MayPark(may_park)),
             Effect::Loaded(operations) => self.order(Order::Loaded(operations)),
             Effect::Command { id, command } => self.order(Order::Command { id, command }),
+            Effect::Decided(decided) => {
+                for (index, cause) in decided {
+                    self.note_cause(index, cause);
+                }
+            }
             Effect::Answer(id, result) => {
+                if result.is_ok() {
+                    self.order(Order::Confirmed(id));
+                }
                 if let Some(answer) = self.commands.remove(&id) {
                     // The caller may have disconnected.
                     let _ = answer.send(result);

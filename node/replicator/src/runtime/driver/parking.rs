@@ -3,13 +3,14 @@
 use raftlog_proto::v1::{
     ExecutionOutcome, ExecutorFailure, ExecutorFailureKind, ExecutorStatus, ParkingStatus,
 };
-use raftlog_raft::ids::Term;
+use raftlog_raft::ids::{OperationIndex, Term};
 use replicate_log::{Cause, OperationResult};
 
 use super::Driver;
 use crate::core::{Obstacle, Replicator};
 use crate::runtime::executor::{Order, Outcomes};
-use crate::scheduler::{Change, Takeover};
+use crate::runtime::handle::ParkedPage;
+use crate::scheduler::{Change, Selection, Takeover};
 
 impl Driver {
     pub(super) fn take_over(&mut self, takeover: Takeover, leader_term: Option<Term>) {
@@ -27,7 +28,7 @@ impl Driver {
             .filter(|index| *index > executed)
         {
             let cause = self.core.cause(index).unwrap_or(Cause::Unknown);
-            self.executor.outcomes.record(index, cause.into());
+            self.note_cause(index, cause);
         }
         self.order(Order::TakeOver {
             takeover,
@@ -36,26 +37,29 @@ impl Driver {
         });
     }
 
-    /// Records the outcomes in a report, and lets clients have them before the executed index gets there.
+    /// Records the outcomes in a report that need not be durable.
     pub(super) fn note_changes(&mut self, changes: &[Change]) {
-        let executed = self.core.progress().executed_index;
         for change in changes {
-            let (index, outcome) = match *change {
-                Change::Parked { ref operation, .. } => (operation.index, ExecutionOutcome::Parked),
-                Change::Status { .. } => continue,
-                Change::Executed(index) => (index, ExecutionOutcome::Executed),
-                Change::Dropped(index) => (index, ExecutionOutcome::Dropped),
-                Change::Skipped(index) => (index, ExecutionOutcome::Skipped),
-            };
-            self.executor.outcomes.record(index, outcome);
-            if index > executed
-                && outcome != ExecutionOutcome::Executed
-                && self.core.cause(index) != Some(Cause::Unknown)
-            {
-                self.executor.results.settle(index);
-                for to_node in self.streams.values_mut() {
-                    to_node.wanted.check([index]);
-                }
+            match *change {
+                Change::Parked { ref operation, .. } => self.note_cause(operation.index, Cause::Parked),
+                Change::Executed(index) => self.executor.outcomes.record(index, ExecutionOutcome::Executed),
+                // The executed index may pass it before it is decided.
+                Change::Skipped(index) => self
+                    .executor
+                    .outcomes
+                    .record(index, ExecutionOutcome::Unspecified),
+                Change::Status { .. } | Change::Dropped(_) => {}
+            }
+        }
+    }
+
+    /// Records why an operation is not executed, and lets clients learn that before the executed index gets there.
+    pub(super) fn note_cause(&mut self, index: OperationIndex, cause: Cause) {
+        self.executor.outcomes.record(index, cause.into());
+        if index > self.core.progress().executed_index && self.core.cause(index) != Some(Cause::Unknown) {
+            self.executor.results.settle(index);
+            for to_node in self.streams.values_mut() {
+                to_node.wanted.check([index]);
             }
         }
     }
@@ -74,15 +78,28 @@ impl Driver {
             });
     }
 
-    /// A turn has ended, and with it the drops that were not committed. A set forgets old drops, so an unknown cause changes nothing.
-    pub(super) fn revise_dropped_outcomes(&mut self) {
-        self.executor
-            .outcomes
-            .revise(ExecutionOutcome::Dropped, |index| match self.core.cause(index) {
-                None => ExecutionOutcome::Elsewhere,
-                Some(Cause::Unknown) => ExecutionOutcome::Dropped,
-                Some(cause) => cause.into(),
-            });
+    /// Up to `limit` of the selected parked operations after an index.
+    pub(super) fn list_parked(
+        &self,
+        selection: &Selection,
+        after: OperationIndex,
+        limit: usize,
+    ) -> ParkedPage {
+        let indexes = match selection {
+            Selection::Indexes(indexes) if self.core.can_give_up() => &indexes[..],
+            _ => &[],
+        };
+        let executed = self.core.progress().executed_index;
+        let outcome = |&index: &OperationIndex| match self.core.cause(index) {
+            None => (index <= executed).then_some((index, ExecutionOutcome::Executed)),
+            Some(Cause::Unknown) => None,
+            Some(cause) => Some((index, cause.into())),
+        };
+        ParkedPage {
+            parked: self.core.parked(selection, after, limit),
+            outcomes: indexes.iter().filter_map(outcome).collect(),
+            is_current: self.core.is_parking_current(),
+        }
     }
 
     /// Whether the counts or the obstacle have changed since the last call.
@@ -132,6 +149,8 @@ pub(super) fn add_cause(result: &mut OperationResult, core: &Replicator, outcome
     match result.not_executed {
         Some(Cause::Skipped) => (result.skipped, result.result) = (Some(true), None),
         Some(Cause::Parked | Cause::Dropped) => (result.skipped, result.result) = (None, None),
+        // The set would have the operation if any replicator had skipped it.
+        None if core.can_give_up() => result.skipped = Some(false),
         Some(Cause::Unknown) | None => {}
     }
 }

@@ -252,6 +252,8 @@ pub(in crate::runtime) struct Wanted {
     indexes: BTreeSet<OperationIndex>,
     /// Those of them that may be done ahead of the executed index, until the next answers.
     unchecked: Vec<OperationIndex>,
+    /// Further results, which wait until the node has said what other leaders have done.
+    postponed: BTreeSet<OperationIndex>,
 }
 
 impl Wanted {
@@ -262,7 +264,20 @@ impl Wanted {
     pub(in crate::runtime) fn add(&mut self, indexes: impl IntoIterator<Item = OperationIndex>) -> bool {
         let added = indexes.into_iter().filter(|index| self.indexes.insert(*index));
         self.unchecked.extend(added);
-        self.indexes.len() <= Self::MAX
+        self.len() <= Self::MAX
+    }
+
+    /// These answers were not sent. They are due again while the executed index is at or beyond them.
+    pub(in crate::runtime) fn put_back(&mut self, indexes: impl IntoIterator<Item = OperationIndex>) {
+        self.indexes.extend(indexes);
+    }
+
+    pub(in crate::runtime) fn postpone(&mut self, indexes: impl IntoIterator<Item = OperationIndex>) {
+        self.postponed.extend(indexes);
+    }
+
+    pub(in crate::runtime) fn take_up_postponed(&mut self) {
+        self.indexes.append(&mut self.postponed);
     }
 
     /// These operations are done, perhaps ahead of the executed index.
@@ -272,7 +287,7 @@ impl Wanted {
     }
 
     pub(in crate::runtime) fn len(&self) -> usize {
-        self.indexes.len()
+        self.indexes.len() + self.postponed.len()
     }
 
     /// Removes and returns the indexes up to `executed`.

@@ -125,13 +125,19 @@ impl OperationLogService {
         if allow_stale {
             return Ok(*published.borrow());
         }
-        match timeout(READ_INDEX_MAX, self.handle.read_index()).await {
-            Ok(Ok(Ok(index))) => Ok(index.max(*published.borrow())),
-            Ok(Ok(Err(ReadIndexError::Busy(busy)))) => Err(busy_status(busy)),
-            Ok(Ok(Err(no_leader @ ReadIndexError::NoLeader))) => Err(no_leader_status(&no_leader)),
-            Ok(Err(Stopping)) => Err(wire::stopping()),
-            Err(_) => Err(no_leader_status(&ReadIndexError::NoLeader)),
-        }
+        let index = read_index(&self.handle).await?;
+        Ok(index.max(*published.borrow()))
+    }
+}
+
+/// The read index that the leader confirms, once it is committed here.
+pub(super) async fn read_index(handle: &Handle) -> Result<OperationIndex, Status> {
+    match timeout(READ_INDEX_MAX, handle.read_index()).await {
+        Ok(Ok(Ok(index))) => Ok(index),
+        Ok(Ok(Err(ReadIndexError::Busy(busy)))) => Err(busy_status(busy)),
+        Ok(Ok(Err(no_leader @ ReadIndexError::NoLeader))) => Err(no_leader_status(&no_leader)),
+        Ok(Err(Stopping)) => Err(wire::stopping()),
+        Err(_) => Err(no_leader_status(&ReadIndexError::NoLeader)),
     }
 }
 

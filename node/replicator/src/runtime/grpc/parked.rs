@@ -1,17 +1,16 @@
 //! `ListOwnParked` and `ControlOwnExecution`: checks the requests, and passes them to the core.
 
-use raftlog_proto::error::status;
+use raftlog_proto::error::{reason_of, status};
 use raftlog_proto::v1::control_execution_request::Command as Requested;
 use raftlog_proto::{reason, v1};
 use raftlog_raft::ids::OperationIndex;
-use raftlog_time::UnixMicros;
 use tokio::sync::oneshot;
 use tonic::{Code, Status};
 
-use crate::core::CommandError;
-use crate::runtime::grpc::wire;
+use crate::core::{CommandError, Listed};
+use crate::runtime::grpc::{operation_log, wire};
 use crate::runtime::handle::{Handle, Request};
-use crate::scheduler::{Command, ParkedEntry, ParkedState, Refused, Selection};
+use crate::scheduler::{Command, ParkedState, Refused, Selection};
 
 /// Maximum number of operations in a page.
 const PAGE_MAX: usize = 1_000;
@@ -33,12 +32,28 @@ pub(super) async fn list(
         limit: limit + 1,
         answer,
     };
+    // With the number of a node, the caller asks for the copy that this replicator has.
+    let is_for_cluster = request.node == 0;
+    if is_for_cluster {
+        confirm_leader(handle).await?;
+    }
     handle.request(list).await.map_err(|_| wire::stopping())?;
-    let found = answered.await.map_err(|_| wire::stopping())?;
+    let page = answered.await.map_err(|_| wire::stopping())?;
     let replicator = handle.status();
+    if is_for_cluster && !page.is_current {
+        let message = format!(
+            "the replicator of node {} does not have the latest parked operations yet, as it catches up or the leader changes: try again",
+            replicator.node
+        );
+        return Err(status(Code::Unavailable, reason::NO_REPLICATOR, message));
+    }
+    let outcomes = page.outcomes.into_iter();
     Ok(v1::ListParkedResponse {
-        more: found.len() > limit,
-        operations: found.into_iter().take(limit).map(operation).collect(),
+        more: page.parked.len() > limit,
+        operations: page.parked.into_iter().take(limit).map(operation).collect(),
+        outcomes: outcomes
+            .map(|(index, outcome)| (index.0, outcome.into()))
+            .collect(),
         node: replicator.node,
         on_leader: replicator.mark.is_some(),
     })
@@ -59,6 +74,7 @@ pub(super) async fn control(
             ));
         }
     };
+    confirm_leader(handle).await?;
     let (answer, answered) = oneshot::channel();
     handle
         .request(Request::Command { command, answer })
@@ -71,6 +87,21 @@ pub(super) async fn control(
         node: replicator.node,
         on_leader: replicator.mark.is_some(),
     })
+}
+
+/// If only the leader's replicator executes, waits until the replicator knows whether its node has led since the call began. A leader that
+/// is cut off would otherwise answer from an outdated set.
+async fn confirm_leader(handle: &Handle) -> Result<(), Status> {
+    if handle.status().mark.is_none() {
+        return Ok(());
+    }
+    match operation_log::read_index(handle).await {
+        Err(refused) if reason_of(&refused).as_deref() == Some(reason::NO_LEADER) => {
+            let message = "no leader confirms that the replicator is up to date: try again later";
+            Err(status(Code::Unavailable, reason::NO_LEADER, message))
+        }
+        answer => answer.map(drop),
+    }
 }
 
 fn selection(selection: v1::ParkedSelection) -> Result<Selection, Status> {
@@ -91,7 +122,13 @@ fn selection(selection: v1::ParkedSelection) -> Result<Selection, Status> {
     }
 }
 
-fn operation((entry, time): (ParkedEntry, UnixMicros)) -> v1::ParkedOperation {
+fn operation(
+    Listed {
+        entry,
+        time,
+        error_term,
+    }: Listed,
+) -> v1::ParkedOperation {
     let state = match entry.status.state {
         ParkedState::Waiting => v1::ParkedState::Waiting,
         ParkedState::Retrying => v1::ParkedState::Retrying,
@@ -105,6 +142,7 @@ fn operation((entry, time): (ParkedEntry, UnixMicros)) -> v1::ParkedOperation {
         error: entry.status.error,
         time_micros: time.0,
         bytes: entry.weight as u64,
+        error_term: error_term.0,
     }
 }
 

@@ -28,7 +28,9 @@ class _ErrorReasonEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ErrorReas
     NOT_APPENDED: _ErrorReason.ValueType  # 2
     """Refused before the append. Nothing was appended."""
     BACKPRESSURE: _ErrorReason.ValueType  # 3
-    """Too many requests are in progress, or too many connections are open. Nothing was appended."""
+    """Too many requests are in progress, too many connections are open, or logs are full because executors or snapshots fail or lag. The
+    message says which. Nothing was appended.
+    """
     DISK_FULL: _ErrorReason.ValueType  # 4
     """The leader's disk is full. Nothing was appended."""
     INVALID_OPERATION: _ErrorReason.ValueType  # 5
@@ -121,7 +123,9 @@ NO_LEADER: ErrorReason.ValueType  # 1
 NOT_APPENDED: ErrorReason.ValueType  # 2
 """Refused before the append. Nothing was appended."""
 BACKPRESSURE: ErrorReason.ValueType  # 3
-"""Too many requests are in progress, or too many connections are open. Nothing was appended."""
+"""Too many requests are in progress, too many connections are open, or logs are full because executors or snapshots fail or lag. The
+message says which. Nothing was appended.
+"""
 DISK_FULL: ErrorReason.ValueType  # 4
 """The leader's disk is full. Nothing was appended."""
 INVALID_OPERATION: ErrorReason.ValueType  # 5

@@ -339,7 +339,11 @@ class ListParkedRequest(_message.Message):
     AFTER_INDEX_FIELD_NUMBER: _builtins.int
     LIMIT_FIELD_NUMBER: _builtins.int
     node: _builtins.int
-    """The node whose replicator answers. 0: the leader if only its replicator executes, otherwise the node that is called."""
+    """The node whose replicator answers. 0: the leader if only its replicator executes, otherwise the node that is called.
+
+    If only the leader's replicator executes, its answer is never outdated: the call fails with NO_LEADER or NO_REPLICATOR instead, and
+    can be repeated. The number of a follower gives that follower's copy, which may be behind.
+    """
     after_index: _builtins.int
     """Only operations with a higher index."""
     limit: _builtins.int
@@ -368,10 +372,31 @@ Global___ListParkedRequest: _TypeAlias = ListParkedRequest  # noqa: Y015
 class ListParkedResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class OutcomesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.int
+        value: Global___ExecutionOutcome.ValueType
+        def __init__(
+            self,
+            *,
+            key: _builtins.int = ...,
+            value: Global___ExecutionOutcome.ValueType = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     OPERATIONS_FIELD_NUMBER: _builtins.int
     MORE_FIELD_NUMBER: _builtins.int
     NODE_FIELD_NUMBER: _builtins.int
     ON_LEADER_FIELD_NUMBER: _builtins.int
+    OUTCOMES_FIELD_NUMBER: _builtins.int
     more: _builtins.bool
     """More operations are selected: repeat the call with the last index as after_index."""
     node: _builtins.int
@@ -382,6 +407,12 @@ class ListParkedResponse(_message.Message):
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___ParkedOperation]:
         """In ascending order."""
 
+    @_builtins.property
+    def outcomes(self) -> _containers.ScalarMap[_builtins.int, Global___ExecutionOutcome.ValueType]:
+        """For a selection by indexes: what became of each operation that the replicator is done with, unless that is unknown. EXECUTED does not
+        say by which replicator. Unlike ExecutionOutcomes, this survives restarts and failovers. Empty from version 0.2.0.
+        """
+
     def __init__(
         self,
         *,
@@ -389,10 +420,11 @@ class ListParkedResponse(_message.Message):
         more: _builtins.bool = ...,
         node: _builtins.int = ...,
         on_leader: _builtins.bool = ...,
+        outcomes: _abc.Mapping[_builtins.int, Global___ExecutionOutcome.ValueType] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["more", b"more", "node", b"node", "on_leader", b"on_leader", "operations", b"operations"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["more", b"more", "node", b"node", "on_leader", b"on_leader", "operations", b"operations", "outcomes", b"outcomes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -442,6 +474,7 @@ class ParkedOperation(_message.Message):
     ERROR_FIELD_NUMBER: _builtins.int
     TIME_MICROS_FIELD_NUMBER: _builtins.int
     BYTES_FIELD_NUMBER: _builtins.int
+    ERROR_TERM_FIELD_NUMBER: _builtins.int
     index: _builtins.int
     subject: _builtins.str
     state: Global___ParkedState.ValueType
@@ -452,6 +485,10 @@ class ParkedOperation(_message.Message):
     """As in LoggedOperation."""
     bytes: _builtins.int
     """Its size, as it counts towards --parked-max."""
+    error_term: _builtins.int
+    """If only the leader's replicator executes: the leader's term at the last of these attempts, or 0 if that is unknown. Errors are not
+    replicated, so the member with the highest term has the latest error.
+    """
     def __init__(
         self,
         *,
@@ -462,10 +499,11 @@ class ParkedOperation(_message.Message):
         error: _builtins.str = ...,
         time_micros: _builtins.int = ...,
         bytes: _builtins.int = ...,
+        error_term: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "bytes", b"bytes", "error", b"error", "index", b"index", "state", b"state", "subject", b"subject", "time_micros", b"time_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["attempts", b"attempts", "bytes", b"bytes", "error", b"error", "error_term", b"error_term", "index", b"index", "state", b"state", "subject", b"subject", "time_micros", b"time_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -2,6 +2,7 @@
 
 mod commands;
 mod early;
+mod failovers;
 mod failures;
 mod libraries;
 mod lines;

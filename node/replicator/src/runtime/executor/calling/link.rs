@@ -25,6 +25,8 @@ pub(in crate::runtime) enum Order {
         id: CommandId,
         command: Command,
     },
+    /// The command is durable.
+    Confirmed(CommandId),
     /// The answer to [`FromCalling::Load`]: those of the operations that are still parked.
     Loaded(Vec<Operation>),
 }

@@ -190,6 +190,7 @@ impl<E: Endpoint> CallingExecutor<E> {
                 self.send(FromCalling::Report(report)).await;
             }
             Order::Command { id, command } => self.handle(Event::Command(id, command)),
+            Order::Confirmed(id) => self.handle(Event::Confirmed(id)),
             Order::Loaded(operations) => self.handle(Event::Loaded(operations)),
         }
     }

@@ -71,6 +71,7 @@ async fn an_operation_is_reported_as_parked_before_it_is_loaded() {
     // It gets room and is released at once.
     executor.handle(Event::MayPark(true));
     executor.handle(Event::Command(CommandId(1), Command::Retry(Selection::All)));
+    executor.handle(Event::Confirmed(CommandId(1)));
     executor.carry_out().await;
     let Ok(FromCalling::Report(report)) = calling.reports.try_recv() else {
         panic!("the report is first");
