@@ -55,3 +55,15 @@ pub fn find_on_path(name: &str) -> Option<PathBuf> {
 pub fn is_root() -> bool {
     rustix::process::geteuid().is_root()
 }
+
+/// The path of libfaketime, which fakes the wall clock of a process that preloads it. Skips the test without it.
+pub fn faketime() -> String {
+    let library = format!(
+        "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
+        std::env::consts::ARCH
+    );
+    if !std::path::Path::new(&library).exists() {
+        skip("it needs the package faketime");
+    }
+    library
+}

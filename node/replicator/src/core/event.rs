@@ -117,7 +117,7 @@ pub enum Event {
         id: ReadIndexId,
     },
     /// The current time. [`Retention::tick_interval`](super::Retention::tick_interval) is the interval at
-    /// which the core needs it. A clock that is set forward or back affects only the age of operations.
+    /// which the core needs it. It affects only the age of operations, and may differ after a restart.
     Tick {
         /// Milliseconds since 1970.
         unix_millis: u64,

@@ -1,6 +1,7 @@
 //! The operations that are kept for watches, and watches that are too slow.
 
 use std::path::Path;
+use std::time::Duration;
 
 use raftlog_proto::error::{first_index_of, reason_of};
 use raftlog_proto::reason;
@@ -166,6 +167,30 @@ async fn lag_includes_the_message_that_a_client_does_not_take() {
         }
     };
     timeout(LONG, caught_up).await.expect("all is sent");
+}
+
+#[test_support::test]
+async fn a_wall_clock_that_races_ahead_drops_no_operations() {
+    let directory = tempfile::tempdir().unwrap();
+    let mut command = command(directory.path());
+    // The replicator looks at ages every two seconds, which are half an hour on its wall clock.
+    command.args(["--retain-age", "128s"]).envs([
+        ("LD_PRELOAD", &test_support::requirements::faketime()[..]),
+        ("FAKETIME", "+0 x1000"),
+        ("FAKETIME_DONT_FAKE_MONOTONIC", "1"),
+    ]);
+    let program = Program::spawn(command);
+    let (mut node, _) = MockNode::start(program.clients, 0).await;
+    // More than a segment.
+    feed(&mut node, &mut Log::default(), 70).await;
+    let dropped = async {
+        let mut rhythm = tokio::time::interval(Duration::from_millis(200));
+        while first(&program).await == 1 {
+            rhythm.tick().await;
+        }
+    };
+    let waited = timeout(Duration::from_secs(5), dropped).await;
+    waited.expect_err("no operation is dropped");
 }
 
 #[test_support::test]

@@ -1,5 +1,6 @@
 //! The core's task: it passes events to the core and carries out its effects.
 
+mod age_clock;
 mod calling;
 pub(super) mod disk_thread;
 mod notices;
@@ -10,7 +11,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::PoisonError;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftlog_process::volume::VolumeSpace;
@@ -21,7 +22,7 @@ use replicate_log::{FromReplicator, OperationPosition, ToReplicator};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::AbortHandle;
-use tokio::time::{Instant, Interval, MissedTickBehavior, Sleep, interval, sleep_until};
+use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -36,6 +37,7 @@ use crate::core::{
     Replicator, StreamId,
 };
 use crate::scheduler::CommandId;
+use age_clock::{AgeClock, next_tick};
 use disk_thread::{Completion, DiskThread};
 
 /// Maximum number of rounds that take further events before effects are carried out.
@@ -77,7 +79,7 @@ pub(super) struct Driver {
     wake: Pin<Box<Sleep>>,
     wake_set: bool,
     /// Ticks for the age of operations, if there is a limit for it.
-    ticks: Option<Interval>,
+    ticks: Option<AgeClock>,
     end: Option<Result<(), String>>,
 }
 
@@ -124,7 +126,7 @@ impl Driver {
 
     /// Sends the core the time at this interval, if any.
     pub(super) fn ticking(self, every: Option<Duration>) -> Self {
-        let ticks = every.map(ticks);
+        let ticks = every.map(AgeClock::ticking);
         Self { ticks, ..self }
     }
 
@@ -704,24 +706,6 @@ impl Driver {
 async fn next_message(machine: &mut Option<Machine>) -> Option<FromMachine> {
     match machine {
         Some(machine) => machine.from.recv().await,
-        None => std::future::pending().await,
-    }
-}
-
-fn ticks(every: Duration) -> Interval {
-    let mut ticks = interval(every);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
-}
-
-/// Waits for the next tick, and returns the time in milliseconds since 1970; never returns without ticks.
-async fn next_tick(ticks: &mut Option<Interval>) -> u64 {
-    match ticks {
-        Some(ticks) => {
-            ticks.tick().await;
-            let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
-            u64::try_from(since.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
-        }
         None => std::future::pending().await,
     }
 }

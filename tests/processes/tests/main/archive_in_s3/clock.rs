@@ -1,21 +1,14 @@
 //! The clock of a running archiver jumps.
 
 use std::fs;
-use std::path::Path;
 
-use test_support::requirements::skip;
+use test_support::requirements;
 
 use super::{URL, json, restore, start, submit, wait_for};
 
 #[test_support::test]
 async fn jumps_of_the_clock_leave_a_complete_archive() {
-    let library = format!(
-        "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
-        std::env::consts::ARCH
-    );
-    if !Path::new(&library).exists() {
-        skip("it needs the package faketime");
-    }
+    let library = requirements::faketime();
     let (cluster, s3) = start().await;
     let clock = cluster.directory().join("clock").display().to_string();
     let set_clock = |offset: &str| {
