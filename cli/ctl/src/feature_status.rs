@@ -19,6 +19,8 @@ pub(crate) struct Features {
     pub(crate) replicator_retain_all: Option<bool>,
     /// On a leader: the other members that have answered it.
     pub(crate) followers: Vec<Follower>,
+    /// On a leader: how far the time of the log is ahead of the members' wall clocks.
+    pub(crate) log_time_offset_micros: Option<i64>,
 }
 
 /// Why a leader does not raise the feature level.
@@ -75,6 +77,7 @@ impl Features {
                 .filter(|replicator| replicator.feature_level_max != 0)
                 .map(|replicator| replicator.retain_all),
             followers: status.progress.iter().filter_map(follower).collect(),
+            log_time_offset_micros: status.log_time_offset_micros,
         }
     }
 }

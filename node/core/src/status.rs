@@ -51,6 +51,7 @@ impl Node {
             keys: KeyUse::default(),
             conditions: ConditionUse::default(),
             ticks: 0,
+            log_time_offset_micros: None,
             configuration: Arc::default(),
             parent: None,
             bootstrap: None,

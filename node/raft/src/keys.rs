@@ -59,6 +59,13 @@ pub struct KeyUse {
     pub time: UnixMicros,
 }
 
+impl KeyUse {
+    /// Whether a submission at `time` keeps the key.
+    pub fn is_alive(&self, time: UnixMicros) -> bool {
+        time - self.time < KEY_AGE_MAX
+    }
+}
+
 /// All keys of a cluster.
 #[derive(Debug, Clone, Default)]
 pub struct Keys {
@@ -86,6 +93,13 @@ pub(crate) struct Undo {
     has_inserted: bool,
 }
 
+impl Undo {
+    /// The keys that the change has removed, oldest first.
+    pub(crate) fn forgotten(&self) -> &[KeyUse] {
+        &self.forgotten
+    }
+}
+
 impl Keys {
     /// Number of keys.
     pub fn len(&self) -> usize {
@@ -102,12 +116,15 @@ impl Keys {
         self.uses.front().map(|oldest| oldest.time)
     }
 
-    /// The use of a key that a submission at `time` would repeat.
-    pub fn get(&self, key: Digest, time: UnixMicros) -> Option<&KeyUse> {
+    /// The first operation of the oldest key.
+    pub(crate) fn first_index(&self) -> Option<OperationIndex> {
+        self.uses.front().map(|oldest| oldest.first)
+    }
+
+    /// The use of a key. Only a submission forgets keys, so it may no longer be [alive](KeyUse::is_alive).
+    pub fn get(&self, key: Digest) -> Option<&KeyUse> {
         let at = self.numbers.get(&key)?.wrapping_sub(self.first_number);
-        self.uses
-            .get(at as usize)
-            .filter(|used| time - used.time < KEY_AGE_MAX)
+        self.uses.get(at as usize)
     }
 
     /// Whether a new key at `time` would evict no key that is younger than [`KEY_AGE_MIN`].
@@ -123,7 +140,7 @@ impl Keys {
         limit: usize,
     ) -> Option<Box<Undo>> {
         let mut forgotten = Vec::new();
-        while self.oldest().is_some_and(|oldest| time - oldest >= KEY_AGE_MAX) {
+        while self.uses.front().is_some_and(|oldest| !oldest.is_alive(time)) {
             forgotten.extend(self.pop_oldest());
         }
         // No leader appends a key twice. If an entry repeats a key nevertheless, the first use stays.
@@ -239,7 +256,8 @@ mod tests {
         let has_room = [2 * MINUTE - 1, 2 * MINUTE].map(|time| keys.has_room(UnixMicros(time), LIMIT));
         assert_eq!(has_room, [false, true]);
         let end = (24 * 60 + 1) * MINUTE;
-        let is_known = [end - 1, end].map(|time| keys.get(Digest([1, 0]), UnixMicros(time)).is_some());
+        let is_known =
+            [end - 1, end].map(|time| keys.get(Digest([1, 0])).unwrap().is_alive(UnixMicros(time)));
         assert_eq!(is_known, [true, false]);
         keys.apply(UnixMicros(end), None, LIMIT);
         assert!(keys.is_empty());
@@ -253,7 +271,7 @@ mod tests {
                 minute += later;
                 let (before, used) = (keys.clone(), used(key, first, minute));
                 history.push((before, keys.apply(used.time, Some(used), LIMIT)));
-                prop_assert!(keys.len() <= LIMIT && keys.get(used.stamp.key, used.time).is_some());
+                prop_assert!(keys.len() <= LIMIT && keys.get(used.stamp.key).is_some_and(|found| found.is_alive(used.time)));
                 let (mut bytes, mut decoded) = (Vec::new(), Keys::default());
                 keys.encode_after(0, usize::MAX, &mut bytes);
                 let mut from = Bytes::from(bytes);

@@ -78,6 +78,7 @@ mod raft;
 pub mod replicated_state;
 pub mod restored;
 pub mod session;
+mod spared_keys;
 mod subjects;
 
 /// The former name of [`replicated_state`], for existing applications.

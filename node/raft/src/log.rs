@@ -5,15 +5,19 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use raftlog_time::{Time, UnixMicros};
+
 use crate::entry::{Entry, SessionStamp};
 use crate::feature::FeatureLevel;
 use crate::ids::{LogIndex, OperationIndex, Term};
+use crate::keys::{Digest, KeyUse};
 use crate::membership::Configuration;
 use crate::message::LogPosition;
 use crate::parked::ParkedSet;
 use crate::planted::{Bug, Planted};
 use crate::replicated_state::{Mismatch, ReplicatedState, Undo};
 use crate::session::{self, OlderAnswers, Verdict};
+use crate::spared_keys::SparedKeys;
 
 /// Consecutive entries of one term. All but the first have the same number of operations, so that operation indexes follow from the
 /// position.
@@ -80,6 +84,7 @@ pub struct Log {
     /// Undo records, one for each uncommitted entry: `undo.len() == last - committed`.
     undo: VecDeque<Undo>,
     older_answers: OlderAnswers,
+    spared_keys: SparedKeys,
     /// Number of sessions that entries have evicted.
     sessions_evicted: u64,
     /// Number of times that a session has forgotten answers for lack of memory.
@@ -113,6 +118,7 @@ impl Log {
             replicated_state,
             undo: VecDeque::new(),
             older_answers: OlderAnswers::default(),
+            spared_keys: SparedKeys::default(),
             sessions_evicted: 0,
             session_answers_forgotten: 0,
             committed: position.index,
@@ -191,6 +197,32 @@ impl Log {
             }
             verdict => verdict,
         }
+    }
+
+    /// The use of a key that a submission at `time` would repeat. A key that is too old by that time still counts if it is young by the
+    /// time `slowest` and by the monotonic clock: the time of the log has jumped then.
+    pub(crate) fn key_use(
+        &self,
+        key: Digest,
+        time: UnixMicros,
+        slowest: Option<UnixMicros>,
+    ) -> Option<KeyUse> {
+        let in_table = self.replicated_state.keys.get(key);
+        let used = in_table.or_else(|| self.spared_keys.get(key))?;
+        let is_young =
+            self.spared_keys.is_young(used) && slowest.is_some_and(|slowest| used.is_alive(slowest));
+        (is_young || used.is_alive(time)).then_some(*used)
+    }
+
+    /// Number of keys that this member keeps although the replicated state has forgotten them.
+    pub fn spared_keys(&self) -> usize {
+        self.spared_keys.len()
+    }
+
+    /// Lets the keys age by the monotonic clock.
+    pub(crate) fn age_keys(&mut self, now: Time) {
+        let commit = self.operation_index_at(self.committed);
+        self.spared_keys.age(now, commit);
     }
 
     /// Approximate memory that sessions take, in bytes.
@@ -332,6 +364,11 @@ impl Log {
             self.older_answers.applied(entry.log_index, change);
             self.sessions_evicted += u64::from(change.has_evicted());
         }
+        if let Some(change) = undo.keys() {
+            let state = &self.replicated_state;
+            self.spared_keys
+                .applied(change.forgotten(), &state.keys, state.keys_max());
+        }
         if undo.has_dropped_sessions() {
             self.older_answers.clear();
         }
@@ -374,6 +411,8 @@ impl Log {
                 self.older_answers.reverted(change);
             }
             self.replicated_state.revert(undo);
+            let state = &self.replicated_state;
+            self.spared_keys.reverted(state.operation_index, &state.keys);
             self.recent_bytes -= entry.weight();
             self.uncommitted_bytes -= entry.weight();
             if self

@@ -20,9 +20,18 @@ pub struct Message {
     /// The committed feature level of the sender, whose rules this message follows.
     pub level: FeatureLevel,
     /// The sender's wall clock when it sent the message. Members of earlier versions do not report it.
-    pub wall_clock: Option<UnixMicros>,
+    pub wall_clock: Option<WallClock>,
     /// The request or response.
     pub body: Body,
+}
+
+/// The time of day according to a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct WallClock {
+    /// By the clock of its host.
+    pub own: UnixMicros,
+    /// By the clock of the cluster, without the jumps that have not lasted. `None` until a leader has set it, and from version 0.2.0.
+    pub trusted: Option<UnixMicros>,
 }
 
 /// The kinds of messages.

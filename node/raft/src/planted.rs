@@ -95,6 +95,7 @@ bugs! {
     YoungKeyEvicted "young-key-evicted" "a new idempotency key evicts a key of the last minute",
     TimeGoesBack "time-goes-back" "an operation gets an earlier time than the previous operation",
     OwnClockTrusted "own-clock-trusted" "a leader takes the time of operations from its own clock alone",
+    JumpFollowed "jump-followed" "a leader follows every jump of the clocks at once, and its time stands still while they are behind",
     TickWhileBehind "tick-while-behind" "a leader appends ticks for a deadline that an operation in its log has reached already",
     OverdueDeadlineIgnored "overdue-deadline-ignored" "a deadline that the last operation has left behind gets no tick",
     TicksUnlimited "ticks-unlimited" "a leader appends ticks as fast as its state machine applies them",

@@ -243,6 +243,10 @@ pub struct Header {
     /// The sender's wall clock: Unix time in microseconds. 0 from old versions. The leader takes the time of operations from these clocks.
     #[prost(fixed64, tag = "6")]
     pub wall_clock_micros: u64,
+    /// The clock of the cluster as the sender knows it: that time without the jumps that have not lasted. A new leader continues it. 0 until a
+    /// leader has set it, and from old versions.
+    #[prost(fixed64, tag = "7")]
+    pub trusted_clock_micros: u64,
 }
 /// An entry of the Raft log.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -814,6 +818,10 @@ pub struct NodeStatus {
     /// attributes_hash of LoggedOperation, at last_index.
     #[prost(fixed64, tag = "52")]
     pub attributes_hash: u64,
+    /// On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
+    /// log has not followed a jump of those clocks. Absent from old versions.
+    #[prost(sint64, optional, tag = "145")]
+    pub log_time_offset_micros: ::core::option::Option<i64>,
 }
 /// A condition for readiness that a node does not meet.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -234,8 +234,11 @@ type Header struct {
 	AcceptsIdentities bool `protobuf:"varint,5,opt,name=accepts_identities,json=acceptsIdentities,proto3" json:"accepts_identities,omitempty"`
 	// The sender's wall clock: Unix time in microseconds. 0 from old versions. The leader takes the time of operations from these clocks.
 	WallClockMicros uint64 `protobuf:"fixed64,6,opt,name=wall_clock_micros,json=wallClockMicros,proto3" json:"wall_clock_micros,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The clock of the cluster as the sender knows it: that time without the jumps that have not lasted. A new leader continues it. 0 until a
+	// leader has set it, and from old versions.
+	TrustedClockMicros uint64 `protobuf:"fixed64,7,opt,name=trusted_clock_micros,json=trustedClockMicros,proto3" json:"trusted_clock_micros,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Header) Reset() {
@@ -310,6 +313,13 @@ func (x *Header) GetWallClockMicros() uint64 {
 	return 0
 }
 
+func (x *Header) GetTrustedClockMicros() uint64 {
+	if x != nil {
+		return x.TrustedClockMicros
+	}
+	return 0
+}
+
 var File_raftlog_v1_member_proto protoreflect.FileDescriptor
 
 const file_raftlog_v1_member_proto_rawDesc = "" +
@@ -329,7 +339,7 @@ const file_raftlog_v1_member_proto_rawDesc = "" +
 	"old_voters\x18\x03 \x03(\v2\x14.raftlog.v1.OldVoterR\toldVoters\"?\n" +
 	"\bOldVoter\x12\x1b\n" +
 	"\tmember_id\x18\x01 \x01(\x06R\bmemberId\x12\x16\n" +
-	"\x06leaves\x18\x02 \x01(\bR\x06leaves\"\xe5\x01\n" +
+	"\x06leaves\x18\x02 \x01(\bR\x06leaves\"\x97\x02\n" +
 	"\x06Header\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1f\n" +
@@ -338,7 +348,8 @@ const file_raftlog_v1_member_proto_rawDesc = "" +
 	"\tto_member\x18\x03 \x01(\x06R\btoMember\x12#\n" +
 	"\rfeature_level\x18\x04 \x01(\rR\ffeatureLevel\x12-\n" +
 	"\x12accepts_identities\x18\x05 \x01(\bR\x11acceptsIdentities\x12*\n" +
-	"\x11wall_clock_micros\x18\x06 \x01(\x06R\x0fwallClockMicrosB8\n" +
+	"\x11wall_clock_micros\x18\x06 \x01(\x06R\x0fwallClockMicros\x120\n" +
+	"\x14trusted_clock_micros\x18\a \x01(\x06R\x12trustedClockMicrosB8\n" +
 	"\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3"
 
 var (

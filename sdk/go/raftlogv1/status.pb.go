@@ -361,8 +361,11 @@ type NodeStatus struct {
 	AttributesFrom uint64 `protobuf:"varint,51,opt,name=attributes_from,json=attributesFrom,proto3" json:"attributes_from,omitempty"`
 	// attributes_hash of LoggedOperation, at last_index.
 	AttributesHash uint64 `protobuf:"fixed64,52,opt,name=attributes_hash,json=attributesHash,proto3" json:"attributes_hash,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
+	// log has not followed a jump of those clocks. Absent from old versions.
+	LogTimeOffsetMicros *int64 `protobuf:"zigzag64,145,opt,name=log_time_offset_micros,json=logTimeOffsetMicros,proto3,oneof" json:"log_time_offset_micros,omitempty"`
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *NodeStatus) Reset() {
@@ -755,6 +758,13 @@ func (x *NodeStatus) GetAttributesFrom() uint64 {
 func (x *NodeStatus) GetAttributesHash() uint64 {
 	if x != nil {
 		return x.AttributesHash
+	}
+	return 0
+}
+
+func (x *NodeStatus) GetLogTimeOffsetMicros() int64 {
+	if x != nil && x.LogTimeOffsetMicros != nil {
+		return *x.LogTimeOffsetMicros
 	}
 	return 0
 }
@@ -1419,7 +1429,7 @@ var File_raftlog_v1_status_proto protoreflect.FileDescriptor
 const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x17raftlog/v1/status.proto\x12\n" +
-	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\xbe\x10\n" +
+	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\x94\x11\n" +
 	"\n" +
 	"NodeStatus\x12\x1d\n" +
 	"\n" +
@@ -1487,8 +1497,10 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"retain_all\x182 \x01(\bR\tretainAll\x12'\n" +
 	"\x0fattributes_from\x183 \x01(\x04R\x0eattributesFrom\x12'\n" +
-	"\x0fattributes_hash\x184 \x01(\x06R\x0eattributesHashB\x0e\n" +
-	"\f_commit_hash\"X\n" +
+	"\x0fattributes_hash\x184 \x01(\x06R\x0eattributesHash\x129\n" +
+	"\x16log_time_offset_micros\x18\x91\x01 \x01(\x12H\x01R\x13logTimeOffsetMicros\x88\x01\x01B\x0e\n" +
+	"\f_commit_hashB\x19\n" +
+	"\x17_log_time_offset_micros\"X\n" +
 	"\x0eNotReadyReason\x12,\n" +
 	"\x04kind\x18\x01 \x01(\x0e2\x18.raftlog.v1.NotReadyKindR\x04kind\x12\x18\n" +
 	"\amessage\x18\x02 \x01(\tR\amessage\"\xad\x01\n" +

@@ -4,8 +4,10 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use raftlog_raft::ids::NodeNumber;
+use raftlog_raft::ids::{NodeNumber, Term};
 use raftlog_time::{Time, UnixMicros};
+
+use crate::invariants::{Verdict, demand};
 
 /// A year in microseconds.
 pub(crate) const YEAR: i64 = 365 * 24 * 3_600 * 1_000_000;
@@ -56,6 +58,17 @@ impl WallClocks {
         date(now, self.offsets.get(&number).copied().unwrap_or(0))
     }
 
+    /// Records the time that the leader of `term` gives to a submission when its monotonic clock shows `at`.
+    pub(crate) fn timed(&self, term: Term, at: Time, time: UnixMicros) -> Timed {
+        let is_right = |offset: i64| offset.abs() < YEAR / 2;
+        Timed {
+            term,
+            at,
+            time,
+            were_clocks_right: is_right(self.lowest) && self.peaks.values().copied().all(is_right),
+        }
+    }
+
     /// The time of the slowest clock that there has been.
     pub(crate) fn earliest(&self, now: Time) -> UnixMicros {
         date(now, self.lowest)
@@ -65,6 +78,30 @@ impl WallClocks {
     pub(crate) fn plausible(&self, now: Time) -> RangeInclusive<UnixMicros> {
         let tolerance = i64::try_from(TOLERANCE.as_micros()).expect("the value fits");
         date(now, self.lowest - tolerance)..=date(now + self.jumped, self.highest + tolerance)
+    }
+}
+
+/// The time of a submission, and the circumstances in which a leader gave it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Timed {
+    term: Term,
+    at: Time,
+    time: UnixMicros,
+    /// No clock had been off by a year until then.
+    were_clocks_right: bool,
+}
+
+impl Timed {
+    /// Within a term, timers never wait for a clock. A leader that has known the right time follows no jump: runs are too short for that.
+    pub(crate) fn follows(self, before: Self) -> Verdict {
+        if self.term != before.term {
+            return Ok(());
+        }
+        let (passed, advanced) = (self.at - before.at, self.time - before.time);
+        let describe = || format!("{self:?} follows {before:?}");
+        demand(advanced >= passed * 8 / 10, "time never stands still", describe)?;
+        let is_steady = advanced <= passed + TOLERANCE || !before.were_clocks_right;
+        demand(is_steady, "time does not jump", describe)
     }
 }
 

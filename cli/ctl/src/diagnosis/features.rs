@@ -6,6 +6,7 @@ use crate::{
     cluster_status::View,
     diagnosis::{
         finding::{Finding, Impact},
+        log_time,
         situation::Situation,
         words,
     },
@@ -20,6 +21,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         old_replicators(situation),
         retention(situation),
         clocks(situation),
+        log_time::finding(situation),
     ];
     findings.into_iter().flatten().collect()
 }

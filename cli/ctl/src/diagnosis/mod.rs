@@ -8,6 +8,7 @@ mod execution;
 mod features;
 mod finding;
 mod leadership;
+mod log_time;
 mod members;
 mod operation;
 mod parking;

@@ -97,6 +97,8 @@ pub struct Status {
     pub conditions: ConditionUse,
     /// Ticks that this node has appended since its start.
     pub ticks: u64,
+    /// How far the time of this leader's next operation is ahead of the members' wall clocks, in microseconds.
+    pub log_time_offset_micros: Option<i64>,
     /// The configuration in force; empty while the node belongs to no cluster.
     pub configuration: Arc<Configuration>,
     /// The cluster that this cluster was recovered from, if any.
@@ -155,6 +157,8 @@ pub struct SessionUse {
 pub struct KeyUse {
     /// Number of keys.
     pub count: u64,
+    /// Number of further keys that have expired by the time of the log, which this node keeps in case that time has jumped.
+    pub spared: u64,
     /// How much older the oldest key is than the last operation.
     pub oldest_age: Duration,
     /// The time of the submission that has used the oldest key.

@@ -40,6 +40,7 @@ impl ClusterMember {
             lookups: lookups as u64,
         };
         status.ticks = raft.ticks_appended();
+        status.log_time_offset_micros = raft.log_time_offset(now);
         status.leader = self.leader();
         status.leader_is_live = raft.has_live_leader(now);
         status.commit_index = log.operation_index_at(raft.commit());
@@ -72,6 +73,7 @@ impl ClusterMember {
         let state = self.raft.log().replicated_state();
         KeyUse {
             count: state.keys.len() as u64,
+            spared: self.raft.log().spared_keys() as u64,
             oldest_age: state.time - state.keys.oldest().unwrap_or(state.time),
             oldest_time: state.keys.oldest(),
         }

@@ -107,15 +107,15 @@ fn deadline_outlasts_the_stream_to_the_replicator() {
 }
 
 #[test]
-fn tick_follows_a_clock_that_is_set() {
+fn tick_follows_a_clock_that_is_set_once_that_has_lasted() {
     let mut node = leader(config(1));
     report(&mut node, 1, Some(u64::MAX));
     node.run(Duration::from_secs(5));
     report(&mut node, 1, Some(START + 3_600 * SECOND));
     node.handle(Input::WallClock(UnixMicros(START + 3_599 * SECOND)));
-    node.run(Duration::from_millis(900));
+    node.run(Duration::from_secs(1_198));
     assert_eq!(ticks(&node), 0);
-    node.run(Duration::from_millis(200));
+    node.run(Duration::from_secs(4));
     assert_eq!(ticks(&node), 1);
 }
 

@@ -85,7 +85,7 @@ impl Raft {
         }
         let state = self.log.replicated_state();
         if let Some(stamp) = append.key
-            && let Some(&used) = state.keys.get(stamp.key, time)
+            && let Some(used) = self.log.key_use(stamp.key, time, self.clocks.slowest(now))
         {
             return Ok(if used.stamp == stamp {
                 Outcome::Repeats(used)

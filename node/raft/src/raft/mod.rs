@@ -404,7 +404,7 @@ impl Raft {
             return;
         }
         if let Some(wall_clock) = wall_clock {
-            self.clock_heard(now, from, term, wall_clock);
+            self.clock_heard(now, from, term, wall_clock, &body);
         }
         if self.has(Bug::LevelAtOnce) {
             self.log.force_feature_level(level);
@@ -508,7 +508,8 @@ impl Raft {
         self.broadcast(now);
         self.persist(now);
         self.assert_invariants();
-        let wall_clock = self.clocks.own(now);
+        self.clocks.observe_log(now, self.log.replicated_state().time);
+        let wall_clock = self.clocks.report(now);
         for effect in &mut self.effects {
             if let Effect::Send(message) = effect {
                 message.wall_clock = wall_clock;

@@ -135,6 +135,11 @@ impl Undo {
         self.session.as_ref()
     }
 
+    /// The change of the idempotency keys, if the entry changed them.
+    pub(crate) fn keys(&self) -> Option<&keys::Undo> {
+        self.keys.as_deref()
+    }
+
     /// Whether the entry dropped all sessions.
     pub(crate) fn has_dropped_sessions(&self) -> bool {
         self.recovered.is_some()

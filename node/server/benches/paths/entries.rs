@@ -10,6 +10,7 @@ use raftlog_raft::ids::{LogIndex, MemberId, Term};
 use raftlog_raft::log::Log;
 use raftlog_raft::membership::{Configuration, Member};
 use raftlog_raft::message::LogPosition;
+use raftlog_raft::message::WallClock;
 use raftlog_raft::replicated_state::ReplicatedState;
 use raftlog_time::UnixMicros;
 
@@ -21,6 +22,11 @@ pub(super) const TERM: Term = Term(1);
 pub(super) const LEVEL: FeatureLevel = FeatureLevel::ATTRIBUTES;
 /// The wall clock of all members.
 pub(super) const WALL_CLOCK: UnixMicros = UnixMicros(1_800_000_000_000_000);
+/// That clock in a message.
+pub(super) const REPORTED_CLOCK: WallClock = WallClock {
+    own: WALL_CLOCK,
+    trusted: Some(WALL_CLOCK),
+};
 /// The leader of [`TERM`].
 pub(super) const LEADER: u64 = 1;
 

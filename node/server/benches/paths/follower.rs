@@ -13,7 +13,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::Path;
-use super::entries::{Entries, LEADER, LEVEL, TERM, WALL_CLOCK, empty_log, id};
+use super::entries::{Entries, LEADER, LEVEL, REPORTED_CLOCK, TERM, WALL_CLOCK, empty_log, id};
 
 const FOLLOWER: u64 = 2;
 
@@ -65,7 +65,7 @@ impl Appends {
             term: TERM,
             level: LEVEL,
             body: Body::AppendEntries(request),
-            wall_clock: Some(WALL_CLOCK),
+            wall_clock: Some(REPORTED_CLOCK),
         }
     }
 

@@ -16,7 +16,7 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 
 use super::Path;
-use super::entries::{LEADER, LEVEL, Operations, TERM, WALL_CLOCK, empty_log, id};
+use super::entries::{LEADER, LEVEL, Operations, REPORTED_CLOCK, TERM, WALL_CLOCK, empty_log, id};
 
 /// Between two proposals.
 const STEP: Duration = Duration::from_micros(10);
@@ -120,7 +120,7 @@ fn from(member: u64, body: Body) -> Message {
         term: TERM,
         level: LEVEL,
         body,
-        wall_clock: Some(WALL_CLOCK),
+        wall_clock: Some(REPORTED_CLOCK),
     }
 }
 

@@ -73,6 +73,8 @@ raftlog_metrics::declare! {
         feature_level_held_back: Level = "raftlog_node_feature_level_held_back",
         /// On the leader: how far the wall clock of a member is ahead of the leader's; negative if it is behind
         clock_offset_seconds: Family<Peer, Seconds> = "raftlog_node_clock_offset_seconds",
+        /// On the leader: how far the time of the log is ahead of the members' wall clocks; negative until it follows a jump. 0 on other nodes
+        log_time_offset_seconds: Seconds = "raftlog_node_log_time_offset_seconds",
         /// 1 while this node leads
         is_leader: Level = "raftlog_node_is_leader",
         /// 1 while this node hears from an elected leader, or leads with the contact of a majority
@@ -154,6 +156,8 @@ raftlog_metrics::declare! {
         session_answers_forgotten: Counter = "raftlog_node_session_answers_forgotten",
         /// Idempotency keys that the cluster keeps
         idempotency_keys: Level = "raftlog_node_idempotency_keys",
+        /// Keys that have expired by the time of the log, and that this node keeps in case that time has jumped
+        idempotency_keys_spared: Level = "raftlog_node_idempotency_keys_spared",
         /// Age of the oldest idempotency key, at most 24 hours; 0 without keys. At the limit of keys, a later retry is appended again
         idempotency_key_oldest_age_seconds: Seconds = "raftlog_node_idempotency_key_oldest_age_seconds",
         /// Subjects whose last operation this leader has in memory to check conditions, approximately
@@ -227,6 +231,11 @@ raftlog_metrics::declare! {
     }
 }
 
+fn signed_seconds(micros: i64) -> f64 {
+    let seconds = Duration::from_micros(micros.unsigned_abs()).as_secs_f64();
+    if micros < 0 { -seconds } else { seconds }
+}
+
 impl Metrics {
     /// Sets the gauges of the volume with the data directory.
     pub(crate) fn observe_space(&self, space: VolumeSpace) {
@@ -241,17 +250,19 @@ impl Metrics {
         self.clock_offset_seconds.clear();
         for member in &status.progress {
             if let Some(micros) = member.clock_offset_micros {
-                let seconds = Duration::from_micros(micros.unsigned_abs()).as_secs_f64();
                 self.clock_offset_seconds
                     .get_or_create(&Peer { node: member.node })
-                    .set(if micros < 0 { -seconds } else { seconds });
+                    .set(signed_seconds(micros));
             }
         }
+        self.log_time_offset_seconds
+            .set(status.log_time_offset_micros.map_or(0.0, signed_seconds));
         let keys = status.keys;
         let age = keys
             .oldest_time
             .map(|used| keys.oldest_age.max(wall_clock - used).min(KEY_AGE_MAX));
         self.idempotency_keys.set(keys.count);
+        self.idempotency_keys_spared.set(keys.spared);
         self.idempotency_key_oldest_age_seconds
             .set(age.unwrap_or_default().as_secs_f64());
         self.condition_subjects.set(status.conditions.subjects);

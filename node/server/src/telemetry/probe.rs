@@ -15,6 +15,7 @@
 //! (of the cluster, `null` while unformed), `feature_level_min` and `feature_level_max` (the range that this node supports), `version`,
 //! `feature_level_wait` (on a leader that supports a higher level, `{kind, node, remaining_milliseconds, message}`; else `null`),
 //! `attributes_from`, `attributes_hash` (16 hex digits), `idempotency_keys`, `retain_all`, `unverified_bytes` (of the log),
+//! `log_time_offset_micros` (on a leader, how far the time of the log is ahead of the members' clocks; else `null`),
 //! `security` (`{tls_peers, tls_clients, trusted_authorities, certificate_expires, access_rules, access_sha256, problem}`).
 
 use std::sync::Arc;
@@ -182,6 +183,7 @@ fn to_json(status: &Status, space: VolumeSpace, replicator: &str, ready: &Answer
     value["attributes_from"] = status.attributes_from.0.into();
     value["attributes_hash"] = format!("{:016x}", status.attributes_hash).into();
     value["idempotency_keys"] = status.keys.count.into();
+    value["log_time_offset_micros"] = status.log_time_offset_micros.into();
     value["retain_all"] = status.kept.retain_all.into();
     value["unverified_bytes"] = status.kept.unverified_bytes.into();
     value

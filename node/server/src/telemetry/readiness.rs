@@ -246,6 +246,7 @@ pub(crate) mod tests {
             keys: raftlog_core::KeyUse::default(),
             conditions: raftlog_core::ConditionUse::default(),
             ticks: 0,
+            log_time_offset_micros: None,
             elected_by: None,
             disks: raftlog_core::Disks::default(),
             kept: raftlog_core::RetainedLog::default(),

@@ -7,7 +7,7 @@ use raftlog_raft::feature::{FeatureLevel, Supports};
 use raftlog_raft::ids::{ClusterId, LogIndex, MemberId, OperationIndex, Term};
 use raftlog_raft::message::{
     AppendEntries, AppendEntriesResponse, Body, Comparison, Conflict, Full, LogPosition, Message, READS_MAX,
-    ReadAnswer, RequestVote, VoteAnswer,
+    ReadAnswer, RequestVote, VoteAnswer, WallClock,
 };
 use raftlog_time::UnixMicros;
 
@@ -23,14 +23,19 @@ pub(crate) struct Envelope {
     pub(crate) to: MemberId,
     pub(crate) term: Term,
     pub(crate) level: FeatureLevel,
-    pub(crate) wall_clock: Option<UnixMicros>,
+    pub(crate) wall_clock: Option<WallClock>,
 }
 
 impl Envelope {
     fn header(self) -> v1::Header {
         v1::Header {
             feature_level: self.level.get().into(),
-            wall_clock_micros: self.wall_clock.unwrap_or_default().0,
+            wall_clock_micros: self.wall_clock.map_or(0, |clock| clock.own.0),
+            trusted_clock_micros: self
+                .wall_clock
+                .and_then(|clock| clock.trusted)
+                .unwrap_or_default()
+                .0,
             ..header(self.cluster, self.from, self.to)
         }
     }
@@ -44,6 +49,7 @@ pub(super) fn header(cluster: ClusterId, from: MemberId, to: MemberId) -> v1::He
         feature_level: 0,
         accepts_identities: true,
         wall_clock_micros: 0,
+        trusted_clock_micros: 0,
     }
 }
 
@@ -56,8 +62,12 @@ pub(crate) fn level_from_wire(header: Option<&v1::Header>) -> Result<FeatureLeve
 }
 
 /// The sender's wall clock, unless its version does not report it.
-fn wall_clock_from_wire(header: Option<&v1::Header>) -> Option<UnixMicros> {
-    Some(UnixMicros(header?.wall_clock_micros)).filter(|clock| clock.0 > 0)
+fn wall_clock_from_wire(header: Option<&v1::Header>) -> Option<WallClock> {
+    let known = |micros| (micros > 0).then_some(UnixMicros(micros));
+    Some(WallClock {
+        own: known(header?.wall_clock_micros)?,
+        trusted: known(header?.trusted_clock_micros),
+    })
 }
 
 pub(super) fn feature_level(level: u32) -> Result<FeatureLevel, Malformed> {
@@ -438,7 +448,10 @@ mod tests {
     const TERM: u64 = 9;
 
     const LEVEL: FeatureLevel = FeatureLevel::REHEARSED;
-    const CLOCK: Option<UnixMicros> = Some(UnixMicros(1_800_000_000_000_000));
+    const CLOCK: Option<WallClock> = Some(WallClock {
+        own: UnixMicros(1_800_000_000_000_000),
+        trusted: Some(UnixMicros(1_700_000_000_000_000)),
+    });
 
     fn envelope() -> Envelope {
         let (cluster, from, to) = ids();

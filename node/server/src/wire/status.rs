@@ -121,6 +121,7 @@ pub(crate) fn status_to_wire(
         feature_level_wait: status.feature_level_holdback.map(holdback_to_wire),
         attributes_from: status.attributes_from.0,
         attributes_hash: status.attributes_hash,
+        log_time_offset_micros: status.log_time_offset_micros,
     }
 }
 

@@ -658,6 +658,7 @@ fn node_invited() -> Vec<u8> {
             to_member: node::own_id(),
             feature_level: 1,
             wall_clock_micros: 0,
+            trusted_clock_micros: 0,
         }),
         term: 1,
         bootstrap: vec![wire_member(&member(2))],

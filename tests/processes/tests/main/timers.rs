@@ -1,14 +1,15 @@
 //! Timers of state machines, and the example of seat reservations in three languages.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use processes::cluster::{Cluster, Options, Program};
 use processes::python::Python;
 use processes::wait::{eventually, holds_for};
-use processes::{api, binaries, go};
+use processes::{api, binaries, events, go};
 use raftlog_client::{Client, Options as ClientOptions, Session, WaitFor};
+use raftlog_proto::v1::AppendSubmission;
 use rustix::process::Signal;
 use serde::{Deserialize, Serialize};
 use state_machine::{AppliedOperation, InMemory, Listen, QueryError, State, Timers, serve_until};
@@ -304,13 +305,7 @@ async fn timers_fire_once_and_at_the_same_place_through_failovers_restarts_and_r
 
 #[test_support::test]
 async fn timers_fire_on_time_under_a_leader_whose_clock_is_wrong() {
-    let library = format!(
-        "/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1",
-        std::env::consts::ARCH
-    );
-    if !Path::new(&library).exists() {
-        requirements::skip("it needs the package faketime");
-    }
+    let library = requirements::faketime();
     let members = Members::start(|cluster| {
         for (node, offset) in [(1, "+400d"), (2, "-400d")] {
             cluster.node(node).launch_with(vec![
@@ -336,6 +331,87 @@ async fn timers_fire_on_time_under_a_leader_whose_clock_is_wrong() {
             "{fired:?} at {now:?}"
         );
     }
+}
+
+impl Members {
+    /// Waits until `health` and `explain` report that problem, and the leader's metric has that offset.
+    async fn log_time_is_off(&self, problem: &str, days: f64) {
+        eventually(problem, async || {
+            let leader = self.cluster.http_port(self.cluster.leader().await);
+            let metrics = processes::http::get(leader, "/metrics").await?.body;
+            let offset = metrics.lines().find_map(|line| {
+                let seconds = line.strip_prefix("raftlog_node_log_time_offset_seconds ")?;
+                seconds.parse::<f64>().ok()
+            });
+            let is_found = offset.is_some_and(|seconds| (seconds / 86_400.0 - days).abs() < 0.01);
+            is_found.then_some(()).ok_or(format!("{offset:?}"))
+        })
+        .await;
+        let health = self.cluster.raftctl(&["health"]).await;
+        health.expect(1, &["degraded", "time of the log"]);
+        let explained = self.cluster.raftctl(&["explain", "-o", "json"]).await;
+        let explained = String::from_utf8(explained.stdout).unwrap();
+        assert!(explained.contains(problem), "{explained}");
+    }
+
+    /// The index of a submission whose key is always the same.
+    async fn pay(&self) -> u64 {
+        let payment = AppendSubmission {
+            idempotency_key: "payment".to_owned(),
+            ..events::submission(&[("paid", "nothing")], &[])
+        };
+        let leader = self.cluster.address(self.cluster.leader().await);
+        let outcomes = events::append(leader, events::request([payment])).await.unwrap();
+        outcomes[0].first_index
+    }
+}
+
+#[test_support::test]
+async fn timers_and_keys_outlast_clocks_that_are_all_ahead_for_a_while() {
+    let (library, directory) = (requirements::faketime(), tempfile::tempdir().unwrap());
+    let clock = directory.path().join("clock");
+    let set_clocks = |offset: &str| {
+        let aside = clock.with_extension("new");
+        std::fs::write(&aside, offset).unwrap();
+        std::fs::rename(aside, &clock).unwrap();
+    };
+    set_clocks("+0");
+    let mut members = Members::start(|cluster| {
+        for node in NODES {
+            cluster.node(node).launch_with(vec![
+                "env".to_owned(),
+                format!("LD_PRELOAD={library}"),
+                format!("FAKETIME_TIMESTAMP_FILE={}", clock.display()),
+                "FAKETIME_NO_CACHE=1".to_owned(),
+                "FAKETIME_DONT_FAKE_MONOTONIC=1".to_owned(),
+            ]);
+        }
+    })
+    .await;
+    let _machines = members.serve_alarms();
+    let first = members.pay().await;
+    members.execute("never 3600000").await;
+
+    set_clocks("+2d");
+    members.log_time_is_off("log-time-behind", -2.0).await;
+    let leader = members.cluster.leader().await;
+    members.cluster.node(leader).kill().await;
+    members.cluster.node(leader).start();
+    members.cluster.wait_until_ready().await;
+    members.execute("during 50").await;
+    members.fired(&["during"]).await;
+    assert_eq!(members.pay().await, first);
+
+    // For nodes that all start now, two days have passed.
+    members.cluster.kill_all().await;
+    members.cluster.start_all();
+    members.fired(&["during", "never"]).await;
+    set_clocks("+0");
+    members.cluster.wait_until_ready().await;
+    members.log_time_is_off("log-time-ahead", 2.0).await;
+    members.execute("after 50").await;
+    members.fired(&["during", "never", "after"]).await;
+    assert_eq!(members.pay().await, first);
 }
 
 #[test_support::test]

@@ -54,7 +54,7 @@ use crate::network::Network;
 use crate::options::Options;
 use crate::parking::Books;
 use crate::pod::Pod;
-use crate::wall_clocks::WallClocks;
+use crate::wall_clocks::{Timed, WallClocks};
 
 /// Maximum number of log lines to keep.
 const STORY_LINES_MAX: usize = 400;
@@ -100,6 +100,8 @@ pub struct Cluster {
     known: OperationIndex,
     /// The last tick of each pod: its term, and the clock time of the pod.
     last_ticks: BTreeMap<NodeNumber, (Term, Time)>,
+    /// The last submission that each pod has appended as leader.
+    last_timed: BTreeMap<NodeNumber, Timed>,
     invariants: Invariants,
     books: Books,
     coverage: Coverage,
@@ -162,6 +164,7 @@ impl Cluster {
             measured: Vec::new(),
             known: OperationIndex(0),
             last_ticks: BTreeMap::new(),
+            last_timed: BTreeMap::new(),
             invariants: Invariants::new(options.bounds.sessions_max * KEYS_PER_SESSION),
             books: Books::new(),
             coverage: Coverage::default(),

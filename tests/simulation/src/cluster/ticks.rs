@@ -28,7 +28,7 @@ impl Cluster {
         }
     }
 
-    /// Checks that a leader appends at most 100 ticks a second. Its entries after `known` are new.
+    /// Checks that the time of a leader advances steadily, and that it appends at most 100 ticks a second. Its entries after `known` are new.
     pub(super) fn observe_ticks(&mut self, number: NodeNumber, known: LogIndex) {
         let raft = self.pods[&number]
             .node
@@ -41,11 +41,22 @@ impl Cluster {
         let entries = (known + 1)
             .through(log.last().index)
             .filter_map(|index| log.entry(index));
-        let ticks = entries.filter(|entry| {
-            entry.term == term
-                && matches!(&entry.payload, Payload::Submission(submission) if is_tick(submission))
-        });
-        for _ in 0..ticks.count() {
+        let submissions: Vec<(UnixMicros, bool)> = entries
+            .filter_map(|entry| match &entry.payload {
+                Payload::Submission(submission) if entry.term == term => {
+                    Some((submission.time, is_tick(submission)))
+                }
+                _ => None,
+            })
+            .collect();
+        for (time, is_tick) in submissions {
+            let timed = self.wall_clocks.timed(term, now, time);
+            if let Some(before) = self.last_timed.insert(number, timed) {
+                self.judge(timed.follows(before));
+            }
+            if !is_tick {
+                continue;
+            }
             self.count(Seen::Tick);
             let before = self.last_ticks.insert(number, (term, now));
             let gap = before.filter(|(of, _)| *of == term).map(|(_, then)| now - then);

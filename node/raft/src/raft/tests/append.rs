@@ -11,7 +11,7 @@ use crate::ids::OperationIndex;
 use crate::keys::{Digest, KeyStamp};
 
 /// A submission with an operation for each subject.
-fn submission(id: RequestId, subjects: &[&str], conditions: &[(&str, u64)]) -> Append {
+pub(super) fn submission(id: RequestId, subjects: &[&str], conditions: &[(&str, u64)]) -> Append {
     let operation = |subject: &&str| (Envelope::new(subject, []).unwrap(), Bytes::from_static(b"data"));
     let condition = |&(subject, since): &(&str, u64)| Condition {
         subject: subject.to_owned(),
@@ -27,7 +27,7 @@ fn submission(id: RequestId, subjects: &[&str], conditions: &[(&str, u64)]) -> A
     }
 }
 
-fn with_key(append: Append, key: u64, content: u64) -> Append {
+pub(super) fn with_key(append: Append, key: u64, content: u64) -> Append {
     Append {
         key: Some(KeyStamp {
             key: Digest([key, 0]),
@@ -54,7 +54,7 @@ impl Cluster {
         (cluster, leader)
     }
 
-    fn append(&mut self, n: u64, request: Vec<Append>) {
+    pub(super) fn append(&mut self, n: u64, request: Vec<Append>) {
         let now = self.now;
         self.raft(n).append(now, request);
         self.flush(n);

@@ -2,14 +2,61 @@
 
 use raftlog_time::UnixMicros;
 
+use super::append::{submission, with_key};
 use super::*;
 
-const YEAR: u64 = 365 * 24 * 3_600 * 1_000_000;
+const SECOND: u64 = 1_000_000;
+const DAY: u64 = 24 * 3_600 * SECOND;
+const YEAR: u64 = 365 * DAY;
 const TODAY: u64 = 56 * YEAR;
 
 fn set_clock(cluster: &mut Cluster, n: u64, micros: u64) {
     let now = cluster.now;
     cluster.raft(n).set_wall_clock(now, UnixMicros(micros + now.0));
+}
+
+fn set_clocks(cluster: &mut Cluster, micros: u64) {
+    for n in 1..=cluster.voters {
+        set_clock(cluster, n, micros);
+    }
+}
+
+/// Lets time pass, while every clock shows `micros` and is reported again and again.
+fn run_with_clocks(cluster: &mut Cluster, micros: u64, seconds: u64) {
+    for _ in 0..seconds {
+        set_clocks(cluster, micros);
+        cluster.run(Duration::from_secs(1));
+    }
+}
+
+/// A cluster without operations whose clocks show `micros`, and its leader.
+fn started(voters: u64, micros: u64) -> (Cluster, u64) {
+    let mut cluster = Cluster::new(voters).with_replicators();
+    set_clocks(&mut cluster, micros);
+    let leader = cluster.elect();
+    run_with_clocks(&mut cluster, micros, 2);
+    (cluster, leader)
+}
+
+fn restart(cluster: &mut Cluster, n: u64, micros: u64) {
+    cluster.restart(n);
+    set_clock(cluster, n, micros);
+    cluster.connect_replicator(n, Some(FeatureLevel::LATEST));
+}
+
+fn settled_leader(cluster: &mut Cluster) -> u64 {
+    cluster.run(Duration::from_secs(10));
+    cluster.elect()
+}
+
+/// The index that a submission with the key 1 gets.
+fn use_key(cluster: &mut Cluster, leader: u64, request: RequestId) -> u64 {
+    cluster.append(leader, vec![with_key(submission(request, &["a"], &[]), 1, 1)]);
+    cluster.index_of(request)
+}
+
+fn seconds_ahead(cluster: &Cluster, leader: u64) -> i64 {
+    cluster.members[&leader].log_time_offset(cluster.now).unwrap() / 1_000_000
 }
 
 /// How far the time of a new operation is from the monotonic clock.
@@ -43,13 +90,122 @@ fn one_wrong_clock_of_three_moves_no_time() {
 }
 
 #[test]
-fn time_stands_still_while_the_clocks_are_behind_the_log() {
-    let mut cluster = Cluster::new(1).with_replicators();
-    set_clock(&mut cluster, 1, TODAY);
+fn clocks_that_are_all_wrong_for_a_moment_move_no_time_and_are_reported() {
+    for voters in 1..=3 {
+        for (wrong, ahead) in [
+            (TODAY + DAY, -86_400),
+            (TODAY - DAY, 86_400),
+            (TODAY + 30 * SECOND, -30),
+        ] {
+            let (mut cluster, leader) = started(voters, TODAY);
+            let first = use_key(&mut cluster, leader, 1);
+            run_with_clocks(&mut cluster, wrong, 5);
+            assert_eq!(next_time(&mut cluster, leader, 2), TODAY, "{voters} with {wrong}");
+            assert_eq!(seconds_ahead(&cluster, leader), ahead);
+            run_with_clocks(&mut cluster, TODAY, 1);
+            assert_eq!(next_time(&mut cluster, leader, 3), TODAY);
+            assert_eq!(seconds_ahead(&cluster, leader), 0);
+            assert_eq!(use_key(&mut cluster, leader, 4), first);
+        }
+    }
+}
+
+#[test]
+fn members_that_restart_one_after_the_other_during_a_jump_do_not_follow_it() {
+    let (mut cluster, mut leader) = started(3, TODAY);
+    run_with_clocks(&mut cluster, TODAY + DAY, 2);
+    for n in 1..=3 {
+        restart(&mut cluster, n, TODAY + DAY);
+        leader = settled_leader(&mut cluster);
+        assert_eq!(next_time(&mut cluster, leader, n), TODAY);
+    }
+    assert_eq!(seconds_ahead(&cluster, leader), -86_400);
+}
+
+#[test]
+fn one_wrong_clock_in_a_quorum_of_two_moves_no_time() {
+    for wrong in 1..=2 {
+        for (clock, restarts) in [(TODAY - DAY, false), (TODAY - DAY, true), (TODAY + DAY, true)] {
+            let (mut cluster, leader) = started(2, TODAY);
+            next_time(&mut cluster, leader, 1);
+            cluster.run(Duration::from_secs(30));
+            set_clock(&mut cluster, wrong, clock);
+            if restarts {
+                restart(&mut cluster, wrong, clock);
+            }
+            let leader = settled_leader(&mut cluster);
+            assert_eq!(next_time(&mut cluster, leader, 2), TODAY, "{wrong} has {clock}");
+            cluster.run(Duration::from_mins(21));
+            assert_eq!(next_time(&mut cluster, leader, 3), TODAY, "{wrong} keeps {clock}");
+        }
+    }
+}
+
+#[test]
+fn jump_that_lasts_is_followed_and_expires_no_key_on_any_member() {
+    for (step, wait) in [(30 * SECOND, 30), (2 * DAY, 1_200)] {
+        let (mut cluster, leader) = started(3, TODAY);
+        let first = use_key(&mut cluster, leader, 1);
+        run_with_clocks(&mut cluster, TODAY + step, wait - 4);
+        assert_eq!(next_time(&mut cluster, leader, 2), TODAY);
+        run_with_clocks(&mut cluster, TODAY + step, 4);
+        assert_eq!(next_time(&mut cluster, leader, 3), TODAY + step);
+        assert_eq!(use_key(&mut cluster, leader, 4), first);
+        cluster.cut_off.insert(leader);
+        let next = settled_leader(&mut cluster);
+        assert_eq!(next_time(&mut cluster, next, 5), TODAY + step);
+        assert_eq!(use_key(&mut cluster, next, 6), first);
+    }
+}
+
+#[test]
+fn idle_time_and_downtime_are_no_jumps() {
+    let (mut cluster, _) = started(1, TODAY);
+    let first = use_key(&mut cluster, 1, 1);
+    cluster.now = cluster.now + Duration::from_hours(24);
+    assert_eq!(next_time(&mut cluster, 1, 2), TODAY);
+    let second = use_key(&mut cluster, 1, 3);
+    restart(&mut cluster, 1, TODAY + DAY);
     cluster.elect();
-    assert_eq!(next_time(&mut cluster, 1, 1), TODAY);
-    set_clock(&mut cluster, 1, TODAY - YEAR);
-    assert_eq!(next_time(&mut cluster, 1, 2), TODAY - 2_000_000);
+    assert_eq!(next_time(&mut cluster, 1, 4), TODAY + DAY);
+    assert!(first < second && second < use_key(&mut cluster, 1, 5));
+}
+
+#[test]
+fn log_that_a_wrong_start_took_ahead_keeps_its_keys_advances_and_lets_the_clocks_catch_up() {
+    let (mut cluster, _) = started(1, TODAY);
+    let first = use_key(&mut cluster, 1, 1);
+    restart(&mut cluster, 1, TODAY + DAY);
+    cluster.elect();
+    assert_eq!(next_time(&mut cluster, 1, 2), TODAY + DAY);
+    run_with_clocks(&mut cluster, TODAY, 1);
+    assert_eq!(next_time(&mut cluster, 1, 3), TODAY + DAY);
+    assert_eq!(use_key(&mut cluster, 1, 4), first);
+
+    restart(&mut cluster, 1, TODAY);
+    cluster.elect();
+    let before = next_time(&mut cluster, 1, 5);
+    assert_eq!(before - next_time(&mut cluster, 1, 6), 2 * SECOND / 10);
+    assert_eq!(seconds_ahead(&cluster, 1), 86_399);
+    cluster.now = cluster.now + Duration::from_hours(240);
+    assert_eq!(next_time(&mut cluster, 1, 7), TODAY);
+}
+
+#[test]
+fn clocks_that_were_ahead_from_the_start_leave_no_trace_if_no_operation_has_used_them() {
+    let (mut cluster, leader) = started(3, TODAY + DAY);
+    run_with_clocks(&mut cluster, TODAY, 2);
+    assert_eq!(next_time(&mut cluster, leader, 1), TODAY);
+}
+
+#[test]
+fn correction_of_a_clock_that_never_agreed_with_the_other_is_no_jump() {
+    let mut cluster = Cluster::new(2).with_replicators();
     set_clock(&mut cluster, 1, TODAY);
-    assert_eq!(next_time(&mut cluster, 1, 3), TODAY);
+    set_clock(&mut cluster, 2, TODAY - 2 * DAY);
+    let leader = cluster.elect();
+    let first = use_key(&mut cluster, leader, 1);
+    run_with_clocks(&mut cluster, TODAY, 2);
+    assert_eq!(next_time(&mut cluster, leader, 2), TODAY);
+    assert_eq!(use_key(&mut cluster, leader, 3), first);
 }

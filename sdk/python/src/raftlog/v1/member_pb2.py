@@ -13,7 +13,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17raftlog/v1/member.proto\x12\nraftlog.v1\"f\n\x06Member\x12\x11\n\tmember_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x14\n\x0cpeer_address\x18\x03 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x04 \x01(\t\x12\r\n\x05voter\x18\x05 \x01(\x08\"o\n\rConfiguration\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12#\n\x07members\x18\x02 \x03(\x0b\x32\x12.raftlog.v1.Member\x12(\n\nold_voters\x18\x03 \x03(\x0b\x32\x14.raftlog.v1.OldVoter\"-\n\x08OldVoter\x12\x11\n\tmember_id\x18\x01 \x01(\x06\x12\x0e\n\x06leaves\x18\x02 \x01(\x08\"\x92\x01\n\x06Header\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x13\n\x0b\x66rom_member\x18\x02 \x01(\x06\x12\x11\n\tto_member\x18\x03 \x01(\x06\x12\x15\n\rfeature_level\x18\x04 \x01(\r\x12\x1a\n\x12\x61\x63\x63\x65pts_identities\x18\x05 \x01(\x08\x12\x19\n\x11wall_clock_micros\x18\x06 \x01(\x06\x42\x38\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17raftlog/v1/member.proto\x12\nraftlog.v1\"f\n\x06Member\x12\x11\n\tmember_id\x18\x01 \x01(\x06\x12\x0c\n\x04node\x18\x02 \x01(\r\x12\x14\n\x0cpeer_address\x18\x03 \x01(\t\x12\x16\n\x0e\x63lient_address\x18\x04 \x01(\t\x12\r\n\x05voter\x18\x05 \x01(\x08\"o\n\rConfiguration\x12\x0f\n\x07version\x18\x01 \x01(\x04\x12#\n\x07members\x18\x02 \x03(\x0b\x32\x12.raftlog.v1.Member\x12(\n\nold_voters\x18\x03 \x03(\x0b\x32\x14.raftlog.v1.OldVoter\"-\n\x08OldVoter\x12\x11\n\tmember_id\x18\x01 \x01(\x06\x12\x0e\n\x06leaves\x18\x02 \x01(\x08\"\xb0\x01\n\x06Header\x12\x12\n\ncluster_id\x18\x01 \x01(\x06\x12\x13\n\x0b\x66rom_member\x18\x02 \x01(\x06\x12\x11\n\tto_member\x18\x03 \x01(\x06\x12\x15\n\rfeature_level\x18\x04 \x01(\r\x12\x1a\n\x12\x61\x63\x63\x65pts_identities\x18\x05 \x01(\x08\x12\x19\n\x11wall_clock_micros\x18\x06 \x01(\x06\x12\x1c\n\x14trusted_clock_micros\x18\x07 \x01(\x06\x42\x38\n\rio.raftlog.v1P\x01Z%raftlog.io/proto/raftlog/v1;raftlogv1b\x06proto3')
 
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, globals())
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'raftlog.v1.member_pb2', globals())
@@ -28,5 +28,5 @@ if _descriptor._USE_C_DESCRIPTORS == False:
   _OLDVOTER._serialized_start=256
   _OLDVOTER._serialized_end=301
   _HEADER._serialized_start=304
-  _HEADER._serialized_end=450
+  _HEADER._serialized_end=480
 # @@protoc_insertion_point(module_scope)

@@ -129,6 +129,7 @@ class Header(_message.Message):
     FEATURE_LEVEL_FIELD_NUMBER: _builtins.int
     ACCEPTS_IDENTITIES_FIELD_NUMBER: _builtins.int
     WALL_CLOCK_MICROS_FIELD_NUMBER: _builtins.int
+    TRUSTED_CLOCK_MICROS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     from_member: _builtins.int
     to_member: _builtins.int
@@ -140,6 +141,10 @@ class Header(_message.Message):
     """The sender accepts requests on its port for members, with the identity of the client, if another member forwards them with TLS."""
     wall_clock_micros: _builtins.int
     """The sender's wall clock: Unix time in microseconds. 0 from old versions. The leader takes the time of operations from these clocks."""
+    trusted_clock_micros: _builtins.int
+    """The clock of the cluster as the sender knows it: that time without the jumps that have not lasted. A new leader continues it. 0 until a
+    leader has set it, and from old versions.
+    """
     def __init__(
         self,
         *,
@@ -149,10 +154,11 @@ class Header(_message.Message):
         feature_level: _builtins.int = ...,
         accepts_identities: _builtins.bool = ...,
         wall_clock_micros: _builtins.int = ...,
+        trusted_clock_micros: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accepts_identities", b"accepts_identities", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "from_member", b"from_member", "to_member", b"to_member", "wall_clock_micros", b"wall_clock_micros"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accepts_identities", b"accepts_identities", "cluster_id", b"cluster_id", "feature_level", b"feature_level", "from_member", b"from_member", "to_member", b"to_member", "trusted_clock_micros", b"trusted_clock_micros", "wall_clock_micros", b"wall_clock_micros"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -197,6 +197,7 @@ class NodeStatus(_message.Message):
     RETAIN_ALL_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_FROM_FIELD_NUMBER: _builtins.int
     ATTRIBUTES_HASH_FIELD_NUMBER: _builtins.int
+    LOG_TIME_OFFSET_MICROS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.int
     """0 while unformed."""
     member_id: _builtins.int
@@ -269,6 +270,10 @@ class NodeStatus(_message.Message):
     """The first operation of feature level 3, which has a time and may have a subject; 0 below that level."""
     attributes_hash: _builtins.int
     """attributes_hash of LoggedOperation, at last_index."""
+    log_time_offset_micros: _builtins.int
+    """On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
+    log has not followed a jump of those clocks. Absent from old versions.
+    """
     @_builtins.property
     def leader(self) -> Global___Leader:
         """Absent if no leader is known."""
@@ -360,14 +365,20 @@ class NodeStatus(_message.Message):
         retain_all: _builtins.bool = ...,
         attributes_from: _builtins.int = ...,
         attributes_hash: _builtins.int = ...,
+        log_time_offset_micros: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "feature_level_wait", b"feature_level_wait", "leader", b"leader", "replicator", b"replicator", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "bootstrap", b"bootstrap", "commit_hash", b"commit_hash", "configuration", b"configuration", "feature_level_wait", b"feature_level_wait", "leader", b"leader", "log_time_offset_micros", b"log_time_offset_micros", "replicator", b"replicator", "snapshot_failure", b"snapshot_failure"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "access_rules", b"access_rules", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "feature_level", b"feature_level", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "log_full", b"log_full", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "was_removed", b"was_removed"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash", "_log_time_offset_micros", b"_log_time_offset_micros", "access_rules", b"access_rules", "attributes_from", b"attributes_from", "attributes_hash", b"attributes_hash", "bootstrap", b"bootstrap", "certificate_expires", b"certificate_expires", "client_address", b"client_address", "cluster_id", b"cluster_id", "commit_hash", b"commit_hash", "commit_index", b"commit_index", "commit_log_index", b"commit_log_index", "commit_microseconds", b"commit_microseconds", "committed_batches", b"committed_batches", "configuration", b"configuration", "disk_bytes", b"disk_bytes", "disk_free_bytes", b"disk_free_bytes", "disk_full", b"disk_full", "disk_stalled", b"disk_stalled", "elected_by", b"elected_by", "feature_level", b"feature_level", "feature_level_max", b"feature_level_max", "feature_level_min", b"feature_level_min", "feature_level_wait", b"feature_level_wait", "first_index", b"first_index", "git_commit", b"git_commit", "lacks_room", b"lacks_room", "last_index", b"last_index", "last_log_index", b"last_log_index", "leader", b"leader", "log_full", b"log_full", "log_time_offset_micros", b"log_time_offset_micros", "member_id", b"member_id", "node", b"node", "not_ready_reasons", b"not_ready_reasons", "peer_address", b"peer_address", "persisted_index", b"persisted_index", "progress", b"progress", "ready", b"ready", "reason", b"reason", "replicator", b"replicator", "retain_all", b"retain_all", "role", b"role", "running_hash", b"running_hash", "security_problem", b"security_problem", "snapshot_bytes", b"snapshot_bytes", "snapshot_failure", b"snapshot_failure", "snapshot_index", b"snapshot_index", "term", b"term", "tls_clients", b"tls_clients", "tls_peers", b"tls_peers", "trusted_authorities", b"trusted_authorities", "unreachable", b"unreachable", "version", b"version", "was_removed", b"was_removed"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__commit_hash: _TypeAlias = _typing.Literal["commit_hash"]  # noqa: Y015
     _WhichOneofArgType__commit_hash: _TypeAlias = _typing.Literal["_commit_hash", b"_commit_hash"]  # noqa: Y015
+    _WhichOneofReturnType__log_time_offset_micros: _TypeAlias = _typing.Literal["log_time_offset_micros"]  # noqa: Y015
+    _WhichOneofArgType__log_time_offset_micros: _TypeAlias = _typing.Literal["_log_time_offset_micros", b"_log_time_offset_micros"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__commit_hash) -> _WhichOneofReturnType__commit_hash | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__log_time_offset_micros) -> _WhichOneofReturnType__log_time_offset_micros | None: ...
 
 Global___NodeStatus: _TypeAlias = NodeStatus  # noqa: Y015
 

@@ -1,0 +1,73 @@
+//! The time of the log, compared with the wall clocks of the members.
+
+use crate::diagnosis::{
+    finding::{Finding, Impact},
+    situation::Situation,
+    words,
+};
+
+/// Smaller offsets come from the delay of messages, and end within seconds.
+const OFFSET_MIN_MICROS: u64 = 3_000_000;
+/// A larger offset makes the cluster unhealthy, and raises the alert `RaftLogTimeOff`.
+const OFFSET_MAX_MICROS: u64 = 60_000_000;
+
+pub(super) fn finding(situation: &Situation<'_>) -> Option<Finding> {
+    let offset = situation.leading()?.features.log_time_offset_micros?;
+    let size = offset.unsigned_abs();
+    if size < OFFSET_MIN_MICROS {
+        return None;
+    }
+    let time = words::time(size / 1_000);
+    let (problem, cause, consequence, next) = if offset > 0 {
+        (
+            "log-time-ahead",
+            format!("The time of the log is {time} ahead of the members' clocks"),
+            "New operations get a time in the future, because it never goes back. Timers continue, up to a ninth slower, until the clocks have caught up",
+            "check the clocks of the hosts with `timedatectl`, and correct them if they are behind; if they are right, they were ahead earlier, and the log loses a tenth of the time that passes",
+        )
+    } else {
+        (
+            "log-time-behind",
+            format!("The members' clocks have jumped, and the time of the log is {time} behind them"),
+            "Operations and timers continue with the earlier time. The log follows the clocks within 20 minutes, and cannot go back then",
+            "check the clocks of the hosts with `timedatectl` now; if they are wrong, correct them, and restart no node before that",
+        )
+    };
+    Some(Finding {
+        problem,
+        // A restart does not help, and makes the log follow a jump. So the health check of a container must not fail.
+        impact: if size > OFFSET_MAX_MICROS {
+            Impact::Execution
+        } else {
+            Impact::Notice
+        },
+        nodes: Vec::new(),
+        cause,
+        consequence: consequence.to_owned(),
+        next: next.to_owned(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::diagnosis::tests::{changed, with};
+
+    #[test]
+    fn offset_is_reported_by_its_direction_and_size() {
+        for (seconds, expected) in [
+            (2, None),
+            (-2, None),
+            (30, Some(("log-time-ahead", Impact::Notice))),
+            (86_400, Some(("log-time-ahead", Impact::Execution))),
+            (-61, Some(("log-time-behind", Impact::Execution))),
+        ] {
+            let nodes = with([changed(1, |view| {
+                view.features.log_time_offset_micros = Some(seconds * 1_000_000);
+            })]);
+            let findings = crate::diagnosis::findings(&Situation::new(&nodes));
+            let found = findings.first().map(|finding| (finding.problem, finding.impact));
+            assert_eq!(found, expected, "{seconds}");
+        }
+    }
+}
