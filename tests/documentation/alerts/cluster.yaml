@@ -217,6 +217,52 @@ tests:
         eval_time: 27m
         exp_samples: [{labels: '{alertname="RaftDiskNearlyFull"}', value: 1}]
 
+  # The host without the label pod keeps an alert for each process.
+  - name: the node and the replicator of a pod have the same problems
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_disk_full{raftcluster="demo", pod="demo-0", instance="pod:8001"}', values: '1x20'}
+      - {series: 'raftlog_replicator_disk_full{raftcluster="demo", pod="demo-0", instance="pod:9001"}', values: '1x20'}
+      - {series: 'raftlog_certificate_reload_failures_total{raftcluster="demo", pod="demo-0", instance="pod:8001"}', values: '0+1x20'}
+      - {series: 'raftlog_certificate_reload_failures_total{raftcluster="demo", pod="demo-0", instance="pod:9001"}', values: '0+1x20'}
+      - {series: 'raftlog_connections_refused_total{raftcluster="demo", pod="demo-0", instance="pod:8001", port="clients"}', values: '0+1x20'}
+      - {series: 'raftlog_connections_refused_total{raftcluster="demo", pod="demo-0", instance="pod:9001", port="clients"}', values: '0+1x20'}
+      - {series: 'raftlog_node_disk_full{raftcluster="hosts", instance="host-1:8001"}', values: '1x20'}
+      - {series: 'raftlog_node_disk_full{raftcluster="hosts", instance="host-2:8001"}', values: '0x20'}
+      - {series: 'raftlog_replicator_disk_full{raftcluster="hosts", instance="host-3:9001"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count by (alertname, pod, instance) (ALERTS{alertstate="firing"})
+        eval_time: 15m
+        exp_samples:
+          - {labels: '{alertname="RaftDiskFull", pod="demo-0"}', value: 1}
+          - {labels: '{alertname="RaftCertificateNotLoaded", pod="demo-0"}', value: 1}
+          - {labels: '{alertname="RaftConnectionsRefused", pod="demo-0"}', value: 1}
+          - {labels: '{alertname="RaftDiskFull", instance="host-1:8001"}', value: 1}
+          - {labels: '{alertname="RaftDiskFull", instance="host-3:9001"}', value: 1}
+
+  - name: archives fail
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_archive_failing{raftcluster="refused"}', values: '0x30 1x5 0 1x30'}
+      - {series: 'raftlog_archive_failing{raftcluster="recovered"}', values: '0x40 1x5 0x20'}
+      - {series: 'raftlog_node_has_live_leader{raftcluster="crashing"}', values: '1x60'}
+      - {series: 'up{raftcluster="crashing", container="archive"}', values: '1x30 0x30'}
+      - {series: 'raftlog_archive_snapshot_failures_total{raftcluster="snapshots"}', values: '0x5 1+1x55'}
+      - {series: 'raftlog_archive_snapshot_failures_total{raftcluster="recovered"}', values: '0x5 1x55'}
+      - {series: 'raftlog_archive_retention_failures_total{raftcluster="deletions"}', values: '0x5 1x5 2x5 3x45'}
+      - {series: 'raftlog_archive_retention_failures_total{raftcluster="recovered"}', values: '0x5 1x55'}
+      - {series: 'raftlog_archive_missed_operations_total{raftcluster="gap"}', values: '0x40 70x20'}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 30m, exp_samples: []}
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 50m
+        exp_samples:
+          - {labels: '{alertname="RaftArchiveFailing", raftcluster="refused"}', value: 1}
+          - {labels: '{alertname="RaftArchiveFailing", raftcluster="crashing"}', value: 1}
+          - {labels: '{alertname="RaftArchiveMaintenanceFailing", raftcluster="snapshots"}', value: 1}
+          - {labels: '{alertname="RaftArchiveMaintenanceFailing", raftcluster="deletions"}', value: 1}
+          - {labels: '{alertname="RaftArchiveGap", raftcluster="gap"}', value: 1}
+
   - name: snapshots fail
     interval: 1m
     input_series:
@@ -336,6 +382,21 @@ tests:
                 The clock of node 3 of cluster demo differs from the leader's by 1m 30s. Operations get their time from these clocks.
                 Repair the time synchronization of the hosts.
               runbook_url: docs/runbooks.md#raftclocksdiffer
+
+  # Leadership moves in the cluster that is ahead.
+  - name: the time of the log is off
+    interval: 1m
+    input_series:
+      - {series: 'raftlog_node_log_time_offset_seconds{raftcluster="ahead", pod="ahead-0"}', values: '86400x2 0x7'}
+      - {series: 'raftlog_node_log_time_offset_seconds{raftcluster="ahead", pod="ahead-1"}', values: '0x2 86380x7'}
+      - {series: 'raftlog_node_log_time_offset_seconds{raftcluster="behind"}', values: '-3600x10'}
+      - {series: 'raftlog_node_log_time_offset_seconds{raftcluster="corrected"}', values: '0x2 -86400x1 0x7'}
+    promql_expr_test:
+      - expr: count by (alertname, raftcluster) (ALERTS{alertstate="firing"})
+        eval_time: 4m
+        exp_samples:
+          - {labels: '{alertname="RaftLogTimeOff", raftcluster="ahead"}', value: 1}
+          - {labels: '{alertname="RaftLogTimeOff", raftcluster="behind"}', value: 1}
 
   - name: idempotency keys are evicted after ten minutes
     interval: 1m

@@ -127,9 +127,11 @@ groups:
             because disks are full or the log cannot be compacted. Run raftctl health, which reports the nodes and the reason.
           runbook_url: docs/runbooks.md#raftsubmissionsrefused
 
+      # The node and the replicator of a pod are two instances. Alerts from metrics of both use instance only where there is no pod.
       - alert: RaftDiskFull
         expr: |
-          max by (namespace, raftcluster, pod, instance) (raftlog_node_disk_full or raftlog_replicator_disk_full) == 1
+          max by (namespace, raftcluster, pod) (raftlog_node_disk_full{pod!=""} == 1 or raftlog_replicator_disk_full{pod!=""} == 1)
+          or max by (namespace, raftcluster, instance) (raftlog_node_disk_full{pod=""} == 1 or raftlog_replicator_disk_full{pod=""} == 1)
         for: 2m
         labels:
           severity: critical
@@ -156,6 +158,27 @@ groups:
             {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, is free. Enlarge its volume, or delete files
             of other processes there.
           runbook_url: docs/runbooks.md#raftdisknearlyfull
+
+      # The longer trend damps a single step, and the shorter notices that growth has ended. Without --retain-all, the logs stop growing
+      # at limits of their own, so the first half of the volume does not count.
+      - alert: RaftDiskFillingUp
+        expr: |
+          min by (namespace, raftcluster, pod, instance) (
+            raftlog_node_disk_free_bytes
+            and predict_linear(raftlog_node_disk_free_bytes[6h], 4 * 86400) < 0
+            and predict_linear(raftlog_node_disk_free_bytes[24h], 4 * 86400) < 0
+            unless (raftlog_node_retain_all == 0 and raftlog_node_disk_free_bytes / raftlog_node_disk_bytes > 0.5)
+          )
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of {{ or $labels.pod $labels.instance }} will be full within four days
+          description: >-
+            The disk of {{ or $labels.pod $labels.instance }}, a node of cluster
+            {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }}, has {{ $value | humanize1024 }}B free,
+            which lasts less than four days at the recent rate. Enlarge its volume.
+          runbook_url: docs/runbooks.md#raftdiskfillingup
 
       - alert: RaftSnapshotsFailing
         expr: max by (namespace, raftcluster, pod, instance) (raftlog_node_snapshots_failing) == 1
@@ -280,6 +303,20 @@ groups:
             {{ $value | humanizeDuration }}. Operations get their time from these clocks. Repair the time synchronization of the hosts.
           runbook_url: docs/runbooks.md#raftclocksdiffer
 
+      # The log follows a jump of the clocks after 20 minutes, and a person should look before that.
+      - alert: RaftLogTimeOff
+        expr: max by (namespace, raftcluster) (abs(raftlog_node_log_time_offset_seconds)) > 60
+        for: 3m
+        labels:
+          severity: warning
+        annotations:
+          summary: The time of the log of cluster {{ $labels.raftcluster }} is off
+          description: >-
+            The time that operations of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} get
+            differs from the clocks of its members by {{ $value | humanizeDuration }}. Check the clocks of the hosts before you restart a
+            node. Run raftctl explain, which says whether the log is ahead or behind.
+          runbook_url: docs/runbooks.md#raftlogtimeoff
+
       # Only a full table evicts keys. Otherwise the oldest key is young because keys have not been in use for long.
       - alert: RaftIdempotencyKeysEvicted
         expr: |
@@ -327,6 +364,52 @@ groups:
             with --retain-all and others without, so history may be lost when members are replaced. Give all of them the same setting.
           runbook_url: docs/runbooks.md#raftretentiondiffers
 
+      # An archiver that begins again reports no failure for a moment. One that cannot start has no metrics.
+      - alert: RaftArchiveFailing
+        expr: |
+          max by (namespace, raftcluster) (
+            (avg_over_time(raftlog_archive_failing[5m]) > 0.5 and raftlog_archive_failing)
+            or up{container="archive", raftcluster!=""} == 0
+          )
+        for: 10m
+        labels:
+          severity: critical
+        annotations:
+          summary: The archive of cluster {{ $labels.raftcluster }} fails
+          description: >-
+            The archiver of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} stores no
+            operations, does not respond, or has found that the archive cannot be restored. Its log reports the error.
+          runbook_url: docs/runbooks.md#raftarchivefailing
+
+      # A failed snapshot is tried again within a minute, and a failed deletion after an hour.
+      - alert: RaftArchiveMaintenanceFailing
+        expr: |
+          max by (namespace, raftcluster) (
+            increase(raftlog_archive_snapshot_failures_total[10m]) > 0
+            or increase(raftlog_archive_retention_failures_total[3h]) >= 2
+          )
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of cluster {{ $labels.raftcluster }} gets no snapshots, or keeps old objects
+          description: >-
+            The archiver of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} fails again and
+            again to store a snapshot, or to delete old objects. Its log reports the error.
+          runbook_url: docs/runbooks.md#raftarchivemaintenancefailing
+
+      - alert: RaftArchiveGap
+        expr: max by (namespace, raftcluster) (increase(raftlog_archive_missed_operations_total[1h])) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The archive of cluster {{ $labels.raftcluster }} has missed operations
+          description: >-
+            The replicators of cluster {{ $labels.raftcluster }}{{ with $labels.namespace }} in namespace {{ . }}{{ end }} have dropped
+            operations before they were archived, so no restore can end at them. Let the replicators keep operations for longer.
+          runbook_url: docs/runbooks.md#raftarchivegap
+
       - alert: RaftCertificateExpiring
         expr: |
           min by (namespace, raftcluster) (
@@ -344,7 +427,8 @@ groups:
 
       - alert: RaftCertificateNotLoaded
         expr: |
-          max by (namespace, raftcluster, pod, instance) (increase(raftlog_certificate_reload_failures_total[5m])) > 0
+          max by (namespace, raftcluster, pod) (increase(raftlog_certificate_reload_failures_total{pod!=""}[5m])) > 0
+          or max by (namespace, raftcluster, instance) (increase(raftlog_certificate_reload_failures_total{pod=""}[5m])) > 0
         for: 10m
         labels:
           severity: warning
@@ -358,9 +442,8 @@ groups:
 
       - alert: RaftConnectionsRefused
         expr: |
-          max by (namespace, raftcluster, pod, instance, port) (
-            increase(raftlog_connections_refused_total{raftcluster!=""}[5m])
-          ) > 0
+          max by (namespace, raftcluster, pod, port) (increase(raftlog_connections_refused_total{raftcluster!="", pod!=""}[5m])) > 0
+          or max by (namespace, raftcluster, instance, port) (increase(raftlog_connections_refused_total{raftcluster!="", pod=""}[5m])) > 0
         for: 10m
         labels:
           severity: warning

@@ -187,8 +187,9 @@ fn alerts_fire_when_they_should() {
         &operator,
     ])
     .unwrap_or_else(|said| panic!("{said}"));
-    let tests = ["cluster", "operator"].map(|name| format!("tests/documentation/alerts/{name}.yaml"));
-    promtool(&["test", "rules", &tests[0], &tests[1]]).unwrap_or_else(|said| panic!("{said}"));
+    let tests =
+        ["cluster", "operator", "trends"].map(|name| format!("tests/documentation/alerts/{name}.yaml"));
+    promtool(&["test", "rules", &tests[0], &tests[1], &tests[2]]).unwrap_or_else(|said| panic!("{said}"));
     for name in alerts().keys() {
         assert!(
             tests.iter().any(|test| read(test).contains(name.as_str())),
