@@ -7,6 +7,8 @@ mod codec;
 #[cfg(feature = "grpc")]
 pub mod error;
 #[cfg(feature = "grpc")]
+pub mod http2;
+#[cfg(feature = "grpc")]
 pub mod only_grpc;
 mod outcomes;
 pub mod reason;

@@ -13,7 +13,7 @@ use raftlog_proto::{
 };
 use tokio::net::TcpListener;
 use tokio_stream::{Stream, wrappers::TcpListenerStream};
-use tonic::{Request, Response, Status, Streaming, transport::Server};
+use tonic::{Request, Response, Status, Streaming};
 
 /// Flow control windows as in nodes: the longest operation arrives without waiting for a window update.
 const STREAM_WINDOW_BYTES: u32 = 4 << 20;
@@ -22,7 +22,7 @@ const CONNECTION_WINDOW_BYTES: u32 = 8 << 20;
 /// Answers every `SubmitClientRequest` at once, until `stop` completes.
 pub async fn serve(listener: TcpListener, stop: impl Future<Output = ()>) -> io::Result<()> {
     let service = OperationsServer::new(Answerer).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let server = Server::builder()
+    let server = raftlog_proto::http2::server()
         .tcp_nodelay(true)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)

@@ -106,11 +106,13 @@ impl Collector {
             .map_request(move |_| url.clone())
             .map_err(move |error| attempts.note(error));
         // The connector ignores this address. With `https://`, tonic would add TLS again if an application enables that feature.
-        Ok(Endpoint::from_shared("http://collector.invalid")?
-            .origin(self.to.url.clone())
-            .connect_timeout(self.to.timeout)
-            .timeout(self.to.timeout)
-            .connect_with_connector_lazy(connector))
+        Ok(
+            raftlog_proto::http2::channel(Endpoint::from_shared("http://collector.invalid")?)
+                .origin(self.to.url.clone())
+                .connect_timeout(self.to.timeout)
+                .timeout(self.to.timeout)
+                .connect_with_connector_lazy(connector),
+        )
     }
 
     /// Counts the last attempt of an export, and explains its failure.

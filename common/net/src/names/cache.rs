@@ -10,12 +10,14 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 /// Maximum number of names that are remembered.
 const NAMES_MAX: usize = 1_024;
 /// If the last addresses are known, an answer is waited for only during this part of the time.
 const PATIENCE_PART: u32 = 4;
+/// While a lookup is slow, the answer to the previous one counts as current for this time. Its caller may not have waited for it.
+const CURRENT_FOR: Duration = Duration::from_secs(10);
 
 /// Looks up the addresses of a host; their port does not matter.
 pub type LookUp = Arc<dyn Fn(String) -> Answer + Send + Sync>;
@@ -42,11 +44,18 @@ pub struct Resolved {
 struct Known {
     /// Of the last successful lookup.
     addresses: Vec<SocketAddr>,
+    answered_at: Option<Instant>,
     /// Why the last lookup failed.
     failure: Option<String>,
     /// Number of finished lookups.
     finished: u64,
     is_running: bool,
+}
+
+impl Known {
+    fn is_current(&self) -> bool {
+        self.failure.is_none() && self.answered_at.is_some_and(|at| at.elapsed() < CURRENT_FOR)
+    }
 }
 
 impl Names {
@@ -83,13 +92,18 @@ impl Names {
         let failure = match timeout(patience, answer).await {
             Ok(Ok(known)) => known.failure.clone(),
             // The sender is alive as long as this function holds it.
-            Ok(Err(_)) | Err(_) => Some("DNS does not answer".to_owned()),
+            Ok(Err(_)) | Err(_) => (!known.borrow().is_current()).then(|| "DNS does not answer".to_owned()),
         };
         let addresses = watch.borrow().addresses.clone();
         match failure {
             Some(why) if addresses.is_empty() => Err(io::Error::other(why)),
             failure => Ok(Resolved { addresses, failure }),
         }
+    }
+
+    /// Starts to look up a host that may be needed soon.
+    pub fn look_ahead(&self, host: &str) {
+        self.start_look_up(host, &self.entry(host));
     }
 
     fn entry(&self, host: &str) -> Arc<watch::Sender<Known>> {
@@ -137,6 +151,7 @@ impl Running {
         self.0.send_modify(|known| match answer {
             Ok(addresses) if !addresses.is_empty() => {
                 known.addresses = addresses;
+                known.answered_at = Some(Instant::now());
                 known.failure = None;
             }
             Ok(_) => known.failure = Some("the name has no address".to_owned()),
@@ -199,6 +214,20 @@ mod tests {
             let unknown = names.resolve("node2", LONG).await.unwrap_err();
             assert!(!unknown.to_string().is_empty());
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn answer_that_nobody_waited_for_serves_the_next_caller() {
+        let second = Duration::from_secs(1);
+        let names = Names::new(Arc::new(move |_| {
+            Box::pin(async move {
+                tokio::time::sleep(3 * second).await;
+                Ok(vec![SocketAddr::from(([10, 0, 0, 1], 0))])
+            })
+        }));
+        names.resolve("node1", second).await.unwrap_err();
+        tokio::time::sleep(4 * second).await;
+        assert_eq!(names.resolve("node1", second).await.unwrap().failure, None);
     }
 
     #[tokio::test]

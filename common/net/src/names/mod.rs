@@ -18,6 +18,8 @@ use std::vec;
 use http::Uri;
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::client::legacy::connect::dns::Name;
+use hyper_util::rt::TokioIo;
+use raftlog_proto::http2;
 use raftlog_tls::{Client, Connector};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
@@ -94,7 +96,7 @@ impl Names {
     ) -> Result<Channel, Error> {
         let endpoint = settings(endpoint(url, tls.is_some())?);
         let connector = Connector::new(self.connector(timeout, &Arc::default()), tls);
-        Ok(open_lazy(&endpoint, connector))
+        Ok(open_lazy(endpoint, connector))
     }
 
     fn connector(&self, timeout: Duration, memory: &Arc<Memory>) -> HttpConnector<Resolver> {
@@ -111,18 +113,30 @@ impl Names {
 }
 
 /// [`Endpoint::connect`], with one copy of the HTTP/2 client for all callers. Each crate that awaits that function itself gets a copy of
-/// its own, which adds about 300 kB to a binary.
+/// its own, which adds about 300 kB to a binary. Like all channels of this module, it has the limits of [`http2::channel`].
 pub fn open(endpoint: Endpoint) -> BoxFuture<Channel, Error> {
-    Box::pin(async move { endpoint.connect().await })
+    Box::pin(async move { http2::channel(endpoint).connect().await })
 }
 
 /// Like [`open`], these are neither generic nor `async`.
 fn open_with(endpoint: Endpoint, connector: Connector<HttpConnector<Resolver>>) -> BoxFuture<Channel, Error> {
-    Box::pin(async move { endpoint.connect_with_connector(connector).await })
+    Box::pin(async move { http2::channel(endpoint).connect_with_connector(connector).await })
 }
 
-fn open_lazy(endpoint: &Endpoint, connector: Connector<HttpConnector<Resolver>>) -> Channel {
-    endpoint.connect_with_connector_lazy(connector)
+fn open_lazy(endpoint: Endpoint, connector: Connector<HttpConnector<Resolver>>) -> Channel {
+    http2::channel(endpoint).connect_with_connector_lazy(connector)
+}
+
+/// Makes the sockets of a channel: the first, and another whenever a call finds the previous one broken.
+pub type Dial = Box<dyn FnMut() -> BoxFuture<Box<dyn Socket>, io::Error> + Send>;
+
+/// Like [`open`], for a caller that makes the sockets itself.
+pub fn open_over(endpoint: Endpoint, mut dial: Dial) -> BoxFuture<Channel, Error> {
+    let connector = tower::service_fn(move |_: Uri| {
+        let socket = dial();
+        async { socket.await.map(TokioIo::new) }
+    });
+    Box::pin(async move { http2::channel(endpoint).connect_with_connector(connector).await })
 }
 
 /// The host in `HOST:PORT` if it is a name that has to be resolved, and not an IP address.
@@ -132,8 +146,10 @@ pub fn name_in(address: &str) -> Option<&str> {
     (!is_address && !host.is_empty()).then_some(host)
 }
 
+/// The settings for `http://HOST:PORT`.
+///
 /// Calls over TLS have the scheme `https`, which some proxies check. The address keeps `http`, because the connector adds TLS by itself.
-fn endpoint(url: &str, is_tls: bool) -> Result<Endpoint, Error> {
+pub fn endpoint(url: &str, is_tls: bool) -> Result<Endpoint, Error> {
     let endpoint = Endpoint::from_shared(url.to_owned())?;
     let origin = url.strip_prefix("http://").filter(|_| is_tls);
     let origin = origin.and_then(|address| format!("https://{address}").parse::<Uri>().ok());

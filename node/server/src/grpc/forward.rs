@@ -1,11 +1,14 @@
 //! Forwards requests to the leader, one hop. If forwarding fails before the request is sent, nothing was appended; after that, the
 //! outcome is unknown.
 
+use std::error::Error;
 use std::future::Future;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use raftlog_access::{Guard, Identity, Permission};
+use raftlog_proto::http2::ABANDONED_CALLS_MAX;
 use raftlog_proto::v1::{self, operations_client::OperationsClient};
 use raftlog_proto::{error, reason};
 use raftlog_raft::ids::{MemberId, NodeNumber};
@@ -14,8 +17,9 @@ use raftlog_trace::TraceContext;
 use tonic::codegen::http::HeaderMap;
 use tonic::metadata::{AsciiMetadataValue, MetadataMap};
 use tonic::transport::Channel;
-use tonic::{Code, Request, Status};
+use tonic::{Code, Request, Status, TimeoutExpired};
 
+use crate::grpc::operations::timed_out;
 use crate::grpc::origin::Origin;
 use crate::grpc::refusal;
 use crate::handle::Handle;
@@ -71,6 +75,19 @@ pub(crate) struct Forwarder {
     guard: Guard,
     timeout: Duration,
     leader: Mutex<Option<ToLeader>>,
+    /// The calls that were given up or have failed since the connection was made.
+    abandoned: AtomicUsize,
+}
+
+/// Counts a call as abandoned when it is dropped, unless it was answered.
+struct Unanswered<'a>(Option<&'a AtomicUsize>);
+
+impl Drop for Unanswered<'_> {
+    fn drop(&mut self) {
+        if let Some(abandoned) = self.0 {
+            abandoned.fetch_add(1, Relaxed);
+        }
+    }
 }
 
 /// The facts about the client that the leader has to know.
@@ -121,6 +138,7 @@ impl Forwarder {
             guard,
             timeout,
             leader: Mutex::default(),
+            abandoned: AtomicUsize::new(0),
         }
     }
 
@@ -177,9 +195,11 @@ impl Forwarder {
         if let Some(to) = &*latest
             && to.address == address
             && Arc::ptr_eq(&to.settings, &settings)
+            && self.abandoned.load(Relaxed) < ABANDONED_CALLS_MAX
         {
             return Ok(to.clone());
         }
+        self.abandoned.store(0, Relaxed);
         let connecting = connect::connect_lazy(&address, &settings, self.timeout);
         let channel = connecting.map_err(|why| unreachable(&address, &why))?;
         let to = ToLeader {
@@ -207,11 +227,14 @@ impl Forwarder {
         leader: &Leader,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        tokio::select! {
+        let mut unanswered = Unanswered(Some(&self.abandoned));
+        let answer = tokio::select! {
             biased;
             answer = call => answer.map_err(|status| failure(&leader.client_address, &status)),
             () = self.succeeded(leader) => Err(broken(&leader.client_address, "another leader was elected")),
-        }
+        };
+        unanswered.0.take_if(|_| answer.is_ok());
+        answer
     }
 
     /// Returns [`GRACE`] after a leader other than `leader` is known.
@@ -255,6 +278,13 @@ pub(crate) fn failure(address: &str, status: &Status) -> Status {
         Code::InvalidArgument | Code::OutOfRange => {
             error::status(status.code(), reason::INVALID_REQUEST, status.message())
         }
+        // The timer of the call has expired: at the leader, whose answer has no source, or in the channel.
+        Code::Cancelled
+            if status.source().is_none()
+                || raftlog_text::causes(status).any(<dyn Error>::is::<TimeoutExpired>) =>
+        {
+            timed_out()
+        }
         _ => broken(address, status.message()),
     }
 }
@@ -297,9 +327,19 @@ mod tests {
             ),
             (Status::unknown("h2"), Code::Aborted, Some(reason::FORWARD_BROKEN)),
             (
-                Status::cancelled("Timeout expired"),
+                Status::from_error(Box::new(h2::Error::from(h2::Reason::CANCEL))),
                 Code::Aborted,
                 Some(reason::FORWARD_BROKEN),
+            ),
+            (
+                Status::cancelled("Timeout expired"),
+                Code::DeadlineExceeded,
+                Some(reason::TIMED_OUT),
+            ),
+            (
+                Status::from_error(Box::new(TimeoutExpired(()))),
+                Code::DeadlineExceeded,
+                Some(reason::TIMED_OUT),
             ),
             (
                 Status::deadline_exceeded("late"),

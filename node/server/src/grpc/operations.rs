@@ -336,13 +336,15 @@ impl OperationsService {
 
 /// Waits until the deadline for a call that may append an entry.
 async fn in_time<T>(deadline: Option<Instant>, call: impl Future<Output = T>) -> Result<T, Status> {
-    until(deadline, call).await.ok_or_else(|| {
-        error::status(
-            Code::DeadlineExceeded,
-            reason::TIMED_OUT,
-            "no answer within the deadline: the outcome is unknown; retry with the same session and sequence",
-        )
-    })
+    until(deadline, call).await.ok_or_else(timed_out)
+}
+
+pub(super) fn timed_out() -> Status {
+    error::status(
+        Code::DeadlineExceeded,
+        reason::TIMED_OUT,
+        "no answer within the deadline: the outcome is unknown; retry with the same session and sequence",
+    )
 }
 
 /// The output of `future`, or `None` once the deadline has passed.

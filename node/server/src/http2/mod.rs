@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use h2::{Ping, PingPong};
 use raftlog_net::listener::Connection;
+use raftlog_proto::http2::{CANCELLED_CALLS_MAX, PING_ANSWER_MAX, REMEMBERED_RESETS_MAX, STRAY_FRAMES_MAX};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use tokio_stream::{Stream, StreamExt as _};
@@ -32,14 +33,11 @@ use windows::Windows;
 
 /// Maximum number of concurrent calls on a connection. Watches and reads leave room for others.
 const STREAMS_MAX: u32 = relay::CALLS_MAX + 128;
-/// Maximum number of calls on a connection that are cancelled before this node has seen them. A process that was paused sees all calls
-/// that were cancelled meanwhile at once, which must not close the connection.
-const CANCELLED_CALLS_MAX: usize = 4_096;
 /// h2 closes a connection whose unread frames of less than 256 bytes lack this much. By default it is half of the connection's window,
 /// which a few hundred short messages would exceed in a narrow one.
 const SHORT_FRAMES_BYTES_MAX: usize = 4 << 20;
 const HEADER_BYTES_MAX: u32 = 16 << 10;
-/// A connection reconsiders its windows at this interval. It is closed if a ping is not answered within this time.
+/// A connection reconsiders its windows at this interval.
 const PERIOD: Duration = Duration::from_secs(10);
 /// A client gets a ping after this many periods without a request.
 const QUIET_PERIODS_MAX: u32 = 2;
@@ -79,6 +77,8 @@ where
         .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
         .max_concurrent_streams(STREAMS_MAX)
         .max_pending_accept_reset_streams(CANCELLED_CALLS_MAX)
+        .max_concurrent_reset_streams(REMEMBERED_RESETS_MAX)
+        .max_local_error_reset_streams(Some(STRAY_FRAMES_MAX))
         .data_frame_budget(SHORT_FRAMES_BYTES_MAX)
         .max_header_list_size(HEADER_BYTES_MAX)
         .initial_window_size(windows::NARROW_BYTES)
@@ -93,7 +93,7 @@ where
     let mut pings = Pings {
         frames: connection.ping_pong().expect("this is the first call"),
         quiet_periods: 0,
-        is_unanswered: false,
+        unanswered_for: None,
     };
     let mut periods = interval_at(Instant::now() + PERIOD, PERIOD);
     periods.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -135,20 +135,24 @@ where
 struct Pings {
     frames: PingPong,
     quiet_periods: u32,
-    is_unanswered: bool,
+    unanswered_for: Option<Duration>,
 }
 
 impl Pings {
     /// Returns whether the client is still there.
     fn end_period(&mut self, has_read: bool, context: &mut Context<'_>) -> bool {
-        if std::mem::take(&mut self.is_unanswered) {
-            return matches!(self.frames.poll_pong(context), Poll::Ready(Ok(_)));
+        if let Some(waited) = self.unanswered_for.take() {
+            if let Poll::Ready(pong) = self.frames.poll_pong(context) {
+                return pong.is_ok();
+            }
+            self.unanswered_for = Some(waited + PERIOD);
+            return waited + PERIOD < PING_ANSWER_MAX;
         }
         self.quiet_periods = if has_read { 0 } else { self.quiet_periods + 1 };
         if self.quiet_periods < QUIET_PERIODS_MAX {
             return true;
         }
-        (self.quiet_periods, self.is_unanswered) = (0, true);
+        (self.quiet_periods, self.unanswered_for) = (0, Some(Duration::ZERO));
         self.frames.send_ping(Ping::opaque()).is_ok()
     }
 }

@@ -16,7 +16,6 @@ use tonic::codegen::http::header::{CONTENT_TYPE, TE};
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request};
 use tonic::{Code, Status};
 
-use super::CALLS_MAX;
 use crate::peers::connect::Dialer;
 
 /// Timeout of connection attempts.
@@ -168,7 +167,7 @@ impl Upstream {
             .initial_max_send_streams(1)
             .enable_push(false)
             // Data that arrives for cancelled calls must not close the connection of all others.
-            .max_concurrent_reset_streams(CALLS_MAX as usize)
+            .max_concurrent_reset_streams(raftlog_proto::http2::REMEMBERED_RESETS_MAX)
             .max_local_error_reset_streams(None)
             .handshake(socket);
         let (requests, connection) = handshake.await.map_err(|error| root_cause(&error))?;

@@ -12,7 +12,6 @@ use thiserror::Error;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::codec::CompressionEncoding::Gzip;
-use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
 use crate::listen::{Listen, Listener};
@@ -110,7 +109,7 @@ pub async fn serve_until(
         .build_v1()
         .expect("the embedded descriptors are valid");
     let service = StateMachineServer::new(Service(worker)).max_decoding_message_size(MESSAGE_BYTES_MAX);
-    let server = Server::builder()
+    let server = raftlog_proto::http2::server()
         .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
         .initial_stream_window_size(4 << 20)
         .initial_connection_window_size(8 << 20)

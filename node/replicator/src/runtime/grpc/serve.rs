@@ -9,14 +9,13 @@ use raftlog_proto::only_grpc::OnlyGrpcLayer;
 use raftlog_proto::v1::operation_log_server::{OperationLogServer, SERVICE_NAME as OPERATION_LOG};
 use raftlog_proto::v1::replicator_server::{ReplicatorServer, SERVICE_NAME as REPLICATOR};
 use raftlog_proto::v1::result_log_server::{ResultLogServer, SERVICE_NAME as RESULT_LOG};
-use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, reason};
+use raftlog_proto::{DESCRIPTORS, MESSAGE_BYTES_MAX, http2, reason};
 use raftlog_tls::Audience;
 use tokio_stream::wrappers::UnixListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::codec::CompressionEncoding::Gzip;
 use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
-use tonic::transport::Server;
 use tonic::{Code, Request, Status};
 use tonic_health::ServingStatus;
 use tonic_health::pb::health_server::{HealthServer, SERVICE_NAME as HEALTH};
@@ -38,8 +37,6 @@ use crate::runtime::subjects::SubjectIndex;
 
 /// A silent connection is pinged at this interval, so that dead clients do not keep their slots.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_mins(1);
-/// The connection is closed if a ping is not answered within this time.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A connection may have this many calls more than there are places for readers. A client waits for a stream beyond that, instead of
 /// getting an answer.
 const OTHER_STREAMS_MAX: u32 = 128;
@@ -88,13 +85,14 @@ pub(in crate::runtime) async fn serve(
     routes: Routes,
     stop: CancellationToken,
 ) -> Result<(), tonic::transport::Error> {
-    let server = Server::builder()
+    let streams_max = readers_max + OTHER_STREAMS_MAX;
+    let server = http2::server()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_TIMEOUT))
+        .http2_keepalive_timeout(Some(http2::PING_ANSWER_MAX))
         .max_frame_size(raftlog_proto::FRAME_BYTES_MAX)
-        .max_concurrent_streams(readers_max + OTHER_STREAMS_MAX)
+        .max_concurrent_streams(streams_max)
         // The node relays the calls of many clients, and their cancellations must not close its connection.
-        .http2_max_pending_accept_reset_streams(Some((readers_max + OTHER_STREAMS_MAX) as usize))
+        .http2_max_pending_accept_reset_streams(Some(http2::CANCELLED_CALLS_MAX.max(streams_max as usize)))
         .layer(OnlyGrpcLayer)
         .layer(GuardLayer(guard.clone()))
         .layer(MapResponseLayer::new(outlet::connect))
