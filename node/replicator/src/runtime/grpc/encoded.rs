@@ -20,6 +20,7 @@ use tonic::Status;
 
 use crate::core::{FetchError, Operation, OperationPosition};
 use crate::runtime::grpc::operation_log::{busy_status, dropped_status};
+use crate::runtime::grpc::resume_token::Token;
 use crate::runtime::grpc::watchers::Reader;
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};
@@ -31,7 +32,7 @@ pub(super) const LIVE_MAX: Duration = Duration::from_secs(1);
 const OPERATIONS_FIELD: u32 = 1;
 /// Maximum size of the operations in a message, in bytes. A single larger operation is sent alone.
 const MESSAGE_BYTES: usize = 256 << 10;
-/// The room that is taken before operations are read, as their size is not known yet.
+/// The room that is taken before operations are read, as their size is not known yet. The last bytes are for numbers and the resume token.
 const ENCODED_BYTES_MAX: usize = OPERATION_BYTES_MAX + ENVELOPE_BYTES_MAX + SUBMITTER_BYTES_MAX + 256;
 /// The share of each lane.
 const LANE_BYTES: usize = 8 << 20;
@@ -61,6 +62,19 @@ impl Lane {
         } else {
             Self::Behind
         }
+    }
+}
+
+/// The cluster in the resume tokens of operations. Those of a read have none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Tokens(Option<ClusterId>);
+
+impl Tokens {
+    pub(super) const NONE: Self = Self(None);
+
+    /// For the next message of a call.
+    pub(super) fn of(handle: &Handle, is_watch: bool) -> Self {
+        Self(handle.cluster().borrow().filter(|_| is_watch))
     }
 }
 
@@ -129,6 +143,7 @@ pub(super) struct Draft {
     bytes_max: usize,
     ends: Option<(OperationIndex, OperationPosition)>,
     subjects: Option<Subjects>,
+    tokens: Tokens,
     permit: OwnedSemaphorePermit,
     buffers: Buffers,
 }
@@ -147,6 +162,7 @@ pub(super) struct Span {
     pub(super) first: OperationIndex,
     pub(super) last: OperationPosition,
     pub(super) bytes: usize,
+    tokens: Tokens,
 }
 
 /// A part of the budget, until this is dropped.
@@ -187,11 +203,12 @@ impl Buffers {
         lane: Lane,
         first: OperationIndex,
         to: OperationIndex,
+        tokens: Tokens,
     ) -> Result<Arc<Encoded>, Status> {
         if lane == Lane::Live {
             return self.read_shared(handle, first, |span| span.first == first).await;
         }
-        self.encode(handle, lane, first, to).await
+        self.encode(handle, lane, first, to, tokens).await
     }
 
     /// A message of [`Lane::Live`] that contains a committed operation.
@@ -211,7 +228,7 @@ impl Buffers {
         lane: Lane,
         span: Span,
     ) -> Result<Selection, Status> {
-        let (mut draft, mut next) = (self.draft_again(lane).await?, span.first);
+        let (mut draft, mut next) = (self.draft_again(lane, span).await?, span.first);
         // A read from disk may end earlier than the first read did.
         while next <= span.last.index {
             for operation in fetch(handle, next, span.last.index).await? {
@@ -226,21 +243,22 @@ impl Buffers {
     }
 
     /// Waits for room for a message. Its operations are read only then.
-    pub(super) async fn draft(&self, lane: Lane) -> Result<Draft, Status> {
+    pub(super) async fn draft(&self, lane: Lane, tokens: Tokens) -> Result<Draft, Status> {
         Ok(Draft {
             permit: self.share(lane).take().await?,
             bytes: Vec::new(),
             bytes_max: MESSAGE_BYTES,
             ends: None,
             subjects: (lane == Lane::Live).then(Subjects::default),
+            tokens,
             buffers: self.clone(),
         })
     }
 
     /// Like [`Buffers::draft`], for the operations of a message that was given up. All of them fit.
-    pub(super) async fn draft_again(&self, lane: Lane) -> Result<Draft, Status> {
+    pub(super) async fn draft_again(&self, lane: Lane, span: Span) -> Result<Draft, Status> {
         self.0.metrics.read_again.inc();
-        let mut draft = self.draft(lane).await?;
+        let mut draft = self.draft(lane, span.tokens).await?;
         draft.bytes_max = usize::MAX;
         Ok(draft)
     }
@@ -279,7 +297,7 @@ impl Buffers {
             return Ok(encoded);
         }
         let encoded = self
-            .encode(handle, Lane::Live, first, OperationIndex::MAX)
+            .encode(handle, Lane::Live, first, OperationIndex::MAX, Tokens(cluster))
             .await?;
         self.recent().add(cluster, Arc::clone(&encoded));
         Ok(encoded)
@@ -291,8 +309,9 @@ impl Buffers {
         lane: Lane,
         first: OperationIndex,
         to: OperationIndex,
+        tokens: Tokens,
     ) -> Result<Arc<Encoded>, Status> {
-        let mut draft = self.draft(lane).await?;
+        let mut draft = self.draft(lane, tokens).await?;
         let operations = fetch(handle, first, to).await?;
         draft
             .bytes
@@ -335,9 +354,12 @@ impl Draft {
     }
 
     pub(super) fn push(&mut self, operation: Operation) {
-        let (index, start) = (operation.index, self.bytes.len());
-        self.ends = Some((self.ends.map_or(index, |(first, _)| first), operation.place()));
-        let logged = wire::logged(operation);
+        let (index, position, start) = (operation.index, operation.place(), self.bytes.len());
+        self.ends = Some((self.ends.map_or(index, |(first, _)| first), position));
+        let mut logged = wire::logged(operation);
+        if let Tokens(Some(cluster)) = self.tokens {
+            logged.resume_token = Token::after(position, cluster).to_string();
+        }
         prost::encoding::message::encode(OPERATIONS_FIELD, &logged, &mut self.bytes);
         if let Some(Subjects { texts, operations }) =
             self.subjects.as_mut().filter(|_| !logged.subject.is_empty())
@@ -358,7 +380,12 @@ impl Draft {
         self.buffers.0.metrics.encoded.inc();
         Some(Arc::new(Encoded {
             bytes: self.bytes,
-            span: Span { first, last, bytes },
+            span: Span {
+                first,
+                last,
+                bytes,
+                tokens: self.tokens,
+            },
             subjects,
             room: self.buffers.room(self.permit),
         }))
@@ -386,11 +413,15 @@ impl Selection {
                 }
             }
         }
-        let (last, bytes) = (encoded.span.last, ranges.iter().map(Range::len).sum());
-        (bytes > 0).then(|| Self {
+        let span = Span {
+            first,
+            bytes: ranges.iter().map(Range::len).sum(),
+            ..encoded.span
+        };
+        (span.bytes > 0).then(|| Self {
             encoded,
             ranges,
-            span: Span { first, last, bytes },
+            span,
         })
     }
 

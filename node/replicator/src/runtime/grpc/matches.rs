@@ -10,7 +10,7 @@ use tokio::time::Instant;
 use tonic::Status;
 
 use crate::core::{Operation, OperationPosition};
-use crate::runtime::grpc::encoded::{Buffers, Draft, LIVE_MAX, Lane, Selection, Span, fetch};
+use crate::runtime::grpc::encoded::{Buffers, Draft, LIVE_MAX, Lane, Selection, Span, Tokens, fetch};
 use crate::runtime::grpc::operation_log::dropped_status;
 use crate::runtime::grpc::wire;
 use crate::runtime::handle::{Handle, Stopping};
@@ -121,7 +121,7 @@ impl Search {
 
     /// The same bytes as before, unless the operations were compacted meanwhile.
     pub(super) async fn read_again(&self, lane: Lane, span: Span) -> Result<Selection, Status> {
-        let mut draft = self.buffers.draft_again(lane).await?;
+        let mut draft = self.buffers.draft_again(lane, span).await?;
         let mut matches = Matches::new(self.clone(), span.first, Some(span.last.index), None);
         while !matches.is_done() {
             matches.gather(&mut draft, span.last.index).await?;
@@ -138,7 +138,7 @@ impl Search {
         last: OperationIndex,
         lane: Lane,
     ) -> Result<Vec<OperationIndex>, Status> {
-        let _room = self.buffers.draft(lane).await?;
+        let _room = self.buffers.draft(lane, Tokens::NONE).await?;
         let mut indexes = Vec::new();
         while next <= last {
             for operation in fetch(&self.handle, next, last).await? {
@@ -210,8 +210,8 @@ impl Matches {
         }
     }
 
-    /// Does a bounded amount of work. `lane` applies unless the call is at the end of the log.
-    pub(super) async fn step(&mut self, lane: Lane) -> Result<Step, Status> {
+    /// Does a bounded amount of work. `lane` and `tokens` apply unless the call is at the end of the log.
+    pub(super) async fn step(&mut self, lane: Lane, tokens: Tokens) -> Result<Step, Status> {
         if self.is_done() {
             return Ok(Step::Passed);
         }
@@ -219,7 +219,7 @@ impl Matches {
             return Ok(step);
         }
         let to = self.to.unwrap_or_else(|| *self.search.handle.commit().borrow());
-        let mut draft = self.search.buffers.draft(lane).await?;
+        let mut draft = self.search.buffers.draft(lane, tokens).await?;
         self.gather(&mut draft, to).await?;
         let selection = draft.finish().map(Selection::all);
         Ok(selection.map_or(Step::Passed, |selection| Step::Send(selection, lane)))

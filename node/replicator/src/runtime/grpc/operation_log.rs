@@ -5,8 +5,8 @@
 //! the previous ([`super::sending`]).
 //!
 //! * `Watch` starts at any index, even if that is not committed yet, and continues with new operations. With
-//!   `until_current` it ends where a `Read` would, and is as linearizable. It can also resume after a message
-//!   of an earlier watch, at this or another replicator ([`super::resume_token`]).
+//!   `until_current` it ends where a `Read` would, and is as linearizable. It can also resume after an operation or
+//!   a message of an earlier watch, at this or another replicator ([`super::resume_token`]).
 //! * `Read` is linearizable unless `allow_stale` is set: it first requests the commit index from the leader.
 //!   If the range ends beyond the commit index, the existing part is returned. If it begins more than one
 //!   beyond the commit index, the call fails with `OUT_OF_RANGE`.

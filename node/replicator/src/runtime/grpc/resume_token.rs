@@ -1,5 +1,6 @@
-//! Resume tokens. A token identifies the last operation that a watch returned, so that any replicator of the
-//! cluster can continue after it, or detect that it cannot. Clients treat tokens as opaque.
+//! Resume tokens. A token identifies an operation that a watch returned or passed, so that any replicator of the
+//! cluster can continue after it, or detect that it cannot. Applications treat tokens as opaque. The SDKs and the HTTP API
+//! know this format, because earlier versions send a token only for each message.
 
 use std::fmt;
 
@@ -28,22 +29,31 @@ pub(in crate::runtime) struct Token {
 }
 
 impl fmt::Display for Token {
+    /// Watches need a token for each operation, and `{:016x}` takes several times as long.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            cluster,
-            index,
-            running_hash,
-        } = self;
-        write!(
-            f,
-            "{VERSION}{:016x}{:016x}{running_hash:016x}",
-            cluster.get(),
-            index.0
-        )
+        let mut text = [0; VERSION.len() + 3 * DIGITS];
+        let (version, digits) = text.split_at_mut(VERSION.len());
+        version.copy_from_slice(VERSION.as_bytes());
+        let numbers = [self.cluster.get(), self.index.0, self.running_hash].map(u64::to_be_bytes);
+        for (pair, byte) in digits.chunks_exact_mut(2).zip(numbers.as_flattened()) {
+            pair.copy_from_slice(
+                &[byte >> 4, byte & 15].map(|digit| b"0123456789abcdef"[usize::from(digit)]),
+            );
+        }
+        f.write_str(str::from_utf8(&text).expect("the text is ASCII"))
     }
 }
 
 impl Token {
+    /// The token that continues after this operation.
+    pub(in crate::runtime) fn after(last: OperationPosition, cluster: ClusterId) -> Self {
+        Self {
+            cluster,
+            index: last.index,
+            running_hash: last.running_hash,
+        }
+    }
+
     /// Parses the text of a client, which may be anything.
     pub(in crate::runtime) fn parse(text: &str) -> Result<Self, Status> {
         Self::parsed(text).ok_or_else(|| {

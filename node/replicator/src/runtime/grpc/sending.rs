@@ -11,7 +11,7 @@ use tonic::Status;
 
 use crate::core::OperationPosition;
 use crate::runtime::grpc::contact::Contact;
-use crate::runtime::grpc::encoded::{LIVE_MAX, Lane, Selection};
+use crate::runtime::grpc::encoded::{LIVE_MAX, Lane, Selection, Tokens};
 use crate::runtime::grpc::matches::{Matches, Search, Step};
 use crate::runtime::grpc::operation_log::dropped_status;
 use crate::runtime::grpc::outlet::Outlet;
@@ -183,7 +183,11 @@ impl Sending {
                 && caught_up.is_some_and(|at: Instant| at.elapsed() < LIVE_MAX);
             let lane = if is_live { Lane::Live } else { self.outlet.lane() };
             let commit_before = *commits.borrow();
-            let encoded = self.watchers.buffers().read(&handle, lane, next, to).await?;
+            let encoded = self
+                .watchers
+                .buffers()
+                .read(&handle, lane, next, to, self.tokens())
+                .await?;
             let last = encoded.span.last;
             if last.index >= commit_before {
                 caught_up = Some(Instant::now());
@@ -212,7 +216,7 @@ impl Sending {
         // A keep-alive message may be on its way.
         self.outlet.flush().await?;
         loop {
-            let step = matches.step(self.outlet.lane()).await?;
+            let step = matches.step(self.outlet.lane(), self.tokens()).await?;
             self.next = matches.next();
             if let Some(watch) = &self.watch {
                 watch.set_next(match &step {
@@ -284,11 +288,14 @@ impl Sending {
     }
 
     fn token_at(&self, last: OperationPosition) -> Option<Token> {
-        self.handle.cluster().borrow().map(|cluster| Token {
-            cluster,
-            index: last.index,
-            running_hash: last.running_hash,
-        })
+        self.handle
+            .cluster()
+            .borrow()
+            .map(|cluster| Token::after(last, cluster))
+    }
+
+    fn tokens(&self) -> Tokens {
+        Tokens::of(&self.handle, self.watch.is_some())
     }
 
     /// Waits for a result, or until the call has to end without it. `received` is the time of the last new operation.
