@@ -3,6 +3,7 @@ package raftlog
 import (
 	"context"
 	"fmt"
+	"net"
 	"time"
 
 	"raftlog.io/sdk/go/raftlogv1"
@@ -47,7 +48,8 @@ func New(addresses string, opts ...Option) (*Client, error) {
 		return nil, fmt.Errorf("cannot create a client: %w", err)
 	}
 	c.open, c.close = context.WithCancel(context.Background())
-	c.connections = connections{open: c.open, identities: identities, dial: c.options.dial, current: map[string]*connection{}}
+	c.connections = connections{open: c.open, identities: identities, dial: c.options.dial, addresses: list, current: map[string]*connection{}}
+	c.connections.lookUp = net.DefaultResolver.LookupHost
 	c.nodes.addresses, c.readers.addresses = list, list
 	c.appends.client, c.appends.opening = c, make(chan struct{}, 1)
 	return c, nil

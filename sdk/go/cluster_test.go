@@ -58,7 +58,13 @@ func TestEventStoreThroughAFollower(t *testing.T) {
 
 	var token string
 	for batch, err := range client.WatchBatches(ctx, Selection{}) {
-		if token = must(batch, err).ResumeToken; batch.SearchedThrough == 3 {
+		for _, earlier := range must(batch, err).Operations[:max(len(batch.Operations)-1, 0)] {
+			for next, err := range client.Watch(ctx, Selection{ResumeToken: earlier.ResumeToken}) {
+				equal(t, must(next, err).Index, earlier.Index+1)
+				break
+			}
+		}
+		if token = batch.ResumeToken; batch.SearchedThrough == 3 {
 			break
 		}
 	}

@@ -2,14 +2,15 @@ package raftlog
 
 import (
 	"context"
-	"crypto/tls"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/emptypb"
 )
 
@@ -21,6 +22,11 @@ const (
 	// idle watch gets a message every 5 seconds.
 	silentChecksOfCalls, silentChecksOfStreams = 1, 6
 	signOfLifeTimeout                          = 2 * time.Second
+	// The rate that a slow link has at least: half of 1 Mbit/s. Fewer than longTransferBytes delay nothing for long.
+	slowBytesPerSecond, longTransferBytes = 64 << 10, 32 << 10
+	// If DNS takes longer than slowLookUp, this many of the client's addresses are dialed, so that each does not wait for DNS in turn.
+	slowLookUp     = 500 * time.Millisecond
+	dialedAheadMax = 16
 	// A younger connection is not replaced because of a refusal, so that many retries do not cause as many connections.
 	refusedConnectionAgeMin = time.Second
 )
@@ -31,20 +37,24 @@ type connections struct {
 	open       context.Context
 	identities *identities
 	dial       []grpc.DialOption
+	lookUp     func(ctx context.Context, host string) ([]string, error)
+	// addresses are those that the client was created with.
+	addresses []string
 
 	mu      sync.Mutex
 	current map[string]*connection
 }
 
 type connection struct {
-	address string
-	tls     *tls.Config
+	dialer
 	// dialed is closed once the following fields are set: either err, or the others.
-	dialed  chan struct{}
-	err     error
-	channel *grpc.ClientConn
-	socket  *socket
-	since   time.Time
+	dialed chan struct{}
+	err    error
+	transport
+	since time.Time
+	// unansweredBytes is the size of the requests of calls in progress, and writtenBefore is socket.written when that was last 0.
+	unansweredBytes atomic.Int64
+	writtenBefore   atomic.Uint64
 
 	// These belong to connections.mu. A connection that is no longer current is closed when its last user has left.
 	calls, streams int
@@ -62,47 +72,80 @@ type link struct {
 func (p *connections) link(ctx context.Context, address string, isStream bool) (link, *failure) {
 	id := p.identities.get(fileCheckInterval)
 	p.mu.Lock()
-	c := p.current[address]
-	if c == nil || c.tls != id.tls || c.isBroken() {
-		if c == nil && len(p.current) >= connectionsMax {
-			clear(p.current)
-		}
-		c = &connection{address: address, tls: id.tls, dialed: make(chan struct{})}
-		p.current[address] = c
-		go p.run(c)
-	}
+	c := p.connection(address, id)
 	l := link{c, p, id, isStream}
 	l.count(1)
 	p.mu.Unlock()
 
 	var f *failure
-	select {
-	case <-c.dialed:
-		if c.err == nil {
-			return l, nil
-		}
+	switch isDialed := c.isDialed() || p.await(ctx, c, id); {
+	case isDialed && c.err == nil:
+		return l, nil
+	case isDialed:
 		if f = notConnected(address, c.err); f.class == unusable && p.identities.get(0) != id {
 			f.class = unreached
 		}
-	case <-ctx.Done():
+	case c.isResolved.Load():
 		f = &failure{class: unreached, address: address, message: "no connection in time"}
+	default:
+		f = &failure{class: unreached, address: address, message: "no answer of DNS in time"}
 	}
 	l.release()
 	return link{}, f
 }
 
-func (c *connection) isBroken() bool {
+// connection returns the current connection to the address, and begins another if that is unusable. It needs p.mu.
+func (p *connections) connection(address string, id identity) *connection {
+	c := p.current[address]
+	if c == nil || c.tls != id.tls || c.isBroken() {
+		if c == nil && len(p.current) >= connectionsMax {
+			clear(p.current)
+		}
+		c = &connection{dialer: dialer{address: address, tls: id.tls, extra: p.dial, lookUp: p.lookUp}, dialed: make(chan struct{})}
+		p.current[address] = c
+		go p.run(c)
+	}
+	return c
+}
+
+// await reports whether the connection is dialed within connectWait.
+func (p *connections) await(ctx context.Context, c *connection, id identity) bool {
+	for slow, end := time.After(slowLookUp), time.After(connectWait); ; {
+		select {
+		case <-c.dialed:
+			return true
+		case <-slow:
+			if !c.isResolved.Load() {
+				p.mu.Lock()
+				for _, address := range p.addresses[:min(len(p.addresses), dialedAheadMax)] {
+					p.connection(address, id)
+				}
+				p.mu.Unlock()
+			}
+		case <-end:
+			return false
+		case <-ctx.Done():
+			return false
+		}
+	}
+}
+
+func (c *connection) isDialed() bool {
 	select {
 	case <-c.dialed:
-		return c.err != nil || c.channel.GetState() != connectivity.Ready
+		return true
 	default:
 		return false
 	}
 }
 
+func (c *connection) isBroken() bool {
+	return c.isDialed() && (c.err != nil || c.channel.GetState() != connectivity.Ready)
+}
+
 // run opens a connection, and closes it when it is no longer needed or its server is silent.
 func (p *connections) run(c *connection) {
-	c.channel, c.socket, c.err = dial(p.open, c.address, c.tls, p.dial)
+	c.transport, c.err = c.dial(p.open)
 	c.since = time.Now()
 	close(c.dialed)
 	if c.err != nil {
@@ -139,13 +182,35 @@ func (p *connections) run(c *connection) {
 }
 
 // showsLife makes a call that needs no permission. Any byte counts, because the answer may wait behind others.
+//
+// The call itself may wait behind long requests, and then the server is silent. It gets the time that they take on a slow link, provided
+// that it answers on a new connection. Behind a load balancer another server may answer there, so that alone is not enough.
 func (c *connection) showsLife(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, signOfLifeTimeout)
+	// Little was written if the server was dead before it could widen its window.
+	bytes := int(min(uint64(c.unansweredBytes.Load()), c.socket.written.Load()-c.writtenBefore.Load()))
+	limit := signOfLifeTimeout
+	isLong := bytes >= longTransferBytes
+	if isLong {
+		limit += transferTime(bytes)
+	}
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
+	if isLong {
+		defer time.AfterFunc(signOfLifeTimeout, func() {
+			if !c.isGreetedAt(ctx, c.socket.RemoteAddr()) {
+				cancel()
+			}
+		}).Stop()
+	}
 	before := c.socket.received.Load()
 	_ = c.channel.Invoke(ctx, "/grpc.health.v1.Health/Check", &emptypb.Empty{}, &emptypb.Empty{})
 	// A server that shuts down refuses new calls at once, and still answers those in progress.
 	return ctx.Err() == nil || c.socket.received.Load() != before
+}
+
+// transferTime is the time that a slow link takes for these bytes.
+func transferTime(bytes int) time.Duration {
+	return time.Duration(bytes) * time.Second / slowBytesPerSecond
 }
 
 // count needs connections.mu.
@@ -172,7 +237,12 @@ func (l link) authorize(ctx context.Context) context.Context {
 }
 
 // invoke makes one attempt of a unary call.
-func (l link) invoke(ctx context.Context, method string, request, response any) *failure {
+func (l link) invoke(ctx context.Context, method string, request, response proto.Message) *failure {
+	bytes := int64(proto.Size(request))
+	if l.unansweredBytes.Add(bytes) == bytes {
+		l.writtenBefore.Store(l.socket.written.Load())
+	}
+	defer l.unansweredBytes.Add(-bytes)
 	var server peer.Peer
 	err := l.channel.Invoke(l.authorize(ctx), method, request, response, grpc.Peer(&server))
 	if err == nil {

@@ -2,6 +2,7 @@ package raftlog
 
 import (
 	"fmt"
+	"strings"
 
 	"raftlog.io/sdk/go/raftlogv1"
 )
@@ -22,6 +23,20 @@ type logMessage struct {
 	// searchedThrough is nil from replicators of version 0.1.0.
 	searchedThrough *uint64
 	resumeToken     string
+}
+
+// tokenAfter returns the resume token of an operation from a replicator before version 0.3, which sends one only for each message. Those
+// tokens are "1.", and then the cluster, the index and the running hash, with 16 hex digits each.
+func (m logMessage) tokenAfter(at int) string {
+	const version, digits = "1.", 16
+	switch token, operation := m.resumeToken, m.operations[at]; {
+	case strings.HasPrefix(token, version) && len(token) == len(version)+3*digits:
+		return fmt.Sprintf("%s%016x%016x", token[:len(version)+digits], operation.GetIndex(), operation.GetRunningHash())
+	case at == len(m.operations)-1:
+		return token
+	default:
+		return ""
+	}
 }
 
 func newCursor(selection Selection) cursor {
@@ -70,6 +85,9 @@ func (c *cursor) advance(message logMessage, hasLimit bool) (Batch, error) {
 				return Batch{}, fmt.Errorf("it sent operation %d instead of %d", index, next)
 			}
 			operations[at], next = operationOf(logged), index+1
+			if logged.GetResumeToken() == "" {
+				operations[at].ResumeToken = message.tokenAfter(at)
+			}
 		}
 		s.From, s.ResumeToken, c.searchedThrough = next, "", max(c.searchedThrough, next-1)
 		if remaining != 0 {

@@ -1,6 +1,7 @@
 package raftlog
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -18,47 +19,162 @@ import (
 )
 
 const (
-	// connectTimeout includes the lookup of the name and the handshakes of TLS and HTTP/2.
-	connectTimeout  = 2 * time.Second
+	// A call waits this long for a connection, and then tries the next address. The lookup of the name and the handshakes of TLS and
+	// HTTP/2 continue for up to connectMax, so that an address that is only slow is ready for a later attempt.
+	connectWait, connectMax = 2 * time.Second, 30 * time.Second
+	// The next address of a name is tried after this time, while the earlier attempts continue (RFC 8305).
+	nextAddressAfter = 250 * time.Millisecond
+	// A host that takes no connection within acceptMax is dead. A server hangs if it needs more than greetingMax and these round trips.
+	// The queue of a slow link can hold each of them up for seconds.
+	acceptMax, greetingMax = 6 * time.Second, 2 * time.Second
+	greetingRoundTrips     = 16
+
 	messageBytesMax = 8 << 20
 	// A server of HTTP/2 begins with a frame of this type, which is its fourth byte.
 	settingsFrame = 4
 )
+
+var errNoAnswer = errors.New("no answer in time")
 
 // A mismatchError means that client and server do not agree on protocol or certificates, which does not change by itself.
 type mismatchError struct{ error }
 
 func (e mismatchError) Unwrap() error { return e.error }
 
-// dial returns a gRPC channel that is ready, and has this single socket for life.
+// A dialer connects to one HOST:PORT.
+type dialer struct {
+	address string
+	tls     *tls.Config
+	extra   []grpc.DialOption
+	lookUp  func(ctx context.Context, host string) ([]string, error)
+	// isResolved is set once DNS has answered.
+	isResolved atomic.Bool
+}
+
+// A transport is a gRPC channel that is ready, and has this single socket for life.
 //
 // Left to itself, gRPC would reconnect with a backoff of its own, and report the causes of failures only as text.
-func dial(ctx context.Context, address string, config *tls.Config, extra []grpc.DialOption) (*grpc.ClientConn, *socket, error) {
-	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
+type transport struct {
+	channel *grpc.ClientConn
+	socket  *socket
+}
+
+// dial begins again and again while its earlier attempts continue. They may only be slow, but the name may also have a new address by
+// now, or a load balancer may choose another node.
+func (d *dialer) dial(ctx context.Context) (transport, error) {
+	ctx, cancel := context.WithTimeout(ctx, connectMax)
 	defer cancel()
-	var conn net.Conn
-	var err error
-	transport := insecure.NewCredentials()
-	if config == nil {
-		conn, err = new(net.Dialer).DialContext(ctx, "tcp", address)
-	} else {
-		conn, err = (&tls.Dialer{Config: config}).DialContext(ctx, "tcp", address)
-		transport = handshakeDone{credentials.NewTLS(nil)}
-	}
+	attempts := slices.Repeat([]attempt{d.dialName}, int(connectMax/connectWait))
+	return race(ctx, attempts, connectWait, func(error) bool { return true })
+}
+
+// dialName tries all addresses of the name.
+func (d *dialer) dialName(ctx context.Context) (transport, error) {
+	host, port, err := net.SplitHostPort(d.address)
 	if err != nil {
-		return nil, nil, explainHandshake(err)
+		return transport{}, err
+	}
+	addresses, err := d.lookUp(ctx, host)
+	d.isResolved.Store(true)
+	if err != nil {
+		return transport{}, err
+	}
+	var attempts []attempt
+	for _, address := range addresses {
+		attempts = append(attempts, func(ctx context.Context) (transport, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(address, port))
+			if err != nil {
+				return transport{}, err
+			}
+			return d.handshake(ctx, conn)
+		})
+	}
+	return race(ctx, attempts, nextAddressAfter, func(err error) bool { return errors.As(err, new(mismatchError)) })
+}
+
+type attempt func(context.Context) (transport, error)
+
+// race returns the first transport that is ready. The next attempt begins after the interval or after a failure. race fails at a final
+// error, or else with the first error once all attempts have failed.
+func race(ctx context.Context, attempts []attempt, interval time.Duration, isFinal func(error) bool) (transport, error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	type result struct {
+		transport
+		err error
+	}
+	results := make(chan result)
+	var first error
+	for running := 0; running+len(attempts) > 0; {
+		var next <-chan time.Time
+		if len(attempts) > 0 {
+			go func(try attempt) {
+				t, err := try(ctx)
+				select {
+				case results <- result{t, err}:
+				case <-ctx.Done():
+					if err == nil {
+						t.channel.Close()
+					}
+				}
+			}(attempts[0])
+			attempts, running, next = attempts[1:], running+1, time.After(interval)
+		}
+		select {
+		case r := <-results:
+			if r.err == nil || isFinal(r.err) {
+				return r.transport, r.err
+			}
+			first, running = cmp.Or(first, r.err), running-1
+		case <-next:
+		case <-ctx.Done():
+			return transport{}, errNoAnswer
+		}
+	}
+	return transport{}, cmp.Or(first, errors.New("the name has no address"))
+}
+
+// isGreetedAt reports whether the server answers on a new connection.
+func (d *dialer) isGreetedAt(ctx context.Context, address net.Addr) bool {
+	began := time.Now()
+	conn, err := (&net.Dialer{Timeout: acceptMax}).DialContext(ctx, "tcp", address.String())
+	if err != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, greetingMax+greetingRoundTrips*time.Since(began))
+	defer cancel()
+	t, err := d.handshake(ctx, conn)
+	if err == nil {
+		t.channel.Close()
+	}
+	return err == nil
+}
+
+// handshake begins TLS, if any, and HTTP/2. It closes the connection if that fails.
+func (d *dialer) handshake(ctx context.Context, conn net.Conn) (transport, error) {
+	security := insecure.NewCredentials()
+	if d.tls != nil {
+		config := d.tls.Clone()
+		host, _, _ := net.SplitHostPort(d.address)
+		config.ServerName = cmp.Or(config.ServerName, host)
+		secured := tls.Client(conn, config)
+		if err := secured.HandshakeContext(ctx); err != nil {
+			conn.Close()
+			return transport{}, explainHandshake(err)
+		}
+		conn, security = secured, handshakeDone{credentials.NewTLS(nil)}
 	}
 	s := &socket{Conn: conn}
 	var isTaken atomic.Bool
 	channel, err := grpc.NewClient("passthrough:///server", slices.Concat([]grpc.DialOption{
-		grpc.WithAuthority(address),
+		grpc.WithAuthority(d.address),
 		grpc.WithUserAgent("raftlog-go"),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(messageBytesMax)),
 		// Fixed windows also spare the pings with which gRPC estimates the bandwidth.
 		grpc.WithStaticStreamWindowSize(4 << 20),
 		grpc.WithStaticConnWindowSize(8 << 20),
-	}, extra, []grpc.DialOption{
-		grpc.WithTransportCredentials(transport),
+	}, d.extra, []grpc.DialOption{
+		grpc.WithTransportCredentials(security),
 		grpc.WithDisableRetry(),
 		grpc.WithContextDialer(func(context.Context, string) (net.Conn, error) {
 			if isTaken.Swap(true) {
@@ -69,14 +185,14 @@ func dial(ctx context.Context, address string, config *tls.Config, extra []grpc.
 	})...)
 	if err != nil {
 		conn.Close()
-		return nil, nil, mismatchError{err}
+		return transport{}, mismatchError{err}
 	}
 	if err := awaitReady(ctx, channel, s); err != nil {
 		channel.Close()
 		conn.Close()
-		return nil, nil, explainHandshake(err)
+		return transport{}, explainHandshake(err)
 	}
-	return channel, s, nil
+	return transport{channel, s}, nil
 }
 
 func awaitReady(ctx context.Context, channel *grpc.ClientConn, s *socket) error {
@@ -89,7 +205,7 @@ func awaitReady(ctx context.Context, channel *grpc.ClientConn, s *socket) error 
 			return errors.New("the server closed the connection: check that this is the client address of a node, and whether it requires TLS")
 		}
 		if !channel.WaitForStateChange(ctx, state) {
-			return fmt.Errorf("no answer within %v", connectTimeout)
+			return errNoAnswer
 		}
 	}
 	return nil
@@ -120,11 +236,11 @@ func (handshakeDone) ClientHandshake(_ context.Context, _ string, conn net.Conn)
 
 func (h handshakeDone) Clone() credentials.TransportCredentials { return h }
 
-// A socket observes what the server sends.
+// A socket observes the traffic of a connection.
 type socket struct {
 	net.Conn
-	// received counts bytes.
-	received atomic.Uint64
+	// received and written count bytes.
+	received, written atomic.Uint64
 	// failed is the first error of Read.
 	failed   atomic.Pointer[error]
 	isClosed atomic.Bool
@@ -139,6 +255,12 @@ func (s *socket) Read(buffer []byte) (int, error) {
 		failed := err
 		s.failed.CompareAndSwap(nil, &failed)
 	}
+	return n, err
+}
+
+func (s *socket) Write(buffer []byte) (int, error) {
+	n, err := s.Conn.Write(buffer)
+	s.written.Add(uint64(n))
 	return n, err
 }
 

@@ -28,6 +28,9 @@ type Operation struct {
 	Submitter string
 	// SubmissionContinues is set if the next operation of the log was appended together with this one.
 	SubmissionContinues bool
+	// ResumeToken continues a watch exactly after this operation, also in another process: see [Selection.ResumeToken]. Store it in the
+	// same transaction as the effect of the operation. It is empty in reads.
+	ResumeToken string
 }
 
 // A Selection says which operations a read or a watch returns. The zero value selects all.
@@ -37,7 +40,7 @@ type Selection struct {
 	Subjects, Prefixes []string
 	// From is the first index; 0 means 1.
 	From uint64
-	// ResumeToken starts after the [Batch] of a watch that had this token, instead of at From. It is not for reads.
+	// ResumeToken starts after the [Operation] or [Batch] of a watch that had this token, instead of at From. It is not for reads.
 	ResumeToken string
 
 	// The remaining fields are only for reads.
@@ -106,8 +109,8 @@ func (c *Client) Watch(ctx context.Context, selection Selection) iter.Seq2[Opera
 	}
 }
 
-// WatchBatches is like [Client.Watch], with resume tokens. Also store those of batches without operations, so that the position of a
-// rare subject does not fall out of retention.
+// WatchBatches is like [Client.Watch], and also reports progress. Store the resume tokens of batches without operations too, so that
+// the position of a rare subject does not fall out of retention.
 func (c *Client) WatchBatches(ctx context.Context, selection Selection) iter.Seq2[Batch, error] {
 	return c.batches(ctx, selection, true)
 }
@@ -150,5 +153,6 @@ func operationOf(logged *raftlogv1.LoggedOperation) Operation {
 		Time:                timeOf(logged.GetTimeMicros()),
 		Submitter:           logged.GetSubmitter(),
 		SubmissionContinues: logged.GetSubmissionContinues(),
+		ResumeToken:         logged.GetResumeToken(),
 	}
 }

@@ -125,3 +125,23 @@ func TestInvalidSelectionIsRefusedAtOnce(t *testing.T) {
 		fails(t, err, ReasonInvalidRequest, NotAppended)
 	}
 }
+
+func TestEachOperationOfAWatchHasATokenOfItsOwn(t *testing.T) {
+	t.Parallel()
+	const cluster = "1.00000000000000c1"
+	for _, c := range []struct{ ofMessage, sent, want string }{
+		{cluster + "000000000000002000000000000000ff", "", cluster + "000000000000000900000000000000ab " + cluster + "000000000000000a00000000000000ab"},
+		{cluster + "000000000000002000000000000000ff", "own", "own own"},
+		{"other", "", " other"},
+	} {
+		node := &fakeNode{watch: func(_ *raftlogv1.WatchRequest, stream raftlogv1.OperationLog_WatchServer) error {
+			operations := []*raftlogv1.LoggedOperation{{Index: 9, RunningHash: 0xab, ResumeToken: c.sent}, {Index: 10, RunningHash: 0xab, ResumeToken: c.sent}}
+			return stream.Send(&raftlogv1.WatchResponse{Operations: operations, ResumeToken: c.ofMessage})
+		}}
+		for batch, err := range connect(t, node.start(t)).WatchBatches(t.Context(), Selection{From: 9}) {
+			operations := must(batch, err).Operations
+			equal(t, operations[0].ResumeToken+" "+operations[1].ResumeToken, c.want)
+			break
+		}
+	}
+}

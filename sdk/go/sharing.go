@@ -29,7 +29,7 @@ const (
 	// A request lets other goroutines run at most this often, as long as they add submissions.
 	gatheringTurnsMax = 16
 
-	// A slow operation holds up the results of the others in its request for at most this time. Its caller then waits alone.
+	// A slow operation holds up the results of the others in its request for at most this time after the transfer. Its caller then waits alone.
 	sharedWaitMax = time.Second
 	// It is less for a caller with an earlier deadline, so that the caller learns its index. But it is never less than this.
 	sharedWaitMin = 50 * time.Millisecond
@@ -304,6 +304,9 @@ func (a *appends) request(k kind, l *lane) {
 	limit, countsFor := c.options.timeout, stuckAfter
 	if k.waits {
 		limit, countsFor = sharedWaitMax, longRoundTrip
+		for _, call := range calls {
+			limit += transferTime(call.bytes)
+		}
 		for _, call := range calls {
 			limit = min(limit, max(call.deadline.Sub(sent), sharedWaitMin))
 		}

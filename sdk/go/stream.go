@@ -14,6 +14,8 @@ import (
 const (
 	// watchSilenceMin is the least time without a message after which a watch moves on. An idle watch gets one every 5 seconds.
 	watchSilenceMin = 12 * time.Second
+	// watchTransferMax limits the wait for a message of a watch while bytes keep arriving. They may be those of other streams.
+	watchTransferMax = 2 * time.Minute
 	// A watch that breaks after this time, without a reason, may only have been idle for too long for a proxy.
 	watchIdleMin = time.Second
 )
@@ -117,20 +119,15 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Only the time in which the stream is waited for counts, not that in the caller's loop.
-	silenceMax := r.client.options.timeout / 2
-	if r.isWatch {
-		silenceMax = max(silenceMax, watchSilenceMin)
-	}
-	silence := time.AfterFunc(silenceMax, cancel)
-	defer silence.Stop()
-
 	began, asked := time.Now(), r.rest
+	waitingSince, stop := began, r.limitWait(ctx, l.socket, cancel)
 	receive, err := r.open(l.authorize(ctx), l)
+	stop()
 	for isFirst := true; err == nil; isFirst = false {
 		var message logMessage
-		silence.Reset(silenceMax)
+		waitingSince, stop = time.Now(), r.limitWait(ctx, l.socket, cancel)
 		message, err = receive()
-		silence.Stop()
+		stop()
 		if isFirst && (err == nil || err == io.EOF) && isIgnored(asked, message) {
 			return &failure{class: unusable, address: address, message: "its version cannot select or resume operations: upgrade the cluster"}
 		}
@@ -161,7 +158,7 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 		err = errors.New("the server ended the stream")
 	case ctx.Err() != nil:
 		if !r.isWatch && r.failingSince.IsZero() {
-			r.failingSince = time.Now().Add(-silenceMax)
+			r.failingSince = waitingSince
 		}
 		err = errors.New("no answer in time")
 	}
@@ -172,6 +169,34 @@ func (r *reader) stream(ctx context.Context, address string) *failure {
 		r.failingSince = time.Time{}
 	}
 	return f
+}
+
+// limitWait calls cancel if a message takes too long, unless stop is called before. A silent member leaves time for another, but a long
+// message on a slow link gets all the time.
+func (r *reader) limitWait(ctx context.Context, s *socket, cancel func()) (stop func()) {
+	silenceMax, waitMax := r.client.options.timeout/2, time.Until(r.client.deadline(ctx))
+	if r.isWatch {
+		silenceMax, waitMax = max(silenceMax, watchSilenceMin), max(waitMax, watchTransferMax)
+	}
+	received, stopped := s.received.Load(), make(chan struct{})
+	timer := time.AfterFunc(silenceMax, func() {
+		for end := time.After(waitMax - silenceMax); s.received.Load()-received >= longTransferBytes; {
+			received = s.received.Load()
+			select {
+			case <-time.After(silenceMax):
+			case <-end:
+				cancel()
+				return
+			case <-stopped:
+				return
+			}
+		}
+		cancel()
+	})
+	return func() {
+		timer.Stop()
+		close(stopped)
+	}
 }
 
 // isIgnored reports whether the first message of a stream is from a replicator that does not know a part of the request.
