@@ -3,13 +3,15 @@
 use std::{future::Future, time::Duration};
 
 use raftlog_client::Endpoint;
+use raftlog_net::names::{Names, name_in};
 use tokio::{
-    net::TcpStream,
+    net::{TcpStream, lookup_host},
     task::JoinSet,
     time::{sleep, timeout},
 };
 
-const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+/// The command itself may fill the queue of a slow link.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// A command that ends sooner reports nothing but its result.
 const REPORT_AFTER: Duration = Duration::from_millis(300);
@@ -27,8 +29,25 @@ pub(crate) async fn wait_for(endpoint: &Endpoint, limit: Duration) {
 }
 
 async fn accepts(endpoint: &Endpoint) -> bool {
-    let connected = timeout(CONNECT_TIMEOUT, TcpStream::connect(endpoint.as_str())).await;
-    matches!(connected, Ok(Ok(_)))
+    for address in lookup_host(endpoint.as_str()).await.into_iter().flatten() {
+        if let Ok(Ok(_)) = timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await {
+            return true;
+        }
+    }
+    false
+}
+
+/// Waits until one of the endpoints has an address, or DNS has answered for all. Clients remember the answers, so slow DNS does not use up
+/// the short time that a command then gives each node.
+pub(crate) async fn wait_for_names(endpoints: &[Endpoint], limit: Duration) {
+    let mut lookups = JoinSet::new();
+    for endpoint in endpoints {
+        let Some(host) = name_in(endpoint.as_str()).map(str::to_owned) else {
+            return;
+        };
+        lookups.spawn(async move { Names::of_process().resolve(&host, limit).await.is_ok() });
+    }
+    while let Some(Ok(false)) = lookups.join_next().await {}
 }
 
 async fn any_accepts(endpoints: &[Endpoint]) -> bool {

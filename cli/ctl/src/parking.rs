@@ -132,6 +132,7 @@ pub(crate) struct Targets {
 impl Targets {
     pub(crate) async fn find(common: &Common, arguments: &TargetArgs) -> Result<Self, Failure> {
         let client = client(common, arguments.timeout)?;
+        crate::listening::wait_for_names(&common.endpoints, arguments.timeout).await;
         let limit = ANSWER_TIMEOUT.min(arguments.timeout);
         let views = cluster_status::fetch_distinct(&client, limit, common.origin).await;
         let situation = Situation::new(&views);

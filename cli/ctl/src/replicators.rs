@@ -15,6 +15,8 @@ use crate::{
 
 /// Time limit for the answer of each node.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same while no node has answered.
+const ANSWER_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// Interval between requests while no node answers.
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Port of the first replicator on this host, for nodes that do not report theirs, as those of earlier versions.
@@ -61,9 +63,15 @@ async fn search(common: &Common, limit: Duration, may_use_nodes: bool) -> Result
         return Ok(given.to_vec().into());
     }
     let client = common.client(Options::default())?;
-    let deadline = Instant::now() + limit;
+    let began = Instant::now();
+    let deadline = began + limit;
     loop {
-        let nodes = cluster_status::fetch(&client, ANSWER_TIMEOUT.min(limit), common.origin).await;
+        // The nodes may be too far away for the first limit.
+        let patience = ANSWER_TIMEOUT
+            .max(began.elapsed())
+            .min(ANSWER_TIMEOUT_MAX)
+            .min(limit);
+        let nodes = cluster_status::fetch(&client, patience, common.origin).await;
         let named = named(&nodes);
         let mut clusters = nodes.iter().filter_map(|node| node.status.as_ref());
         if let Some(view) = clusters.find(|view| !view.cluster_id.is_empty()) {

@@ -67,6 +67,7 @@ struct Raised {
 pub(crate) async fn run(common: &Common, arguments: &FeatureLevelArgs) -> Result<(), Failure> {
     match arguments.command {
         None => {
+            crate::listening::wait_for_names(&common.endpoints, Options::default().timeout).await;
             let levels = fetch(&Survey::new(common, ANSWER_TIMEOUT)?)
                 .await
                 .ok_or_else(|| {

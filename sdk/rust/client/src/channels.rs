@@ -1,5 +1,8 @@
 //! Caches connections to endpoints. A failed connection is dropped, so that the host name is resolved again.
 //!
+//! A caller waits only briefly for a connection, and then tries another endpoint. The attempt continues, so that an endpoint that is only
+//! slow is ready for a later call.
+//!
 //! If a name cannot be resolved, its last address is used, provided that the same cluster answers there.
 
 use std::{
@@ -7,16 +10,18 @@ use std::{
     fmt,
     future::Future,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, Once, PoisonError, atomic::AtomicUsize},
     time::{Duration, Instant},
 };
 
 use raftlog_net::names::{Names, name_in};
 use raftlog_text::{one_line, root_cause};
-use tonic::transport::{Endpoint as Settings, Error};
+use tokio::task::JoinHandle;
+use tonic::transport::Error;
 
 use crate::{
     connection::Connection,
+    dial::Dialer,
     endpoint::Endpoint,
     error::MESSAGE_CHARS_MAX,
     options::Options,
@@ -26,6 +31,8 @@ use crate::{
 
 /// Maximum number of cached connections.
 const CHANNELS_MAX: usize = 64;
+/// An attempt to connect continues for at most this time after its caller has left.
+const LATE_MAX: Duration = Duration::from_secs(30);
 /// Time after which the names of the endpoints are looked up again.
 const LOOK_UP_INTERVAL: Duration = Duration::from_mins(1);
 
@@ -35,9 +42,35 @@ type Answer = Pin<Box<dyn Future<Output = Option<u64>> + Send>>;
 
 /// The connections of one client.
 pub(crate) struct Channels {
-    open: Mutex<BTreeMap<Endpoint, Connection>>,
+    open: Arc<Open>,
+    /// The attempts to connect that continue without a caller, at most one for each endpoint.
+    late: Mutex<BTreeMap<Endpoint, JoinHandle<()>>>,
+    /// See [`Dialer::deaths`].
+    deaths: Arc<AtomicUsize>,
     security: Security,
     outage: Arc<Outage>,
+}
+
+/// The cached connections.
+#[derive(Default)]
+struct Open(Mutex<BTreeMap<Endpoint, Connection>>);
+
+impl Open {
+    fn get(&self, endpoint: &Endpoint, identity: &Identity) -> Option<Connection> {
+        self.lock().get(endpoint)?.with_identity(identity)
+    }
+
+    fn insert(&self, endpoint: Endpoint, connection: Connection) {
+        let mut open = self.lock();
+        if open.len() >= CHANNELS_MAX {
+            open.pop_first();
+        }
+        open.insert(endpoint, connection);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Endpoint, Connection>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 /// Why there is no connection to an endpoint.
@@ -74,6 +107,7 @@ struct Outage {
     names: Names,
     /// The host names of the endpoints.
     hosts: BTreeSet<String>,
+    first_look_up: Once,
     cluster_of: ClusterOf,
     state: Mutex<State>,
 }
@@ -94,11 +128,14 @@ impl Channels {
     ) -> Self {
         let hosts = endpoints.iter().filter_map(|endpoint| name_in(endpoint.as_str()));
         Self {
-            open: Mutex::default(),
+            open: Arc::default(),
+            late: Mutex::default(),
+            deaths: Arc::default(),
             security,
             outage: Arc::new(Outage {
                 names,
                 hosts: hosts.map(str::to_owned).collect(),
+                first_look_up: Once::new(),
                 cluster_of,
                 state: Mutex::default(),
             }),
@@ -113,22 +150,15 @@ impl Channels {
         timeout: Duration,
     ) -> Result<Connection, NoConnection> {
         let identity = self.security.identity();
-        let cached = self.lock().get(endpoint).cloned();
-        let cached = cached.and_then(|connection| connection.with_identity(&identity));
-        let connection = if let Some(connection) = cached {
+        let connection = if let Some(connection) = self.open.get(endpoint, &identity) {
             connection
         } else {
-            let connecting = self.outage.connect(endpoint, identity.clone(), options, timeout);
-            let connection = connecting.await.map_err(|failed| NoConnection {
+            // Boxed, because few calls connect.
+            let connecting = Box::pin(self.connect(endpoint, &identity, options, timeout));
+            connecting.await.map_err(|failed| NoConnection {
                 is_untrusted: failed.is_untrusted && !self.security.has_replaced(&identity),
                 ..failed
-            })?;
-            let mut open = self.lock();
-            if open.len() >= CHANNELS_MAX {
-                open.pop_first();
-            }
-            open.insert(endpoint.clone(), connection.clone());
-            connection
+            })?
         };
         if self.outage.is_due() {
             let (outage, connection) = (Arc::clone(&self.outage), connection.clone());
@@ -149,11 +179,47 @@ impl Channels {
 
     /// Drops the connection to `endpoint` from the cache; pending calls on it continue.
     pub(crate) fn forget(&self, endpoint: &Endpoint) {
-        self.lock().remove(endpoint);
+        self.open.lock().remove(endpoint);
     }
 
-    fn lock(&self) -> std::sync::MutexGuard<'_, BTreeMap<Endpoint, Connection>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Makes a connection, and caches it.
+    async fn connect(
+        &self,
+        endpoint: &Endpoint,
+        identity: &Identity,
+        options: &Options,
+        timeout: Duration,
+    ) -> Result<Connection, NoConnection> {
+        let dialer = Dialer {
+            names: self.outage.names.clone(),
+            endpoint: endpoint.clone(),
+            identity: identity.clone(),
+            options: *options,
+            deaths: Arc::clone(&self.deaths),
+        };
+        let (outage, open, key) = (Arc::clone(&self.outage), Arc::clone(&self.open), endpoint.clone());
+        let mut connecting = Box::pin(async move {
+            let connected = outage.connect(dialer, timeout).await;
+            connected.inspect(|connection| open.insert(key, connection.clone()))
+        });
+        if let Ok(connected) = tokio::time::timeout(timeout, &mut connecting).await {
+            return connected;
+        }
+        if let Some(of_earlier_attempt) = self.open.get(endpoint, identity) {
+            return Ok(of_earlier_attempt);
+        }
+        let mut late = self.late.lock().unwrap_or_else(PoisonError::into_inner);
+        late.retain(|_, attempt| !attempt.is_finished());
+        if late.len() < CHANNELS_MAX {
+            // A later call reports its own failure.
+            let continued = async { drop(tokio::time::timeout(LATE_MAX, connecting).await) };
+            late.entry(endpoint.clone())
+                .or_insert_with(|| tokio::spawn(continued));
+        }
+        Err(NoConnection::new(
+            Cause::TimedOut,
+            format!("no connection within {} ms", timeout.as_millis()),
+        ))
     }
 }
 
@@ -164,44 +230,27 @@ impl fmt::Debug for Channels {
 }
 
 impl Outage {
+    /// `patience` limits only the wait for DNS, whose answer is remembered in any case.
     async fn connect(
-        &self,
-        endpoint: &Endpoint,
-        identity: Identity,
-        options: &Options,
-        timeout: Duration,
+        self: Arc<Self>,
+        dialer: Dialer,
+        patience: Duration,
     ) -> Result<Connection, NoConnection> {
-        let keep_alive = options.keep_alive;
-        let settings = |settings: Settings| {
-            settings
-                .http2_keep_alive_interval(keep_alive)
-                .keep_alive_timeout(keep_alive)
-                .initial_connection_window_size(8 << 20)
-                .initial_stream_window_size(4 << 20)
-        };
-        let uri = endpoint.uri();
-        let connecting = async {
-            let certificates = identity
-                .certificates()
-                .map(|certificates| (**certificates).clone());
-            let opened = self.names.connect(&uri, certificates, timeout, settings).await?;
-            let connection = Connection::new(opened.channel, identity);
-            if opened.is_remembered && !self.is_same_cluster(connection.clone()).await {
-                return Err(NoConnection::new(
-                    Cause::Other,
-                    "its name cannot be resolved, and its last address is not known to be of this cluster"
-                        .to_owned(),
-                ));
-            }
-            Ok(connection)
-        };
-        match tokio::time::timeout(timeout, connecting).await {
-            Ok(connected) => connected,
-            Err(_) => Err(NoConnection::new(
-                Cause::TimedOut,
-                format!("no connection within {} ms", timeout.as_millis()),
-            )),
+        // With slow DNS, each endpoint would otherwise wait for its own answer in turn.
+        self.first_look_up
+            .call_once(|| self.hosts.iter().for_each(|host| self.names.look_ahead(host)));
+        let resolved = dialer.resolve(patience).await.map_err(|error| {
+            NoConnection::new(Cause::Other, one_line(&root_cause(&error), MESSAGE_CHARS_MAX))
+        })?;
+        let connection = dialer.open(resolved.addresses).await?;
+        if resolved.failure.is_some() && !self.is_same_cluster(connection.clone()).await {
+            return Err(NoConnection::new(
+                Cause::Other,
+                "its name cannot be resolved, and its last address is not known to be of this cluster"
+                    .to_owned(),
+            ));
         }
+        Ok(connection)
     }
 
     async fn is_same_cluster(&self, connection: Connection) -> bool {
@@ -236,7 +285,7 @@ impl Outage {
         }
     }
 
-    fn state(&self) -> std::sync::MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -249,7 +298,7 @@ mod tests {
         sync::atomic::{AtomicBool, AtomicU64, Ordering},
     };
 
-    use tokio::net::TcpListener;
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
     use super::*;
     use crate::credentials::Credentials;
@@ -284,5 +333,31 @@ mod tests {
         assert!(other.unwrap_err().message.contains("cannot be resolved"));
         cluster.store(5, Ordering::Relaxed);
         channels.get(&endpoints[1], &options, timeout).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn short_waits_add_up_to_a_connection_behind_dead_addresses() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let port = listener.local_addr().unwrap().port();
+        // A listener whose queue is full answers nothing.
+        let dead = SocketAddr::from(([127, 0, 0, 2], port));
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(dead).unwrap();
+        let _full = (socket.listen(0).unwrap(), TcpStream::connect(dead).await.unwrap());
+        let addresses = vec![dead, dead, listener.local_addr().unwrap()];
+        let names = Names::new(Arc::new(move |_| {
+            Box::pin(std::future::ready(Ok(addresses.clone())))
+        }));
+        let endpoints = Endpoint::parse_list(&format!("node:{port}")).unwrap();
+        let security = Security::new(Credentials::default(), &endpoints).unwrap();
+        let channels = Channels::new(
+            &endpoints,
+            security,
+            names,
+            Arc::new(|_| Box::pin(async { None })),
+        );
+        let (options, wait) = (Options::default(), Duration::from_millis(100));
+        let attempts = async { while channels.get(&endpoints[0], &options, wait).await.is_err() {} };
+        tokio::time::timeout(LATE_MAX, attempts).await.unwrap();
     }
 }

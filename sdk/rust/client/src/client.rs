@@ -367,7 +367,10 @@ impl Client {
                 self.call_until(deadline, maybe_appended, call, |channel, remaining| {
                     let mut request = Request::new(message.clone());
                     request.set_timeout(remaining);
-                    async move { operations(channel).submit_client_request(request).await }
+                    async move {
+                        let _upload = channel.upload(request.get_ref().operation.len());
+                        operations(channel).submit_client_request(request).await
+                    }
                 }),
             )
             .await?;
@@ -429,7 +432,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn probe(&self, endpoint: &Endpoint, timeout: Duration) -> Result<NodeStatus, ProbeError> {
         let fetch = async {
-            let channel = self.connect(endpoint, timeout).await?;
+            let channel = self.connect_within(endpoint, timeout).await?;
             let status = status_through(channel).await;
             status.map_err(|status| self.attempt_failed(endpoint, &status))
         };
@@ -537,7 +540,7 @@ impl Client {
         request: v1::DownloadSnapshotRequest,
     ) -> Result<Streaming<v1::DownloadSnapshotResponse>, Status> {
         let timeout = self.options().timeout;
-        let connected = self.connect(endpoint, timeout).await;
+        let connected = self.connect_within(endpoint, timeout).await;
         let channel = connected.map_err(|failed| Status::unavailable(failed.message))?;
         let answer = match ClusterClient::new(channel.clone())
             .download_snapshot(request)
@@ -625,6 +628,7 @@ impl Client {
                 Err(failed) => failed,
                 Ok(channel) => {
                     let identity = channel.identity().clone();
+                    let remaining = deadline.saturating_duration_since(Instant::now());
                     match tokio::time::timeout(remaining, attempt(channel, remaining)).await {
                         Ok(Ok(response)) => return Ok((response.into_inner(), target)),
                         Ok(Err(status)) => self.attempt_failed_as(&identity, &target, &status),
@@ -659,11 +663,19 @@ impl Client {
         target: &Endpoint,
         remaining: Duration,
     ) -> Result<Connection, FailedAttempt> {
-        let options = self.options();
-        let timeout = options.connect_timeout.min(remaining);
+        self.connect_within(target, self.options().connect_timeout.min(remaining))
+            .await
+    }
+
+    /// Like [`Client::connect`], for a call that has no other endpoint to try.
+    async fn connect_within(
+        &self,
+        target: &Endpoint,
+        timeout: Duration,
+    ) -> Result<Connection, FailedAttempt> {
         self.shared
             .channels
-            .get(target, options, timeout)
+            .get(target, self.options(), timeout)
             .await
             .map_err(|failed| FailedAttempt {
                 failure: if failed.is_untrusted {

@@ -1,27 +1,35 @@
 //! An open connection with the identity of the client.
 
-use std::task::{Context, Poll};
+use std::{
+    sync::Arc,
+    task::{Context, Poll},
+};
 
 use http::{Request, Response, header::AUTHORIZATION};
 use raftlog_trace::TraceContext;
 use tonic::{body::Body, transport::Channel};
 use tower::Service;
 
-use crate::security::Identity;
+use crate::{
+    activity::{Activity, CountedBody, CountedCall, Upload},
+    security::Identity,
+};
 
 /// An open connection. Its calls carry the token of the client, and the trace context of their task.
 #[derive(Clone, Debug)]
 pub(crate) struct Connection {
     channel: Channel,
+    activity: Arc<Activity>,
     identity: Identity,
     sends_token: bool,
 }
 
 impl Connection {
     /// `identity` has a token only on a channel with TLS.
-    pub(crate) fn new(channel: Channel, identity: Identity) -> Self {
+    pub(crate) fn new(channel: Channel, activity: Arc<Activity>, identity: Identity) -> Self {
         Self {
             channel,
+            activity,
             identity,
             sends_token: true,
         }
@@ -37,17 +45,22 @@ impl Connection {
         &self.identity
     }
 
-    /// The same connection with a newer token; `None` if the certificates are others.
+    /// Announces the size of requests. Keep the result until they are answered, so that a slow link gets time for them.
+    pub(crate) fn upload(&self, bytes: usize) -> Upload {
+        Upload::new(Arc::clone(&self.activity), bytes)
+    }
+
+    /// The same connection with a newer token; `None` if the certificates are others, or if it takes no further calls.
     pub(crate) fn with_identity(&self, identity: &Identity) -> Option<Self> {
-        let is_usable = self.identity.has_same_certificates(identity);
-        is_usable.then(|| Self::new(self.channel.clone(), identity.clone()))
+        let is_usable = self.identity.has_same_certificates(identity) && !self.activity.is_worn_out();
+        is_usable.then(|| Self::new(self.channel.clone(), Arc::clone(&self.activity), identity.clone()))
     }
 }
 
 impl Service<Request<Body>> for Connection {
-    type Response = Response<Body>;
+    type Response = Response<CountedBody>;
     type Error = tonic::transport::Error;
-    type Future = <Channel as Service<Request<Body>>>::Future;
+    type Future = CountedCall;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         self.channel.poll_ready(context)
@@ -62,6 +75,6 @@ impl Service<Request<Body>> for Connection {
         if let Some(context) = TraceContext::current() {
             context.add_to(request.headers_mut());
         }
-        self.channel.call(request)
+        CountedCall::new(Arc::clone(&self.activity), self.channel.call(request))
     }
 }

@@ -79,6 +79,12 @@ impl Endpoint {
     pub(crate) fn uri(&self) -> String {
         format!("http://{}", self.address)
     }
+
+    pub(crate) fn host_and_port(&self) -> (&str, u16) {
+        let parts = self.address.rsplit_once(':');
+        let parts = parts.and_then(|(host, port)| Some((host, port.parse().ok()?)));
+        parts.expect("an endpoint is HOST:PORT")
+    }
 }
 
 impl PartialEq for Endpoint {

@@ -75,20 +75,24 @@
 //! After any [`Error`] of a submission except [`Error::Unknown`], nothing was appended. [`AppendError::was_appended`] says the same
 //! about an append.
 
+mod activity;
 mod append;
 mod batches;
 mod channels;
 mod client;
 mod connection;
 mod credentials;
+mod dial;
 mod endpoint;
 mod error;
 mod execution;
+mod liveness;
 mod operation_log;
 mod options;
 #[doc(hidden)]
 pub mod probe;
 mod results;
+mod resume_token;
 mod retry;
 mod security;
 mod selection;

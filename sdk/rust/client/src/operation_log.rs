@@ -27,6 +27,7 @@ use crate::{
     endpoint::Endpoint,
     error::{Class, Error, describe, is_denied, reason_of, reason_of_denial},
     options::Options,
+    resume_token,
     retry::{Attempts, Failure, Step, Verdict},
     security::{Identity, Security},
     selection::{Count, History, Selection},
@@ -63,6 +64,8 @@ struct Shared {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Batch {
     /// The operations in order. Without a filter there are no gaps, also between batches of the same [`Watch`].
+    ///
+    /// In a watch, each has a `resume_token` that continues exactly after it, also if the replicator is of version 0.2.0.
     pub operations: Vec<LoggedOperation>,
     /// Commit index of the replicator when it sent the batch.
     pub commit_index: u64,
@@ -138,7 +141,7 @@ impl OperationLog {
         self.start(selection, Mode::Watch { until_current })
     }
 
-    /// Continues a watch after the batch that contained `resume_token`, for example in another process. See [`OperationLog::watch`]
+    /// Continues a watch after the operation or batch that had `resume_token`, for example in another process. See [`OperationLog::watch`]
     /// for the other parameters.
     ///
     /// The watch ends with [`Error::OtherPast`] if the cluster holds a different history than the operations that were read before. Every
@@ -437,7 +440,8 @@ impl Opened {
     /// The next message with its `searched_through`. Fails with `UNIMPLEMENTED` if the replicator has ignored a part of the request.
     async fn message(&mut self) -> Result<Option<Message>, Status> {
         let message = match &mut self.source {
-            Source::Watch(stream) => stream.message().await?.map(|message: WatchResponse| {
+            Source::Watch(stream) => stream.message().await?.map(|mut message: WatchResponse| {
+                resume_token::complete(&mut message);
                 let batch = Batch {
                     operations: message.operations,
                     commit_index: message.commit_index,

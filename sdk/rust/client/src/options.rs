@@ -9,14 +9,16 @@ use crate::retry::Backoff;
 pub struct Options {
     /// Time limit for a call, including all retries; for a stream, for the time without progress. Default: 15 s.
     pub timeout: Duration,
-    /// Time limit for connecting to an endpoint. Default: 1 s.
+    /// How long a call waits for a connection before it tries the next endpoint. The attempt continues, so slow DNS or a slow handshake
+    /// only has to fit into `timeout`. Default: 1 s.
     pub connect_timeout: Duration,
     /// Time limit for connecting to the leader's address and confirming that it leads this cluster. After a timeout the
     /// current endpoint continues to forward requests, so clients work through port-forwards. Default: 250 ms.
     pub follow_timeout: Duration,
     /// Whether to connect directly to the leader. Default: true.
     pub follow_leader: bool,
-    /// Interval between pings on a connection with pending calls, and the time limit for their answers. Default: 2 s.
+    /// A connection with pending calls sends a ping after this time of silence, and is closed if no byte arrives within this time again.
+    /// Long requests extend that by a second for each 64 KiB, if the server answers on a new connection. Default: 2 s.
     pub keep_alive: Duration,
     /// Delay between attempts.
     pub backoff: Backoff,

@@ -51,7 +51,7 @@ impl Selection {
         self
     }
 
-    /// Starts after the batch that contained this token, instead of at an index. It cannot be combined with [`Selection::to_index`],
+    /// Starts after the operation or batch that had this token, instead of at an index. It cannot be combined with [`Selection::to_index`],
     /// [`Selection::limit`] or [`Selection::last`].
     pub fn resume(mut self, resume_token: impl Into<String>) -> Self {
         (self.from_index, self.resume_token) = (0, Some(resume_token.into()));

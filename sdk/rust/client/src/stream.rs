@@ -219,7 +219,8 @@ impl Driver {
             // Cannot fail, as the queue is empty.
             let _ = messages.try_send(self.first_message());
         }
-        let mut client = operations(channel);
+        let mut client = operations(channel.clone());
+        let mut upload = channel.upload(self.window.bytes());
         let opening = client.submit_stream(ReceiverStream::new(queue));
         let mut answers = match tokio::time::timeout(self.remaining(), opening).await {
             Ok(Ok(response)) => response.into_inner(),
@@ -228,6 +229,11 @@ impl Driver {
         };
         loop {
             self.fill_window();
+            // The new size counts before the old one is dropped, as the bytes in transit stay the same.
+            drop(std::mem::replace(
+                &mut upload,
+                channel.upload(self.window.bytes()),
+            ));
             if !self.input_open && !self.window.has_unsent() {
                 messages = None;
             }

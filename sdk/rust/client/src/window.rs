@@ -71,6 +71,11 @@ impl Window {
         self.operations.is_empty()
     }
 
+    /// The size of all unanswered operations.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     pub(crate) fn has_unsent(&self) -> bool {
         self.sent < self.operations.len()
     }

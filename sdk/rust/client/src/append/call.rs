@@ -100,6 +100,7 @@ impl Client {
                 let mut request = Request::new(message.clone());
                 request.set_timeout(remaining);
                 async move {
+                    let _upload = channel.upload(append.submission.bytes());
                     let mut response = outcome::request(channel, request).await?.into_inner();
                     let only = response.outcomes.pop();
                     let only =

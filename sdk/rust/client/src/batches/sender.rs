@@ -15,6 +15,7 @@ use crate::{
     connection::Connection,
     endpoint::Endpoint,
     error::Class,
+    liveness::transfer_time,
     retry::Failure,
 };
 
@@ -24,7 +25,7 @@ const MESSAGES_MAX: usize = 4;
 const PARTIAL_MESSAGES_MAX: usize = 2;
 /// That limit ends at this round trip, as between regions: waiting for an earlier message would cost far more than an fsync.
 const LONG_ROUND_TRIP: Duration = Duration::from_millis(25);
-/// A message waits this long for executions, so that a slow operation does not hold up the others. Its caller then waits by itself.
+/// After its transfer, a message waits this long for executions, so that a slow operation does not hold up the others. Its caller then waits by itself.
 const EXECUTION_MAX: Duration = Duration::from_secs(1);
 /// A message waits for at most this many turns of the runtime's other tasks.
 const GATHERING_TURNS_MAX: usize = 16;
@@ -41,6 +42,12 @@ pub(super) struct Sender<T: Shareable> {
     batches: Arc<Batches<T>>,
     is_gathering: bool,
     is_counted: bool,
+}
+
+struct Message<T: Shareable> {
+    request: T::Request,
+    /// The size of its submissions.
+    bytes: usize,
 }
 
 /// The sequences in a message, and their callers.
@@ -151,7 +158,7 @@ impl<T: Shareable> Sender<T> {
     }
 
     /// Takes the submissions for a message.
-    fn take(&self, session: &Arc<SharedSession>) -> (T::Request, Batch<T>) {
+    fn take(&self, session: &Arc<SharedSession>) -> (Message<T>, Batch<T>) {
         let (taken, acknowledged_through) = {
             let (mut state, mut sequences) = (self.batches.lock(), session.sequences());
             if sequences.room() == 0 {
@@ -163,6 +170,7 @@ impl<T: Shareable> Sender<T> {
                 sequences.acknowledged_through(),
             )
         };
+        let bytes = taken.iter().map(|taken| taken.operation.bytes()).sum();
         let mut batch = Vec::with_capacity(taken.len());
         let submissions = taken.into_iter().map(|taken| {
             let sequence = PendingSequence {
@@ -178,7 +186,7 @@ impl<T: Shareable> Sender<T> {
             self.batches.wait_for,
             submissions,
         );
-        (request, batch)
+        (Message { request, bytes }, batch)
     }
 }
 
@@ -186,7 +194,7 @@ impl<T: Shareable> Batches<T> {
     async fn send(
         &self,
         client: &Client,
-        (message, batch): (T::Request, Batch<T>),
+        (message, batch): (Message<T>, Batch<T>),
         to: (&Endpoint, Connection),
     ) {
         if batch.is_empty() {
@@ -208,13 +216,17 @@ impl<T: Shareable> Batches<T> {
         &self,
         client: &Client,
         (target, channel): (&Endpoint, Connection),
-        message: T::Request,
+        message: Message<T>,
     ) -> Result<T::Response, Earlier> {
         let timeout = match self.wait_for {
             WaitFor::Committed => client.options().timeout,
-            WaitFor::Executed => client.options().timeout.min(EXECUTION_MAX),
+            WaitFor::Executed => client
+                .options()
+                .timeout
+                .min(EXECUTION_MAX + transfer_time(message.bytes)),
         };
-        let mut request = Request::new(message);
+        let _upload = channel.upload(message.bytes);
+        let mut request = Request::new(message.request);
         request.set_timeout(timeout);
         let identity = channel.identity().clone();
         let sent = Instant::now();

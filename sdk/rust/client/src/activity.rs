@@ -1,0 +1,153 @@
+//! What the calls of a connection are doing. [`crate::liveness`] decides from it whether a silent server is dead.
+
+use std::{
+    pin::Pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    task::{Context, Poll, ready},
+};
+
+use bytes::Bytes;
+use http::Response;
+use http_body::{Body as _, Frame};
+use raftlog_proto::http2::ABANDONED_CALLS_MAX;
+use tonic::{
+    Status,
+    body::Body,
+    transport::{Error, channel::ResponseFuture},
+};
+
+/// The counters of a connection.
+#[derive(Debug, Default)]
+pub(crate) struct Activity {
+    signs_of_life: AtomicUsize,
+    calls: AtomicUsize,
+    unanswered_bytes: AtomicUsize,
+    /// Since there were last no unanswered bytes.
+    written_bytes: AtomicUsize,
+    abandoned_calls: AtomicUsize,
+}
+
+impl Activity {
+    /// Changes whenever bytes arrive, or a call takes some that arrived earlier. hyper sends no ping in either case.
+    pub(crate) fn signs_of_life(&self) -> usize {
+        self.signs_of_life.load(Relaxed)
+    }
+
+    pub(crate) fn add_sign_of_life(&self) {
+        self.signs_of_life.fetch_add(1, Relaxed);
+    }
+
+    pub(crate) fn has_calls(&self) -> bool {
+        self.calls.load(Relaxed) > 0
+    }
+
+    pub(crate) fn add_written(&self, bytes: usize) {
+        self.written_bytes.fetch_add(bytes, Relaxed);
+    }
+
+    /// How much of all [`Upload`]s may be on its way. That is little if the server was dead before it could widen its window.
+    pub(crate) fn bytes_in_transit(&self) -> usize {
+        self.unanswered_bytes
+            .load(Relaxed)
+            .min(self.written_bytes.load(Relaxed))
+    }
+
+    /// Whether further calls need another connection.
+    pub(crate) fn is_worn_out(&self) -> bool {
+        self.abandoned_calls.load(Relaxed) >= ABANDONED_CALLS_MAX
+    }
+}
+
+/// Bytes of requests that may still be on their way to the server, until this is dropped.
+#[derive(Debug)]
+#[must_use]
+pub(crate) struct Upload {
+    activity: Arc<Activity>,
+    bytes: usize,
+}
+
+impl Upload {
+    pub(crate) fn new(activity: Arc<Activity>, bytes: usize) -> Self {
+        if activity.unanswered_bytes.fetch_add(bytes, Relaxed) == 0 {
+            activity.written_bytes.store(0, Relaxed);
+        }
+        Self { activity, bytes }
+    }
+}
+
+impl Drop for Upload {
+    fn drop(&mut self) {
+        self.activity.unanswered_bytes.fetch_sub(self.bytes, Relaxed);
+    }
+}
+
+/// Counts a call as in progress until it is dropped.
+struct InProgress {
+    activity: Arc<Activity>,
+    has_ended: bool,
+}
+
+impl Drop for InProgress {
+    fn drop(&mut self) {
+        self.activity.calls.fetch_sub(1, Relaxed);
+        if !self.has_ended {
+            self.activity.abandoned_calls.fetch_add(1, Relaxed);
+        }
+    }
+}
+
+/// A call until its response begins.
+pub(crate) struct CountedCall {
+    response: ResponseFuture,
+    call: Option<InProgress>,
+}
+
+impl CountedCall {
+    pub(crate) fn new(activity: Arc<Activity>, response: ResponseFuture) -> Self {
+        activity.calls.fetch_add(1, Relaxed);
+        let has_ended = false;
+        Self {
+            response,
+            call: Some(InProgress { activity, has_ended }),
+        }
+    }
+}
+
+impl Future for CountedCall {
+    type Output = Result<Response<CountedBody>, Error>;
+
+    fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
+        let response = ready!(Pin::new(&mut self.response).poll(context))?;
+        let mut call = self.call.take().expect("a future is not polled after its end");
+        call.has_ended = response.body().is_end_stream();
+        Poll::Ready(Ok(response.map(|body| CountedBody { body, call })))
+    }
+}
+
+/// The rest of a call.
+pub(crate) struct CountedBody {
+    body: Body,
+    call: InProgress,
+}
+
+impl http_body::Body for CountedBody {
+    type Data = Bytes;
+    type Error = Status;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, Status>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context));
+        self.call.activity.add_sign_of_life();
+        self.call.has_ended = !matches!(&frame, Some(Ok(frame)) if frame.is_data());
+        Poll::Ready(frame)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+}

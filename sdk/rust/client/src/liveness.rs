@@ -1,0 +1,187 @@
+//! Closes a socket whose server is dead or hangs, and keeps one that is only slow.
+//!
+//! hyper pings a server that has been silent for `keep_alive`. It does not judge the answer, which may wait behind megabytes:
+//! * Behind those of the server. So any byte counts as an answer.
+//! * Behind those of the client, and then the server is silent. It gets the time that they take on a slow link, provided that it answers on
+//!   a new connection. Behind a load balancer another server may answer there, so that alone is not enough.
+
+use std::{
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use raftlog_net::names::Socket;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::mpsc,
+    time::sleep,
+};
+
+use crate::activity::Activity;
+
+/// A socket is checked this many times within `keep_alive`.
+const CHECKS: u32 = 4;
+/// Half of 1 Mbit/s.
+const SLOW_BYTES_PER_SECOND: u32 = 64 << 10;
+/// Fewer bytes delay no ping for long.
+const LONG_UPLOAD_BYTES: usize = 32 << 10;
+
+/// The time that a slow link takes for these bytes.
+pub(crate) fn transfer_time(bytes: usize) -> Duration {
+    Duration::from_secs(bytes as u64) / SLOW_BYTES_PER_SECOND
+}
+
+/// A socket that fails once its [`Watchdog`] has ended.
+pub(crate) struct Watched {
+    socket: Box<dyn Socket>,
+    activity: Arc<Activity>,
+    wake_ups: mpsc::Receiver<()>,
+}
+
+/// Observes a [`Watched`] socket.
+pub(crate) struct Watchdog {
+    activity: Arc<Activity>,
+    interval: Duration,
+    wake_ups: mpsc::Sender<()>,
+}
+
+pub(crate) fn watch(
+    socket: Box<dyn Socket>,
+    activity: Arc<Activity>,
+    keep_alive: Duration,
+) -> (Watched, Watchdog) {
+    let (sender, wake_ups) = mpsc::channel(1);
+    let watchdog = Watchdog {
+        activity: Arc::clone(&activity),
+        interval: keep_alive / CHECKS,
+        wake_ups: sender,
+    };
+    (
+        Watched {
+            socket,
+            activity,
+            wake_ups,
+        },
+        watchdog,
+    )
+}
+
+impl Watchdog {
+    /// Returns true when the server is dead, and false when the socket was closed. `answers_anew` tries a new connection.
+    pub(crate) async fn finds_dead<F: Future<Output = bool>>(&self, answers_anew: impl Fn() -> F) -> bool {
+        let dead = async {
+            loop {
+                let signs = self.ping_unanswered().await;
+                let bytes = self.activity.bytes_in_transit();
+                if bytes < LONG_UPLOAD_BYTES {
+                    return;
+                }
+                tokio::select! {
+                    () = self.sign_after(signs) => {}
+                    () = sleep(transfer_time(bytes)) => return,
+                    false = answers_anew() => if self.activity.signs_of_life() == signs { return },
+                }
+            }
+        };
+        tokio::select! {
+            () = dead => true,
+            () = self.wake_ups.closed() => false,
+        }
+    }
+
+    /// Waits until the server has been silent for `keep_alive` after a ping, and returns the signs of life until then. This counts checks
+    /// and not time, because the process may have been paused.
+    async fn ping_unanswered(&self) -> usize {
+        let (mut signs, mut silent) = (self.activity.signs_of_life(), 0);
+        while silent < 2 * CHECKS {
+            sleep(self.interval).await;
+            let before = std::mem::replace(&mut signs, self.activity.signs_of_life());
+            silent = if signs == before { silent + 1 } else { 0 };
+            if !self.activity.has_calls() {
+                // The next call brings a ping at once.
+                silent = silent.min(CHECKS - 1);
+            } else if silent >= CHECKS {
+                // hyper misses that ping if its task runs just before the call is counted there. A full queue wakes it too.
+                let _ = self.wake_ups.try_send(());
+            }
+        }
+        signs
+    }
+
+    async fn sign_after(&self, signs: usize) {
+        while self.activity.signs_of_life() == signs {
+            sleep(self.interval).await;
+        }
+    }
+}
+
+impl Watched {
+    /// Makes a step of I/O. Instead of waiting, it fails if the watchdog has ended.
+    fn step<T>(
+        &mut self,
+        context: &mut Context<'_>,
+        step: impl FnOnce(Pin<&mut Box<dyn Socket>>, &mut Context<'_>) -> Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
+        let done = step(Pin::new(&mut self.socket), context);
+        while done.is_pending()
+            && let Poll::Ready(wake_up) = self.wake_ups.poll_recv(context)
+        {
+            if wake_up.is_none() {
+                return Poll::Ready(Err(io::Error::new(
+                    io::ErrorKind::TimedOut,
+                    "keep-alive timed out",
+                )));
+            }
+        }
+        done
+    }
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let read = self.step(context, |socket, context| socket.poll_read(context, buffer));
+        if read.is_ready() {
+            self.activity.add_sign_of_life();
+        }
+        read
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[io::IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = self.step(context, |socket, context| {
+            socket.poll_write_vectored(context, parts)
+        });
+        if let Poll::Ready(Ok(bytes)) = written {
+            self.activity.add_written(bytes);
+        }
+        written
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.socket.is_write_vectored()
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.step(context, |socket, context| socket.poll_flush(context))
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.step(context, |socket, context| socket.poll_shutdown(context))
+    }
+}
