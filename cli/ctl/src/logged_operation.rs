@@ -23,7 +23,10 @@ struct OperationView {
     operation_hex: Option<String>,
     #[serde(flatten)]
     attributes: Attributes,
-    /// The argument for `--resume`; only with the last operation of each batch.
+    /// The next operation of the log belongs to the same submission.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    submission_continues: bool,
+    /// The argument for `--resume`; only in a watch.
     #[serde(skip_serializing_if = "Option::is_none")]
     resume_token: Option<String>,
 }
@@ -84,6 +87,7 @@ fn view(operation: &LoggedOperation, resume_token: Option<String>) -> OperationV
         operation: utf8.map(str::to_owned),
         operation_hex: utf8.is_none().then(hex),
         attributes: Attributes::of(operation),
+        submission_continues: operation.submission_continues,
         resume_token,
     }
 }

@@ -55,14 +55,15 @@ impl Output {
     /// Flushes the output, and fsyncs it if it is a file.
     pub(crate) fn sync(&mut self) -> Result<(), Failure> {
         self.flush()?;
-        let synced = io::stdout().as_fd().try_clone_to_owned().map(File::from);
-        let synced = synced.and_then(|file| {
-            if file.metadata()?.is_file() {
-                file.sync_data()?;
-            }
-            Ok(())
-        });
+        let synced = Self::file()?.map_or(Ok(()), |file| file.sync_data());
         synced.map_err(|error| Failure::output(&error))
+    }
+
+    /// The regular file that stdout is, if any.
+    pub(crate) fn file() -> Result<Option<File>, Failure> {
+        let file = io::stdout().as_fd().try_clone_to_owned().map(File::from);
+        let file = file.and_then(|file| Ok(file.metadata()?.is_file().then_some(file)));
+        file.map_err(|error| Failure::output(&error))
     }
 
     /// Prints a single result; `table` and `raw` render it for those formats.

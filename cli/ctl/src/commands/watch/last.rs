@@ -2,14 +2,24 @@
 
 use std::time::Duration;
 
-use raftlog_client::{Endpoint, OperationLog};
+use raftlog_client::{Endpoint, OperationLog, Watch};
 use tokio::task::JoinSet;
 
 use super::WatchArgs;
-use crate::failure::Failure;
+use crate::{failure::Failure, listening};
 
 /// Time limit for the status of each replicator.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The first operation of a read, if any, and the index through which it has searched. A read has no resume tokens, so a watch gets
+/// the operations again.
+pub(super) async fn first_match(mut read: Watch) -> Result<(Option<u64>, u64), Failure> {
+    let mut first = None;
+    while let Some(batch) = read.next().await? {
+        first = first.or(batch.operations.first().map(|operation| operation.index));
+    }
+    Ok((first, read.searched_through().unwrap_or(0)))
+}
 
 /// The index of the last committed operation; 0 if there is none. Like the watch itself, it includes all acknowledged operations
 /// unless `--stale` is given.
@@ -18,6 +28,7 @@ pub(super) async fn committed_index(
     replicators: &[Endpoint],
     arguments: &WatchArgs,
 ) -> Result<u64, Failure> {
+    listening::wait_for_names(replicators, arguments.timeout).await;
     let mut requests = JoinSet::new();
     for replicator in replicators {
         let (log, replicator) = (log.clone(), replicator.clone());

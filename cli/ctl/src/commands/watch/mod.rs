@@ -112,13 +112,14 @@ pub(crate) async fn run(common: &Common, arguments: &WatchArgs) -> Result<(), Fa
         (Some(token), _) => Start::After(token),
         (None, Some(count)) if arguments.has_filter() => {
             let selection = arguments.selection().to_index(arguments.to.unwrap_or(0));
-            let mut read = log.read_selected(selection.last(count));
-            let first = read.next().await?;
-            let searched = printer.print(read, first).await?;
-            if !arguments.follow || printer.is_done(searched) {
-                return printer.finish(searched);
+            let (first, searched) = last::first_match(log.read_selected(selection.last(count))).await?;
+            if !arguments.follow {
+                printer.to = printer.to.min(searched);
             }
-            Start::Exactly(searched.saturating_add(1))
+            if first.is_none() && printer.is_done(searched) {
+                return printer.finish(searched.min(arguments.to.unwrap_or(u64::MAX)));
+            }
+            Start::Exactly(first.unwrap_or(searched.saturating_add(1)))
         }
         (None, Some(count)) => {
             let last = last::committed_index(&log, &replicators, arguments).await?;
@@ -189,7 +190,7 @@ impl<'a> Printer<'a> {
     async fn print(&mut self, mut watch: Watch, mut next: Option<Batch>) -> Result<u64, Failure> {
         let searched = |watch: &Watch| watch.searched_through().unwrap_or(0);
         while let Some(batch) = next {
-            self.print_batch(&batch)?;
+            self.deliver(&batch)?;
             if self.is_done(watch.next_index().map_or(0, |next| next.saturating_sub(1))) {
                 break;
             }
@@ -197,7 +198,7 @@ impl<'a> Printer<'a> {
                 self.output.flush()?;
             }
             // The position is stored after the output, so that a crash in between repeats operations instead of losing them.
-            if let Some(file) = &self.file {
+            if let Some(file) = &mut self.file {
                 self.output.sync()?;
                 file.store(batch.resume_token.as_deref())?;
             }
@@ -206,7 +207,21 @@ impl<'a> Printer<'a> {
         Ok(searched(&watch).min(self.to))
     }
 
-    fn print_batch(&mut self, batch: &Batch) -> Result<(), Failure> {
+    /// A pipe or a terminal may take long for a batch, and this process may be killed meanwhile. So there the position moves with each
+    /// operation. It moves back if the reader goes away, because the pipe loses what it holds.
+    fn deliver(&mut self, batch: &Batch) -> Result<(), Failure> {
+        let before = match &self.file {
+            Some(file) if batch.operations.len() > 1 && Output::file()?.is_none() => file.token()?,
+            _ => return self.print_batch(batch, false),
+        };
+        let printed = self.print_batch(batch, true);
+        if let (Err(_), Some(file)) = (&printed, &mut self.file) {
+            file.advance(&before.unwrap_or_default())?;
+        }
+        printed
+    }
+
+    fn print_batch(&mut self, batch: &Batch, stores_each: bool) -> Result<(), Failure> {
         let columns = if self.arguments.has_filter() {
             Columns::WithSubjects
         } else {
@@ -218,10 +233,14 @@ impl<'a> Printer<'a> {
                 break;
             }
             self.remaining -= 1;
-            let token = batch
+            // The token of the batch also passes the operations that a filter has left out, which may be dropped soon.
+            let of_batch = batch
                 .resume_token
                 .as_ref()
                 .filter(|_| Some(operation.index) == last);
+            let token = of_batch
+                .or(Some(&operation.resume_token))
+                .filter(|token| !token.is_empty());
             logged_operation::print_with(
                 columns,
                 operation,
@@ -229,6 +248,10 @@ impl<'a> Printer<'a> {
                 &mut self.output,
                 &mut self.records,
             )?;
+            if let (true, Some(file), Some(token)) = (stores_each, &mut self.file, token) {
+                self.output.flush()?;
+                file.advance(token)?;
+            }
         }
         Ok(())
     }

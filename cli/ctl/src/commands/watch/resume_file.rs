@@ -3,6 +3,7 @@
 use std::{
     fs::File,
     io::{self, Read as _, Write as _},
+    os::unix::fs::FileExt as _,
     path::{Path, PathBuf},
 };
 
@@ -17,12 +18,15 @@ const BYTES_MAX: u64 = 4096;
 #[derive(Debug)]
 pub(super) struct ResumeFile {
     path: PathBuf,
+    /// The file that this process has written, and the length of its token.
+    written: Option<(File, usize)>,
 }
 
 impl ResumeFile {
     pub(super) fn new(path: &Path) -> Self {
         Self {
             path: path.to_owned(),
+            written: None,
         }
     }
 
@@ -47,19 +51,29 @@ impl ResumeFile {
     }
 
     /// Replaces the token atomically.
-    pub(super) fn store(&self, token: Option<&str>) -> Result<(), Failure> {
+    pub(super) fn store(&mut self, token: Option<&str>) -> Result<(), Failure> {
         let token = token.ok_or_else(|| {
             Failure::failed("the replicator has an earlier version without resume tokens: upgrade it, or omit --resume-file")
         })?;
         self.replace(token).map_err(|error| self.failure("write", &error))
     }
 
-    fn replace(&self, token: &str) -> io::Result<()> {
+    /// Like [`ResumeFile::store`], and cheap enough for each operation. The token survives the end of the process. After a power failure,
+    /// the file may have an earlier token.
+    pub(super) fn advance(&mut self, token: &str) -> Result<(), Failure> {
+        let written = match &self.written {
+            Some((file, length)) if *length == token.len() => file.write_all_at(token.as_bytes(), 0),
+            _ => self.replace(token),
+        };
+        written.map_err(|error| self.failure("write", &error))
+    }
+
+    fn replace(&mut self, token: &str) -> io::Result<()> {
         let directory = self.path.parent().filter(|directory| *directory != Path::new(""));
         let mut temporary = NamedTempFile::new_in(directory.unwrap_or(Path::new(".")))?;
         writeln!(temporary, "{token}")?;
         temporary.as_file().sync_all()?;
-        temporary.persist(&self.path)?;
+        self.written = Some((temporary.persist(&self.path)?, token.len()));
         Ok(())
     }
 
@@ -79,7 +93,7 @@ mod tests {
     fn stored_token_is_read_back() {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("cursor");
-        let file = ResumeFile::new(&path);
+        let mut file = ResumeFile::new(&path);
         assert_eq!(file.token(), Ok(None), "there is no file");
         std::fs::write(&path, " \n").unwrap();
         assert_eq!(
@@ -94,6 +108,10 @@ mod tests {
             assert_eq!(file.token(), Ok(Some(token.to_owned())));
             assert_eq!(std::fs::read_to_string(&path).unwrap(), format!("{token}\n"));
         }
+        for token in ["1.ghi", "1.j", "1.k", "1.lmno"] {
+            file.advance(token).unwrap();
+            assert_eq!(std::fs::read_to_string(&path).unwrap(), format!("{token}\n"));
+        }
         assert_eq!(
             std::fs::read_dir(directory.path()).unwrap().count(),
             1,
@@ -104,7 +122,7 @@ mod tests {
     #[test]
     fn error_names_the_file_that_cannot_be_read_or_written() {
         let directory = tempfile::tempdir().unwrap();
-        let missing_directory = ResumeFile::new(&directory.path().join("no/cursor"));
+        let mut missing_directory = ResumeFile::new(&directory.path().join("no/cursor"));
         let names_the_file = |failure: Failure| matches!(failure, Failure::Exit { code: 1, message } if message.contains("no/cursor"));
         assert!(missing_directory.store(Some("1.abc")).is_err_and(names_the_file));
         assert!(ResumeFile::new(directory.path()).token().is_err());
