@@ -204,8 +204,8 @@ impl Node {
         if forms {
             self.bootstrap_others(cluster, &bootstrap);
         }
-        let recovered = Recovered::new_member(bootstrap, self.config.bounds, &self.log_budget);
-        let mut member = start_member(
+        let recovered = Recovered::new_member(bootstrap, self.config.bounds, &self.log_budget, &self.store);
+        let member = start_member(
             &self.config,
             &self.identity,
             cluster,
@@ -214,10 +214,6 @@ impl Node {
             &self.random,
             now,
         );
-        if self.store.wal.is_full_disk() {
-            // The log reports a full disk only once, and did so before the member existed.
-            member.wal_event(now, WalEvent::Full(true), &self.store);
-        }
         self.state = State::Member(Box::new(member));
     }
 

@@ -63,7 +63,8 @@ pub struct Node {
     random: ChaCha8Rng,
     state: State,
     outputs: Vec<Output>,
-    /// Inputs of clients that wait for the feature level, in order. The runtime bounds the requests in progress.
+    /// Inputs of clients that wait for the feature level, or for the first responses to a new leader, in order. The runtime bounds the
+    /// requests in progress.
     deferred: Vec<Input>,
     /// They wait no longer than this, unless the level is being committed.
     deferred_until: Time,

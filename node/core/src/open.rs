@@ -105,10 +105,11 @@ pub(super) fn start_member(
         appends,
         base_replicated_state,
         log_size,
+        reserved_bytes,
         corruptions: _,
     } = recovered;
     let base = log.base().position.index;
-    let raft_config = raft_config(config, log_budget, identity.member);
+    let raft_config = raft_config(config, log_budget, reserved_bytes, identity.member);
     let mut raft = Raft::new(raft_config, hard_state, log, random.clone(), now);
     raft.set_history_start(history_start);
     if suspect {
@@ -157,7 +158,12 @@ pub(super) fn own_member(config: &NodeConfig, id: MemberId) -> Member {
     }
 }
 
-fn raft_config(config: &NodeConfig, log_budget: LogBudget, id: MemberId) -> raftlog_raft::Config {
+fn raft_config(
+    config: &NodeConfig,
+    log_budget: LogBudget,
+    reserved_bytes: u64,
+    id: MemberId,
+) -> raftlog_raft::Config {
     let Bounds {
         recent_bytes_max,
         append_bytes_max,
@@ -166,6 +172,7 @@ fn raft_config(config: &NodeConfig, log_budget: LogBudget, id: MemberId) -> raft
         sessions_max: _,
         subjects_max,
     } = config.bounds;
+    let reserved_bytes = usize::try_from(reserved_bytes).unwrap_or(usize::MAX);
     raftlog_raft::Config {
         node: config.node,
         election_timeout_min: config.election_timeout_min,
@@ -180,7 +187,8 @@ fn raft_config(config: &NodeConfig, log_budget: LogBudget, id: MemberId) -> raft
         retain_all: config.retain_all,
         append_bytes_max,
         in_flight_bytes_max: log_budget.in_flight_bytes_max(in_flight_bytes_max),
-        uncommitted_bytes_max: log_budget.in_flight_bytes_max(uncommitted_bytes_max),
+        uncommitted_bytes_max: log_budget.in_flight_bytes_max(uncommitted_bytes_max.min(reserved_bytes)),
+        reserved_bytes: Some(reserved_bytes),
         planted: config.planted,
         ..raftlog_raft::Config::new(id)
     }

@@ -41,6 +41,9 @@ pub struct Config {
     /// Limit on the leader's uncommitted entries, and on committed entries that its own disk still has to write. Beyond
     /// it, the leader rejects proposals.
     pub uncommitted_bytes_max: usize,
+    /// The entries that this member can still store after it has reported a full disk; at least `uncommitted_bytes_max`. `None` if
+    /// it has no reserve.
+    pub reserved_bytes: Option<usize>,
     /// Limit on committed entries cached in memory for followers and the replicator; older entries are read from disk.
     pub recent_bytes_max: usize,
     /// Limit on pending ReadIndex requests at one member. Beyond it, the member rejects reads.
@@ -75,6 +78,7 @@ impl Config {
             in_flight_bytes_max: 4 << 20,
             append_bytes_max: 1 << 20,
             uncommitted_bytes_max: 16 << 20,
+            reserved_bytes: None,
             recent_bytes_max: 8 << 20,
             reads_max: 10_000,
             lease_reads: true,

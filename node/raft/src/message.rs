@@ -137,6 +137,8 @@ pub struct AppendEntriesResponse {
     pub read_requests: Vec<u64>,
     /// Whether the follower's disk or log is full, so that it may soon accept no more entries.
     pub full: Full,
+    /// The weight of the entries that the follower can still store after it has reported a full disk. Earlier versions have no reserve.
+    pub reserved_bytes: Option<usize>,
     /// Feature levels that the follower supports.
     pub supports: Supports,
     /// Set if the follower's log is nearly full because its replicator does not execute: a snapshot of the leader that

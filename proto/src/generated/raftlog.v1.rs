@@ -2399,6 +2399,10 @@ pub struct AppendEntriesResponse {
     /// Clients watch the follower's replicator. Unless the load is high, the leader sends it entries and commit indexes without delay.
     #[prost(bool, tag = "18")]
     pub watched: bool,
+    /// The follower can still store this many bytes of entries after it has reported a full disk, so the leader keeps no more of them
+    /// uncommitted. 0 from versions without such a reserve.
+    #[prost(uint64, tag = "50")]
+    pub reserved_bytes: u64,
 }
 /// Where to look for the last common entry (Raft paper, section 5.3).
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

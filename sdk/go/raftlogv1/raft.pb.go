@@ -467,7 +467,10 @@ type AppendEntriesResponse struct {
 	// leader refuses submissions instead of leaving it behind.
 	ExecutesAll bool `protobuf:"varint,17,opt,name=executes_all,json=executesAll,proto3" json:"executes_all,omitempty"`
 	// Clients watch the follower's replicator. Unless the load is high, the leader sends it entries and commit indexes without delay.
-	Watched       bool `protobuf:"varint,18,opt,name=watched,proto3" json:"watched,omitempty"`
+	Watched bool `protobuf:"varint,18,opt,name=watched,proto3" json:"watched,omitempty"`
+	// The follower can still store this many bytes of entries after it has reported a full disk, so the leader keeps no more of them
+	// uncommitted. 0 from versions without such a reserve.
+	ReservedBytes uint64 `protobuf:"varint,50,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -626,6 +629,13 @@ func (x *AppendEntriesResponse) GetWatched() bool {
 		return x.Watched
 	}
 	return false
+}
+
+func (x *AppendEntriesResponse) GetReservedBytes() uint64 {
+	if x != nil {
+		return x.ReservedBytes
+	}
+	return 0
 }
 
 // Where to look for the last common entry (Raft paper, section 5.3).
@@ -1542,7 +1552,7 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"ReadAnswer\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12'\n" +
 	"\x0foperation_index\x18\x02 \x01(\x04R\x0eoperationIndex\x12\x18\n" +
-	"\arefused\x18\x03 \x01(\bR\arefused\"\xf3\x05\n" +
+	"\arefused\x18\x03 \x01(\bR\arefused\"\x9a\x06\n" +
 	"\x15AppendEntriesResponse\x12*\n" +
 	"\x06header\x18\x01 \x01(\v2\x12.raftlog.v1.HeaderR\x06header\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
@@ -1563,7 +1573,8 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"retain_all\x18\x0f \x01(\bR\tretainAll\x125\n" +
 	"\x17history_after_log_index\x18\x10 \x01(\x04R\x14historyAfterLogIndex\x12!\n" +
 	"\fexecutes_all\x18\x11 \x01(\bR\vexecutesAll\x12\x18\n" +
-	"\awatched\x18\x12 \x01(\bR\awatchedB\x18\n" +
+	"\awatched\x18\x12 \x01(\bR\awatched\x12%\n" +
+	"\x0ereserved_bytes\x182 \x01(\x04R\rreservedBytesB\x18\n" +
 	"\x16_wants_snapshot_behind\"{\n" +
 	"\bConflict\x12,\n" +
 	"\x12previous_log_index\x18\x01 \x01(\x04R\x10previousLogIndex\x12$\n" +

@@ -75,7 +75,7 @@ pub struct Bounds {
     pub append_bytes_max: usize,
     /// Entries in flight to one follower.
     pub in_flight_bytes_max: usize,
-    /// Uncommitted entries that a leader accepts.
+    /// Uncommitted entries that a leader accepts, and that a node reserves disk space for.
     pub uncommitted_bytes_max: usize,
     /// Sessions that are kept. The number must be the same on all members of a cluster, because all have to evict the same sessions.
     /// Five times as many idempotency keys are kept.

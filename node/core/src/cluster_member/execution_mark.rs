@@ -13,6 +13,8 @@ use super::replicator::{ReplicatorLink, view};
 
 /// Between two marks. Each is one entry that covers everything executed since the last.
 const MARK_INTERVAL: Duration = Duration::from_millis(100);
+/// On full disks, a mark that only records progress waits this much longer, because it takes space that elections need.
+const FULL_DISK_MARK_DELAY: Duration = Duration::from_secs(10);
 
 impl ReplicatorLink {
     /// The last operation that this leader's replicator has executed, if the log does not record it or the parked set yet.
@@ -26,12 +28,20 @@ impl ReplicatorLink {
     }
 
     pub(super) fn mark_deadline(&self, raft: &Raft) -> Time {
-        self.unmarked(raft).map_or(Time::NEVER, |_| self.next_mark)
+        self.unmarked(raft).map_or(Time::NEVER, |_| self.mark_due(raft))
+    }
+
+    fn mark_due(&self, raft: &Raft) -> Time {
+        if raft.writes_into_reserves() && self.feed.unrecorded_parking(raft.log()).is_none() {
+            self.next_mark + FULL_DISK_MARK_DELAY
+        } else {
+            self.next_mark
+        }
     }
 
     /// Appends a mark if the interval has passed; whether it did.
     pub(super) fn poll_mark(&mut self, now: Time, raft: &mut Raft) -> bool {
-        now >= self.next_mark && self.mark_execution(now, raft)
+        now >= self.mark_due(raft) && self.mark_execution(now, raft)
     }
 
     fn mark_execution(&mut self, now: Time, raft: &mut Raft) -> bool {

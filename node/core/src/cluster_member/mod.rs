@@ -249,6 +249,10 @@ impl ClusterMember {
         self.raft
             .set_replicator_level(now, self.replicator.feed.replicator_level());
         self.report_disk_space(now, store);
+        if self.retry_full_disk == Time::NEVER {
+            // The log reports a full disk only once, and may have done so before this member existed.
+            self.schedule_disk_retry(now, store);
+        }
         while self.flush_once(now, store, outputs)? {}
         let execution_fails_since = self.replicator.execution_fails_since(now, &self.raft);
         self.raft.set_execution_failure(execution_fails_since);

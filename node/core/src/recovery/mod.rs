@@ -45,13 +45,20 @@ pub(super) struct Recovered {
     /// The replicated state at the base of the log.
     pub(super) base_replicated_state: ReplicatedState,
     pub(super) log_size: LogSize,
+    /// See [`Wal::reserved_bytes`].
+    pub(super) reserved_bytes: u64,
     /// Corrupt snapshots that the member does not need.
     pub(super) corruptions: Vec<Corruption>,
 }
 
 impl Recovered {
     /// The empty log of a node that has just become a member. Its first batch was one append.
-    pub(super) fn new_member(bootstrap: Configuration, bounds: Bounds, log_budget: &LogBudget) -> Self {
+    pub(super) fn new_member(
+        bootstrap: Configuration,
+        bounds: Bounds,
+        log_budget: &LogBudget,
+        store: &Store,
+    ) -> Self {
         let replicated_state = initial_replicated_state(bootstrap, bounds);
         Self {
             log: Log::new(replicated_state.clone(), bounds.recent_bytes_max),
@@ -62,6 +69,7 @@ impl Recovered {
             appends: 1,
             base_replicated_state: replicated_state,
             log_size: log_budget.log_size(LogIndex(0)),
+            reserved_bytes: store.wal.reserved_bytes(),
             corruptions: Vec::new(),
         }
     }
@@ -129,6 +137,7 @@ pub(super) fn read(
     let log = Log::after_snapshot(base, replicated_state.clone(), bounds.recent_bytes_max);
     let mut replay = Replay::new(identity.member, log, log_budget.log_size(base.index), compacted);
     let options = WalOptions {
+        reserved_bytes_max: bounds.uncommitted_bytes_max as u64,
         skip_through: retain_all.then_some(base.index.0),
         planted,
         ..WalOptions::new(owner)
@@ -187,6 +196,7 @@ pub(super) fn read(
         appends,
         base_replicated_state,
         log_size,
+        reserved_bytes: store.wal.reserved_bytes(),
         corruptions,
     };
     Ok((store, recovered))

@@ -6,8 +6,8 @@ use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::parked::{Fate, ParkedSet};
 use replicate_log::ParkingReport;
 
-use super::node::{TestNode, empty_disk, executed_through};
-use crate::{FromReplicator, Progress, ReplicatorEvent, ToReplicator};
+use super::node::{TestNode, empty_disk, executed_through, proposal};
+use crate::{FromReplicator, Input, Progress, ReplicatorEvent, ToReplicator};
 
 /// The only voter of its cluster, with three operations. Its replicator is connected and empty.
 fn node_with_replicator(on_leader: bool) -> TestNode {
@@ -152,4 +152,21 @@ fn parked_set_is_recorded_with_its_progress_and_also_without_any() {
     assert_eq!(report(&mut node, (1, 2), Fate::GivenUp), (1, 3, Some((1, 1, 2))));
     assert_eq!(report(&mut node, (1, 3), Fate::GivenUp), (0, 3, Some((1, 1, 3))));
     assert_eq!(report(&mut node, (1, 4), Fate::Dropped), (1, 3, Some((0, 1, 4))));
+}
+
+#[test]
+fn marks_are_rare_on_a_full_disk() {
+    let mut node = node_with_replicator(true);
+    let term = Some(node.status().term.0);
+    execute(&mut node, 1, term);
+    node.disk.limit_to(node.disk.used_bytes());
+    node.handle(Input::Submit(
+        (4..8).map(|id| proposal(id, vec![7; 1 << 20])).collect(),
+    ));
+    node.run(Duration::from_secs(1));
+    assert!(node.status().disks.full);
+    execute(&mut node, 2, term);
+    assert_eq!(mark(&node), 1);
+    node.run(Duration::from_secs(10));
+    assert_eq!(mark(&node), 2);
 }

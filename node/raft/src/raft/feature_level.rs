@@ -83,10 +83,10 @@ impl Raft {
         (now < until && self.committed_feature_level() < self.config.supports.max()).then_some(until)
     }
 
-    /// Until when the runtime should keep submissions from this leader, if at all: for the level of a new cluster, or until a raise is
-    /// committed.
+    /// Until when the runtime should keep submissions from this leader, if at all: for the level of a new cluster, until a raise is
+    /// committed, or until a quorum has reported whether its disks are full.
     pub fn submissions_wait_until(&self, now: Time) -> Option<Time> {
-        if self.is_raising() {
+        if self.is_raising() || self.awaits_reserves() {
             return Some(Time::NEVER);
         }
         self.founding_until(now).filter(|_| self.is_leader())

@@ -287,6 +287,7 @@ impl Raft {
             conflict,
             read_requests: Vec::new(),
             full: self.full,
+            reserved_bytes: self.config.reserved_bytes,
             supports: self.config.supports,
             wants_snapshot: self.wants_snapshot,
             history_after: self.history_after(),

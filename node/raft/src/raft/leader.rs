@@ -8,6 +8,7 @@ use super::feature_level::Raising;
 use super::follower::FollowerState;
 use super::reads::LeaderReads;
 use super::refusals::WaitingRefusal;
+use super::reserves::Reserves;
 use super::watchdog::first_execution_handover;
 use super::{Progress, Raft, Role};
 use crate::effect::{Effect, ElectedBy, Notice, Refusal, RequestId};
@@ -25,6 +26,7 @@ pub(super) struct LeaderState {
     pub(super) heartbeat_due: Time,
     /// Members that have reported a full disk or log.
     pub(super) full_members: BTreeMap<MemberId, Full>,
+    pub(super) reserves: Reserves,
     /// The earliest time at which it hands over because its replicator does not execute.
     pub(super) next_execution_handover: Time,
     /// The last round that was sent.
@@ -58,6 +60,7 @@ impl LeaderState {
             peers: others.map(|id| (id, Progress::new(last, now))).collect(),
             heartbeat_due,
             full_members: BTreeMap::new(),
+            reserves: Reserves::UNKNOWN,
             next_execution_handover: first_execution_handover(elected_by, now),
             round: now.0,
             rounds_ahead: 0,

@@ -18,6 +18,7 @@ mod reads;
 mod refusals;
 mod repeats;
 mod replication;
+mod reserves;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -362,6 +363,7 @@ impl Raft {
                     leader_state.heartbeat_due = now + heartbeat_interval;
                     leader_state.request_heartbeats();
                     self.drop_removed_members(now);
+                    self.find_smallest_reserve();
                     self.hand_over_if_impaired(now);
                     self.raise_feature_level(now);
                 }
@@ -446,7 +448,10 @@ impl Raft {
                 self.clear_suspicion();
             }
             Role::Candidate(_) => self.own_vote_persisted(now),
-            Role::Leader(_) => self.advance_commit(now),
+            Role::Leader(_) => {
+                self.advance_commit(now);
+                self.count_claims_on_reserves(now);
+            }
             Role::PreCandidate(_) => {}
         }
         self.log.evict(self.durability.persisted());

@@ -34,6 +34,8 @@ pub struct Progress {
     pub replicator_level: Option<FeatureLevel>,
     /// Set if it has reported that it keeps its whole log, which begins after this entry.
     pub history_after: Option<LogIndex>,
+    /// The size of its reserve for a full disk, if it has reported one.
+    pub(super) reserved_bytes: Option<usize>,
     /// Whether it reported that its replicator cannot execute operations.
     pub execution_fails: bool,
     /// When it reported that last.
@@ -128,6 +130,7 @@ impl Progress {
             supports: None,
             replicator_level: None,
             history_after: None,
+            reserved_bytes: None,
             execution_fails: false,
             execution_failed_at: None,
             execution_failed_lately: false,

@@ -199,10 +199,10 @@ impl Raft {
 
     /// The weight of the entries that may be appended before [`Refusal::Backpressure`].
     fn memory_left(&self) -> usize {
-        let uncommitted_max = self.config.uncommitted_bytes_max;
+        let uncommitted_max = self.uncommitted_bytes_max();
         // Committed entries also stay in memory until the own disk has written them.
         let all_max = self.config.recent_bytes_max.saturating_add(uncommitted_max);
-        let uncommitted = uncommitted_max.saturating_sub(self.log.uncommitted_bytes());
+        let uncommitted = uncommitted_max.saturating_sub(self.claimed_bytes());
         uncommitted.min(all_max.saturating_sub(self.log.recent_bytes()))
     }
 
@@ -212,8 +212,12 @@ impl Raft {
             return Room::UNLIMITED;
         }
         Room {
-            left: self.memory_left(),
-            max: self.config.uncommitted_bytes_max,
+            left: if self.awaits_reserves() {
+                0
+            } else {
+                self.memory_left()
+            },
+            max: self.uncommitted_bytes_max(),
         }
     }
 

@@ -78,6 +78,7 @@ impl Raft {
                     conflict: None,
                     read_requests: vec![id],
                     full: self.full,
+                    reserved_bytes: self.config.reserved_bytes,
                     supports: self.config.supports,
                     wants_snapshot: self.wants_snapshot,
                     history_after: self.history_after(),

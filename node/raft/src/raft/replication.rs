@@ -221,6 +221,7 @@ impl Raft {
             conflict,
             read_requests,
             full,
+            reserved_bytes,
             supports,
             wants_snapshot,
             history_after,
@@ -247,6 +248,7 @@ impl Raft {
         progress.replicator_level = replicator_level;
         progress.is_watched = is_watched;
         progress.history_after = history_after;
+        let has_other_reserve = mem::replace(&mut progress.reserved_bytes, reserved_bytes) != reserved_bytes;
         progress.report_execution(execution_fails, now);
         if full.refusal().is_some() {
             leader_state.full_members.insert(from, full);
@@ -288,6 +290,14 @@ impl Raft {
             self.handle_read_request(now, from, id);
         }
         self.advance_commit(now);
+        if has_other_reserve {
+            self.find_smallest_reserve();
+        }
+        self.count_claims_on_reserves(now);
+        if self.full.disk {
+            // Clients would get `DiskFull` until the next heartbeat, although this response may show that a quorum has space.
+            self.hand_over_if_impaired(now);
+        }
         self.confirm_reads_by(round);
         self.advance_transfer();
         self.settle_refusals();

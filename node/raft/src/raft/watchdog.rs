@@ -144,7 +144,7 @@ impl Raft {
             && self.configuration().is_quorum(commits)
     }
 
-    fn quorum_has_space(&self, now: Time) -> bool {
+    pub(super) fn quorum_has_space(&self, now: Time) -> bool {
         self.configuration().is_quorum(|id| self.has_space(now, id))
     }
 

@@ -322,7 +322,15 @@ impl Replicator {
     pub fn readiness(&self) -> Readiness {
         let node = self.config.node;
         let commit = self.log.commit().index;
-        let not = |reason: String| Readiness { ready: false, reason };
+        let is_full = self.log.writing().is_disk_full();
+        let not = |reason: String| Readiness {
+            ready: false,
+            reason: if is_full {
+                format!("disk is full; {reason}")
+            } else {
+                reason
+            },
+        };
         if let Some(refusal) = self.link.refusal() {
             return not(refusal.to_string());
         }
@@ -333,11 +341,7 @@ impl Replicator {
                 "catching up: holds {commit} of {target} committed operations"
             )),
             (Some(_), _) => {
-                let full = if self.log.writing().is_disk_full() {
-                    "; disk is full"
-                } else {
-                    ""
-                };
+                let full = if is_full { "; disk is full" } else { "" };
                 let behind = if self.snapshot_waits_for_executor() {
                     "; a snapshot waits for the executor"
                 } else if self.waits_for_executor() {

@@ -156,6 +156,7 @@ fn responses(effects: Vec<Effect>) -> Responses {
                     execution_fails: false,
                     replicator_level: Some(LEVEL),
                     is_watched: false,
+                    reserved_bytes: None,
                 };
                 responses
                     .messages

@@ -350,6 +350,7 @@ pub(crate) fn append_response_to_wire(
         conflict,
         read_requests: response.read_requests,
         disk_full: response.full.disk,
+        reserved_bytes: response.reserved_bytes.map_or(0, |bytes| bytes as u64),
         log_full: response.full.log,
         executes_all: response.full.executes_all,
         feature_level_min: response.supports.min().get().into(),
@@ -393,6 +394,9 @@ pub(crate) fn append_response_from_wire(
             log: response.log_full,
             executes_all: response.executes_all,
         },
+        reserved_bytes: usize::try_from(response.reserved_bytes)
+            .ok()
+            .filter(|&bytes| bytes > 0),
         supports: supports_from_wire(response.feature_level_min, response.feature_level_max)?,
         wants_snapshot: response.wants_snapshot_behind.map(LogIndex),
         history_after: response
@@ -689,6 +693,7 @@ mod tests {
                 execution_fails: conflict.is_some(),
                 replicator_level: conflict.map(|_| FeatureLevel::LATEST),
                 is_watched: conflict.is_none(),
+                reserved_bytes: conflict.map(|_| 2 << 20),
             };
             let wire = append_response_to_wire(envelope(), response.clone());
             let body = Body::AppendEntriesResponse(response);

@@ -101,9 +101,13 @@ impl FileDisk {
         self
     }
 
-    fn allocates(&self) -> bool {
+    fn allocates(&self, file: FileName) -> bool {
+        // The reserve is large, and rarely written.
+        let is_faster = self.always_allocates
+            || self.write_bytes >= LONG_WRITE_BYTES
+            || file == FileName::RESERVE_SEGMENT;
         // With copy-on-write, only space that was written is sure to be overwritten in place.
-        !self.needs_attribute && (self.always_allocates || self.write_bytes >= LONG_WRITE_BYTES)
+        !self.needs_attribute && is_faster
     }
 
     /// Releases written pages from the kernel's cache while nothing is read. It suits few large writes: a write that ends within a
@@ -201,7 +205,7 @@ impl FileDisk {
         let filled = write_all(&file, 0, std::slice::from_ref(head))
             .and_then(|()| {
                 self.zeros
-                    .fill(&file, head.len() as u64, length, self.allocates())
+                    .fill(&file, head.len() as u64, length, self.allocates(name))
             })
             .and_then(|()| file.sync_all());
         if let Err(error) = filled {
@@ -214,7 +218,7 @@ impl FileDisk {
     }
 
     fn fill(&mut self, name: FileName, from: u64, to: u64) -> Result<(), Failure> {
-        let (zeros, allocates) = (self.zeros.clone(), self.allocates());
+        let (zeros, allocates) = (self.zeros.clone(), self.allocates(name));
         let file = self.file(name).map_err(Failure::before)?;
         let length = file.metadata().map_err(Failure::before)?.len();
         let filled = zeros

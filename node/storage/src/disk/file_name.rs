@@ -15,6 +15,9 @@ enum Name {
 }
 
 impl FileName {
+    /// The space in which a log continues on a full disk.
+    pub(crate) const RESERVE_SEGMENT: Self = Self::named("reserve-segment");
+
     /// The name of a file next to the log, such as `executed`: only lower-case letters and `-`.
     ///
     /// Panics if the name is invalid, which is a bug in the caller.

@@ -85,7 +85,7 @@ pub enum WalEvent<R> {
         /// Consecutive records, starting with the first that was requested.
         records: Vec<R>,
     },
-    /// The disk is full. The log uses the preallocated space, and then appends wait until
+    /// The disk is full. The log uses the preallocated space and its reserve, and then appends wait until
     /// [`Wal::retry`](super::Wal::retry) leads to `Full(false)`.
     Full(bool),
     /// The change of [`Wal::repaired`](super::Wal::repaired) is on disk.

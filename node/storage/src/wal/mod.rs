@@ -12,6 +12,7 @@ mod pending;
 mod queue;
 mod reads;
 mod recovery;
+mod reserve_segment;
 mod segment_allocator;
 mod segment_summaries;
 mod sparse_index;
@@ -35,6 +36,7 @@ pub use options::{BATCH_BYTES_MAX, RECORD_BYTES_MAX, STATE_BYTES_MAX, WalOptions
 use queue::Queue;
 use reads::{Corruption, LogView, Progress, Reads};
 use recovery::{Recovered, SUSPECT_TAIL_FILE};
+use reserve_segment::ReserveSegment;
 use segment_allocator::{Method, Preallocation, SegmentAllocator};
 use sparse_index::SparseIndex;
 
@@ -43,6 +45,7 @@ use sparse_index::SparseIndex;
 enum Purpose {
     Write,
     Preallocate(Preallocation),
+    CreateReserve,
     Read(u64),
     RemoveSuspect,
     StoreLogStart,
@@ -68,6 +71,7 @@ pub struct Wal<R> {
     sizes: Sizes,
     link: Link,
     allocator: SegmentAllocator,
+    reserve: ReserveSegment,
     sparse_index: SparseIndex,
     queue: Queue,
     writing: Option<BatchWrite>,
@@ -109,6 +113,7 @@ impl<R: Record> Wal<R> {
             segments,
             spares,
             not_reusable,
+            reserve_bytes,
             current,
             sparse_index,
             compaction,
@@ -116,6 +121,10 @@ impl<R: Record> Wal<R> {
             verification,
             recovery,
         } = recovery::recover(disk, options, sizes.segment, visit)?;
+        if sizes.reserved == 0 && reserve_bytes.is_some() {
+            let file = FileName::RESERVE_SEGMENT;
+            disk.execute(&Op::Remove { file })?;
+        }
         let mut allocator = SegmentAllocator::new(segments, spares, current, sizes.segment, sizes.fill_ahead);
         allocator.never_reuse(not_reusable);
         let wal = Self {
@@ -124,6 +133,7 @@ impl<R: Record> Wal<R> {
             sizes,
             link,
             allocator,
+            reserve: ReserveSegment::new(sizes.reserved, reserve_bytes),
             sparse_index,
             queue: Queue::default(),
             writing: None,
@@ -288,6 +298,7 @@ impl<R: Record> Wal<R> {
     pub fn next_op(&mut self) -> Option<(OpId, Op)> {
         self.next_write()
             .or_else(|| self.next_preallocation())
+            .or_else(|| self.next_reserve_creation())
             .or_else(|| self.next_read())
             .or_else(|| self.next_repair())
             .or_else(|| self.next_compaction())
@@ -303,12 +314,12 @@ impl<R: Record> Wal<R> {
     }
 
     fn next_preallocation(&mut self) -> Option<(OpId, Op)> {
-        if self.disk_space == DiskSpace::Full {
-            return None;
-        }
-        let preallocation = self
-            .allocator
-            .next_preallocation(self.next_batch_bytes().unwrap_or(0))?;
+        let preallocation = if self.disk_space == DiskSpace::Full {
+            self.use_reserve()?
+        } else {
+            self.allocator
+                .next_preallocation(self.next_batch_bytes().unwrap_or(0))?
+        };
         let file = FileName::segment(preallocation.segment);
         let head = SegmentHeader {
             owner: self.owner,
@@ -323,6 +334,11 @@ impl<R: Record> Wal<R> {
             },
             Method::Reuse(spare) => Op::Rename {
                 file: FileName::segment(spare),
+                head: head.encode(),
+                to: file,
+            },
+            Method::Reserve => Op::Rename {
+                file: FileName::RESERVE_SEGMENT,
                 head: head.encode(),
                 to: file,
             },
@@ -394,6 +410,7 @@ impl<R: Record> Wal<R> {
         match (purpose, result) {
             (Purpose::Write, Ok(_)) => Ok(self.batch_written()),
             (Purpose::Preallocate(preallocation), Ok(_)) => Ok(self.preallocated(preallocation)),
+            (Purpose::CreateReserve, Ok(_)) => Ok(self.reserve_created()),
             (Purpose::Read(read), Ok(Outcome::Data(data))) => self.data_read(read, &data),
             (Purpose::Read(read), Err(_)) if self.reads.is_stale(read) => self.data_read(read, &Bytes::new()),
             (Purpose::StoreLogStart, Ok(_)) => Ok(self.log_start_stored()),
@@ -428,7 +445,13 @@ impl<R: Record> Wal<R> {
             }
             (Purpose::Preallocate(preallocation), Err(error)) if error.kind == DiskErrorKind::Full => {
                 self.allocator.preallocated(preallocation, false);
+                if preallocation.method == Method::Reserve {
+                    self.reserve = ReserveSegment::Held(preallocation.to);
+                }
                 Ok(self.disk_is_full())
+            }
+            (Purpose::CreateReserve, Err(error)) if error.kind == DiskErrorKind::Full => {
+                Ok(self.reserve_refused())
             }
             (Purpose::StoreLogStart, Err(error)) if error.kind == DiskErrorKind::Full => {
                 self.compaction.hold();
@@ -441,6 +464,9 @@ impl<R: Record> Wal<R> {
 
     fn preallocated(&mut self, preallocation: Preallocation) -> Vec<WalEvent<R>> {
         self.allocator.preallocated(preallocation, true);
+        if preallocation.method == Method::Reserve {
+            self.reserve = ReserveSegment::Missing;
+        }
         self.disk_has_space().into_iter().collect()
     }
 
@@ -492,7 +518,7 @@ impl<R: Record> Wal<R> {
 
     fn disk_has_space(&mut self) -> Option<WalEvent<R>> {
         // An operation that started before the disk was full proves nothing.
-        if self.disk_space != DiskSpace::Retrying {
+        if self.disk_space != DiskSpace::Retrying || self.reserve.is_lacking() {
             return None;
         }
         self.disk_space = DiskSpace::Available;
@@ -503,6 +529,7 @@ impl<R: Record> Wal<R> {
     /// any more, because the waiting data were truncated or compacted.
     pub fn retry(&mut self) -> Option<WalEvent<R>> {
         self.compaction.retry();
+        self.reserve.retry();
         if self.disk_space == DiskSpace::Available {
             return None;
         }

@@ -20,6 +20,8 @@ const SEGMENT_BYTES_MIN: u64 = 2 << 20;
 const SEGMENTS_PER_VOLUME: u64 = 16;
 /// This much space is preallocated after the end of the log.
 const FILL_AHEAD_BYTES: u64 = 4 << 20;
+/// The reserve is for at most this fraction of the volume.
+const RESERVES_PER_VOLUME: u64 = 32;
 
 /// The options of a log.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -31,6 +33,9 @@ pub struct WalOptions {
     pub segment_bytes: Option<u64>,
     /// The space that is preallocated after the end of the log, in four steps; at most a quarter of a segment.
     pub fill_ahead_bytes: u64,
+    /// The log keeps space for this many bytes of records, or for a 32nd of the volume if that is less, and uses it only after it has
+    /// reported a full disk. 0: it keeps no reserve.
+    pub reserved_bytes_max: u64,
     /// The sparse index has an entry for this many bytes of the log. The interval grows if the index reaches its
     /// maximum size.
     pub index_stride_bytes: u64,
@@ -42,12 +47,13 @@ pub struct WalOptions {
 }
 
 impl WalOptions {
-    /// The defaults: segments sized by the volume, 4 MiB preallocated, and an index entry for every 64 KiB.
+    /// The defaults: segments sized by the volume, 4 MiB preallocated, no reserve, and an index entry for every 64 KiB.
     pub fn new(owner: u64) -> Self {
         Self {
             owner,
             segment_bytes: None,
             fill_ahead_bytes: FILL_AHEAD_BYTES,
+            reserved_bytes_max: 0,
             index_stride_bytes: 64 << 10,
             skip_through: None,
             planted: Planted::default(),
@@ -62,6 +68,8 @@ pub(crate) struct Sizes {
     pub(crate) segment: u64,
     /// The space to preallocate.
     pub(crate) fill_ahead: u64,
+    /// The records that the reserve is for; not in whole sectors.
+    pub(crate) reserved: u64,
     /// The maximum payload of a batch.
     pub(crate) batch: usize,
 }
@@ -78,6 +86,7 @@ impl Sizes {
         Self {
             segment: segment_bytes,
             fill_ahead: sectors(options.fill_ahead_bytes.min(segment_bytes / 4)).max(SECTOR_BYTES),
+            reserved: options.reserved_bytes_max.min(volume_bytes / RESERVES_PER_VOLUME),
             batch: BATCH_BYTES_MAX.min(room),
         }
     }

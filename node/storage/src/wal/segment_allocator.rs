@@ -48,6 +48,8 @@ pub(crate) enum Method {
     Create,
     /// Rename a dropped segment. Its old content serves as well as zeros.
     Reuse(u64),
+    /// Rename the reserve segment. The log leaves the current segment early, and a next segment that is still empty is replaced.
+    Reserve,
 }
 
 /// All segments. Batches are written to the current segment, and the next segment is prepared.
@@ -157,6 +159,28 @@ impl SegmentAllocator {
         preallocation
     }
 
+    /// Makes the reserve segment of this `length` the next segment, if a waiting batch of at least `bytes` fits only there.
+    pub(crate) fn use_reserve(&mut self, bytes: u64, length: u64) -> Option<Preallocation> {
+        let segment = self.current + 1;
+        // Batches may refer to the length of the next segment, so its file must not shrink.
+        let fits = (SECTOR_BYTES + bytes).max(self.segment(segment).filled) <= length;
+        if self.in_progress.is_some() || self.slot(bytes).is_some() || !fits {
+            return None;
+        }
+        self.in_progress = Some(segment);
+        Some(Preallocation {
+            segment,
+            method: Method::Reserve,
+            from: 0,
+            to: length,
+        })
+    }
+
+    /// Gives up the dropped segments that were kept for reuse. They must be removed.
+    pub(crate) fn take_spares(&mut self) -> Vec<u64> {
+        std::mem::take(&mut self.spares).into_keys().collect()
+    }
+
     /// Whether a preallocation is in progress or necessary.
     pub(crate) fn needs_preallocation(&self, bytes: u64) -> bool {
         self.in_progress.is_some() || self.necessary_preallocation(bytes).is_some()
@@ -247,6 +271,13 @@ impl SegmentAllocator {
                 self.spares.insert(spare, preallocation.to);
             }
             return;
+        }
+        if preallocation.method == Method::Reserve {
+            let replaced = self.segments.remove(&preallocation.segment);
+            self.filled_bytes -= replaced.map_or(0, |segment| segment.filled);
+            if let Some(current) = self.segments.get_mut(&self.current) {
+                current.capacity = current.filled;
+            }
         }
         let fresh = Segment {
             used: SECTOR_BYTES,

@@ -9,6 +9,7 @@ use raftlog_proto::error::reason_of;
 use raftlog_proto::reason;
 use raftlog_storage::{Disk as _, FileDisk, FileName, Op, Outcome};
 use std::collections::BTreeMap;
+use tokio::task::JoinSet;
 use tonic::Code;
 
 const VOLUME_MEBIBYTES: u32 = 64;
@@ -159,6 +160,74 @@ async fn a_follower_with_a_full_disk_delays_no_commit() {
     volume.make_room();
     cluster.wait_until_ready().await;
     assert_logs_end_with(&cluster, &(0..count).map(operation).collect::<Vec<_>>()).await;
+}
+
+#[test_support::test]
+async fn reads_survive_failovers_after_a_burst_has_filled_all_disks() {
+    read_after_failovers(&[1, 2, 3]).await;
+}
+
+/// The leader has a larger volume, for which it would keep more operations uncommitted.
+#[test_support::test]
+async fn reads_survive_failovers_after_a_burst_has_filled_the_disks_of_the_followers() {
+    read_after_failovers(&[2, 3]).await;
+}
+
+async fn read_after_failovers(full: &[u32]) {
+    let mount = |&node: &u32| (node, Volume::mount(VOLUME_MEBIBYTES));
+    let volumes: BTreeMap<u32, Volume> = full.iter().map(mount).collect();
+    let mut options = Options::quick().of(3).with_node_flags(&["--retain-all"]);
+    options.replicator_flags.push("--retain-all".to_owned());
+    options.volumes = volume::directories(&volumes);
+    let mut cluster = Cluster::start(options).await;
+    cluster.make_leader(1).await;
+    cluster.submit(1, "first").await.expect("the disks have space");
+    for volume in volumes.values() {
+        volume.fill(0);
+    }
+    eventually("a burst to be refused", async || {
+        let mut burst = JoinSet::new();
+        for _ in 0..16 {
+            burst.spawn(api::submit(cluster.port(1), vec![b'.'; 900_000]));
+        }
+        let answers = burst.join_all().await;
+        let mut errors = answers.iter().filter_map(|answer| answer.as_ref().err());
+        let is_refused = errors.any(|error| reason_of(error).as_deref() == Some(reason::DISK_FULL));
+        is_refused.then_some(()).ok_or_else(|| format!("{answers:?}"))
+    })
+    .await;
+
+    for _ in 0..3 {
+        let leader = cluster.leader().await;
+        cluster.node(leader).kill().await;
+        for node in cluster.others(&[leader]) {
+            assert_history_is_readable(&cluster, node).await;
+        }
+        cluster.node(leader).start();
+    }
+    cluster.kill_all().await;
+    cluster.start_all();
+    for node in 1..=3 {
+        assert_history_is_readable(&cluster, node).await;
+    }
+    eventually("the full disks to be named first", async || {
+        let problems = cluster.raftctl(&["explain", "-o", "raw"]).await.text();
+        problems.starts_with("disk-full\n").then_some(()).ok_or(problems)
+    })
+    .await;
+    for volume in volumes.values() {
+        volume.make_room();
+    }
+    cluster.raftctl(&["submit", "again"]).await.expect(0, &[]);
+}
+
+async fn assert_history_is_readable(cluster: &Cluster, node: u32) {
+    let log = eventually("a linearizable read", async || {
+        let log = api::read_log(cluster.replicator_port(node)).await;
+        log.map_err(|status| format!("replicator {node}: {status}"))
+    })
+    .await;
+    assert_eq!(log.first().map(|first| &first.data[..]), Some(&b"first"[..]));
 }
 
 #[test_support::test]

@@ -1,9 +1,14 @@
 //! Submits operations one after the other.
 
-use std::{collections::BTreeMap, io::Write as _};
+use std::{
+    collections::BTreeMap,
+    io::Write as _,
+    time::{Duration, Instant},
+};
 
 use bytes::Bytes;
 use raftlog_client::{AppendError, Client, Committed, Error, Session};
+use raftlog_proto::reason;
 use raftlog_trace::TraceContext;
 use serde::Serialize;
 
@@ -14,6 +19,12 @@ use crate::{
     output::{Format, Output, Records},
     text::printable,
 };
+
+/// A leader still refuses submissions for up to this long after space was freed: members try a full disk once a second, and report the
+/// result with the next heartbeat.
+const FREE_SPACE_NOTICE_MAX: Duration = Duration::from_secs(3);
+/// Time between two attempts while disks are full.
+const FULL_DISK_RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
 #[derive(Serialize)]
 struct Submitted<'a> {
@@ -63,6 +74,7 @@ pub(super) async fn run(
     operations: Vec<Bytes>,
     wait_for: WaitFor,
     options: &AppendArgs,
+    timeout: Duration,
 ) -> Result<(), Failure> {
     let widths = operations
         .iter()
@@ -76,13 +88,7 @@ pub(super) async fn run(
         1
     };
     for (appended, operations) in (0..).zip(operations.chunks(together)) {
-        let answers = match operations {
-            [operation] if options.is_plain() => submit(&session, operation, wait_for)
-                .await
-                .map(|answer| vec![answer]),
-            _ => append(&session, operations, wait_for, options).await,
-        };
-        match answers {
+        match commit(&session, operations, wait_for, options, timeout).await {
             Ok(answers) => {
                 for (answer, operation) in answers.iter().zip(operations) {
                     print(&mut output, &mut records, answer, (operation, width))
@@ -101,6 +107,30 @@ pub(super) async fn run(
         }
     }
     Ok(())
+}
+
+/// Submits the operations as one submission. It repeats `DISK_FULL` briefly, so that it succeeds right after space was freed.
+async fn commit(
+    session: &Session,
+    operations: &[Bytes],
+    wait_for: WaitFor,
+    options: &AppendArgs,
+    timeout: Duration,
+) -> Result<Vec<Answer>, Error> {
+    let retries_end = Instant::now() + FREE_SPACE_NOTICE_MAX.min(timeout / 4);
+    loop {
+        let answers = match operations {
+            [operation] if options.is_plain() => submit(session, operation, wait_for)
+                .await
+                .map(|answer| vec![answer]),
+            _ => append(session, operations, wait_for, options).await,
+        };
+        let is_full = matches!(&answers, Err(Error::Refused { reason, .. }) if reason == reason::DISK_FULL);
+        if !is_full || Instant::now() >= retries_end {
+            return answers;
+        }
+        tokio::time::sleep(FULL_DISK_RETRY_INTERVAL).await;
+    }
 }
 
 async fn submit(session: &Session, operation: &Bytes, wait_for: WaitFor) -> Result<Answer, Error> {

@@ -107,6 +107,7 @@ async fn submit(common: &Common, arguments: &SubmitArgs) -> Result<(), Failure> 
             operations,
             arguments.wait_for,
             &arguments.append,
+            arguments.timeout,
         )
         .await
     }

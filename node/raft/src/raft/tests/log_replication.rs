@@ -359,6 +359,7 @@ fn s5_3_leader_ignores_impossible_indexes_and_terms() {
             execution_fails: false,
             replicator_level: None,
             is_watched: false,
+            reserved_bytes: None,
         })
     };
     for (term, body) in [(term, response(Some(conflict))), (Term::MAX, response(None))] {

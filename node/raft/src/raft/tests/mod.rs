@@ -19,6 +19,7 @@ mod pacing;
 mod proposals;
 mod raising;
 mod read_index;
+mod reserves;
 mod sessions;
 mod snapshot;
 mod watchdog;

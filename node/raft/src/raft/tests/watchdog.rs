@@ -10,7 +10,7 @@ impl Cluster {
         self.stalled.insert(n, Vec::new());
     }
 
-    fn set_disk_full(&mut self, n: u64, full: bool) {
+    pub(super) fn set_disk_full(&mut self, n: u64, full: bool) {
         let now = self.now;
         self.raft(n).set_disk_full(now, full);
         self.flush(n);

@@ -46,6 +46,12 @@ pub(in crate::core) fn open(
         .map_or_else(|| MemberId::random(random), |identity| identity.member);
     let options = WalOptions {
         segment_bytes: config.segment_bytes,
+        // Such a log can drop nothing to make space, and reads need the operations that the nodes store in their reserves.
+        reserved_bytes_max: if config.retain_all {
+            config.unpersisted_bytes_max as u64
+        } else {
+            0
+        },
         skip_through: config.retain_all.then_some(u64::MAX),
         planted: config.planted,
         ..WalOptions::new(owner.get())

@@ -37,6 +37,8 @@ pub(crate) struct Recovered {
     pub(crate) spares: BTreeMap<u64, u64>,
     /// Segments whose files must not be reused.
     pub(crate) not_reusable: BTreeSet<u64>,
+    /// The length of the reserve segment, if it was found.
+    pub(crate) reserve_bytes: Option<u64>,
     /// The segment of the last batch; 0 if there is none. At most one segment follows it.
     pub(crate) current: u64,
     pub(crate) sparse_index: SparseIndex,
@@ -144,6 +146,7 @@ pub(crate) fn recover<R: Record>(
         not_reusable: files.not_overwritten_in_place(segments.keys().copied()),
         segments,
         spares,
+        reserve_bytes: found.reserve_bytes,
         current: end.current,
         sparse_index,
         compaction: Compaction::new(log_start, summaries),

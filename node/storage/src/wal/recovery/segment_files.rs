@@ -26,6 +26,8 @@ pub(super) struct FoundFiles {
     /// Dropped segments that still exist, with their lengths.
     pub(super) dropped: BTreeMap<u64, u64>,
     pub(super) suspect: bool,
+    /// The length of the reserve segment, if it exists.
+    pub(super) reserve_bytes: Option<u64>,
 }
 
 /// Reads the files of the log through a buffer.
@@ -59,9 +61,10 @@ impl SegmentFiles<'_> {
             Outcome::Files(files) => files,
             other => unreachable!("expected files, not {other:?}"),
         };
-        let suspect = files
-            .iter()
-            .any(|file| file.name == SUSPECT_TAIL_FILE.to_string());
+        let length_of = |wanted: FileName| {
+            let name = wanted.to_string();
+            files.iter().find(|file| file.name == name).map(|file| file.bytes)
+        };
         let mut dropped: BTreeMap<u64, u64> = files
             .iter()
             .filter_map(|file| Some((FileName::parse_segment(&file.name)?, file.bytes)))
@@ -83,7 +86,8 @@ impl SegmentFiles<'_> {
         Ok(FoundFiles {
             segments,
             dropped,
-            suspect,
+            suspect: length_of(SUSPECT_TAIL_FILE).is_some(),
+            reserve_bytes: length_of(FileName::RESERVE_SEGMENT),
         })
     }
 

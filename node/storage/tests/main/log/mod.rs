@@ -5,6 +5,7 @@ mod checkpoints;
 mod corruption;
 mod crashes;
 mod reads;
+mod reserve;
 mod single_reads;
 mod suspect_tail;
 mod truncated_files;

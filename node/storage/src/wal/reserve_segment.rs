@@ -1,0 +1,102 @@
+//! The reserve segment: an empty file that becomes the next segment when the disk is full and the preallocated space is used up.
+//!
+//! Invariant: the log reports that the disk has space only while this file exists, or before the first attempt to create it has ended. So
+//! after [`WalEvent::Full`], the log can still store [`Wal::reserved_bytes`] of records, and the writes of many elections.
+
+use bytes::Bytes;
+
+use super::api::{OpId, WalEvent};
+use super::options::RECORD_BYTES_MAX;
+use super::segment_allocator::Preallocation;
+use super::{DiskSpace, Purpose, Wal};
+use crate::disk::{FileName, Op, SECTOR_BYTES};
+use crate::record::Record;
+
+/// Space for votes and for the first entries of terms. An election writes about 2 KiB.
+const ELECTIONS_BYTES: u64 = 512 << 10;
+/// Stamps, headers and padding add at most about this fraction to the records.
+const RECORD_BYTES_PER_OVERHEAD: u64 = 16;
+
+/// The state of the file. Lengths are in bytes, and multiples of the sector size.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ReserveSegment {
+    /// The log keeps no reserve.
+    Unwanted,
+    Missing,
+    /// It is being created, or being renamed to a segment.
+    Changing,
+    Ready(u64),
+    /// The disk had no space even to rename it. That is tried again at the next retry.
+    Held(u64),
+}
+
+impl ReserveSegment {
+    /// The state for a reserve of `reserved_bytes`, if the file has the length `found`.
+    pub(super) fn new(reserved_bytes: u64, found: Option<u64>) -> Self {
+        match found.map(|bytes| bytes / SECTOR_BYTES * SECTOR_BYTES) {
+            _ if reserved_bytes == 0 => Self::Unwanted,
+            Some(bytes) if bytes >= file_bytes(reserved_bytes) => Self::Ready(bytes),
+            _ => Self::Missing,
+        }
+    }
+
+    /// Whether the log lacks the reserve that it should have.
+    pub(super) fn is_lacking(self) -> bool {
+        matches!(self, Self::Missing | Self::Changing)
+    }
+
+    pub(super) fn retry(&mut self) {
+        if let Self::Held(bytes) = *self {
+            *self = Self::Ready(bytes);
+        }
+    }
+}
+
+/// The length of the file. The last record that a caller accepts may exceed its limit.
+fn file_bytes(reserved_bytes: u64) -> u64 {
+    let records = reserved_bytes + RECORD_BYTES_MAX as u64;
+    (records + records / RECORD_BYTES_PER_OVERHEAD + ELECTIONS_BYTES).next_multiple_of(SECTOR_BYTES)
+}
+
+impl<R: Record> Wal<R> {
+    /// The bytes of records that the log can still store after [`WalEvent::Full`]; see [`super::WalOptions::reserved_bytes_max`].
+    pub fn reserved_bytes(&self) -> u64 {
+        self.sizes.reserved
+    }
+
+    /// Creates the reserve segment, unless the disk is known to be full.
+    pub(super) fn next_reserve_creation(&mut self) -> Option<(OpId, Op)> {
+        if self.reserve != ReserveSegment::Missing || self.disk_space == DiskSpace::Full {
+            return None;
+        }
+        self.reserve = ReserveSegment::Changing;
+        let op = Op::Create {
+            file: FileName::RESERVE_SEGMENT,
+            head: Bytes::new(),
+            length: file_bytes(self.sizes.reserved),
+        };
+        Some(self.start_op(Purpose::CreateReserve, op))
+    }
+
+    pub(super) fn reserve_created(&mut self) -> Vec<WalEvent<R>> {
+        self.reserve = ReserveSegment::Ready(file_bytes(self.sizes.reserved));
+        self.disk_has_space().into_iter().collect()
+    }
+
+    /// The disk had no space for the reserve segment. Dropped segments give up theirs, or a log that only reuses them would stay full.
+    pub(super) fn reserve_refused(&mut self) -> Vec<WalEvent<R>> {
+        self.reserve = ReserveSegment::Missing;
+        self.compaction.remove(self.allocator.take_spares());
+        self.disk_is_full()
+    }
+
+    /// Makes the reserve segment the next segment, if the next batch fits only there.
+    pub(super) fn use_reserve(&mut self) -> Option<Preallocation> {
+        let ReserveSegment::Ready(length) = self.reserve else {
+            return None;
+        };
+        let preallocation = self.allocator.use_reserve(self.next_batch_bytes()?, length)?;
+        self.reserve = ReserveSegment::Changing;
+        Some(preallocation)
+    }
+}
