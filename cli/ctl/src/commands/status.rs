@@ -106,9 +106,10 @@ const EXPENDABLE: [&str; 9] = [
     "ENDPOINT",
 ];
 
-/// Renders a table that fits the terminal. Reasons follow below it, for nodes that are not ready or have a remark.
+/// Renders a table that fits the terminal. Reasons follow below it, for full disks first, then for nodes that are not ready or have a
+/// remark.
 fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
-    let (mut rows, mut notes) = (Vec::new(), Vec::new());
+    let (mut rows, mut full_disks, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for node in nodes {
         let Some(view) = &node.status else {
             if node.hidden.is_none() {
@@ -129,8 +130,11 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
         let remark = remark(view);
         // The reason lists these problems.
         let is_reported = !view.ready || view.log_full || view.snapshot_failure.is_some();
-        if is_reported || !remark.is_empty() {
-            notes.push(format!("node {}: {}{remark}", view.node, view.reason));
+        let note = format!("node {}: {}{remark}", view.node, view.reason);
+        if view.disk_full {
+            full_disks.push(note);
+        } else if is_reported || !remark.is_empty() {
+            notes.push(note);
         }
         if !view.security_problem.is_empty() {
             notes.push(format!("node {}: {}", view.node, view.security_problem));
@@ -156,7 +160,11 @@ fn render_for_terminal(nodes: &[NodeView], width: usize) -> String {
         ]);
     }
     let table = fitting_table(width, &TERMINAL_TITLES, &rows, &EXPENDABLE);
-    std::iter::once(table).chain(notes).collect::<Vec<_>>().join("\n")
+    std::iter::once(table)
+        .chain(full_disks)
+        .chain(notes)
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// Renders the table for scripts, whose columns and lines never change. The notes follow the reason of the first node that answers.
@@ -321,5 +329,13 @@ NODE  ROLE         FIRST  COMMIT  EXECUTED  DISK  VERSION  READY
         }
         let shown = render_for_terminal(&full, 80);
         assert!(shown.ends_with("\nnode 1: ready: its log is full"), "{shown}");
+        if let Some(view) = &mut full[1].status {
+            (view.disk_full, view.reason) = (true, "ready: its disk is full".to_owned());
+        }
+        let shown = render_for_terminal(&full, 80);
+        assert!(
+            shown.contains("\nnode 2: ready: its disk is full\nnode 1:"),
+            "{shown}"
+        );
     }
 }

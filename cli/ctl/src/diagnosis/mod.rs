@@ -45,6 +45,7 @@ pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
         findings.extend(security::findings(situation));
         findings.extend(features::findings(situation));
     }
+    space::put_full_disks_first(&mut findings);
     findings.sort_by_key(|finding| finding.impact != Impact::Unavailable);
     findings
 }

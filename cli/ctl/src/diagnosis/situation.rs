@@ -165,7 +165,7 @@ impl<'a> Situation<'a> {
     }
 
     /// The working voters that answer here.
-    fn voters_here(&self) -> impl Iterator<Item = &'a View> {
+    pub(super) fn voters_here(&self) -> impl Iterator<Item = &'a View> {
         let voters = self.members.iter().copied();
         let voters = voters.filter(|view| view.role != "learner" && !view.has_reason(NotReadyKind::Removed));
         voters.filter(|view| self.leader.is_none() || hears_leader(view))

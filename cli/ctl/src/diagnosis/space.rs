@@ -9,6 +9,23 @@ use crate::{
     },
 };
 
+const DISK_FULL: &str = "disk-full";
+/// Problems that a full disk causes on its node, and whose advice would be wrong there.
+const CAUSED_BY_FULL_DISKS: [&str; 3] = ["no-leader-disks-stalled", "disk-stalled", "execution-stalled"];
+
+/// Moves the finding about full disks to the front, and removes the findings that it explains.
+pub(crate) fn put_full_disks_first(findings: &mut Vec<Finding>) {
+    findings.sort_by_key(|finding| finding.problem != DISK_FULL);
+    let Some(first) = findings.first().filter(|first| first.problem == DISK_FULL) else {
+        return;
+    };
+    let full = first.nodes.clone();
+    findings.retain(|finding| {
+        !CAUSED_BY_FULL_DISKS.contains(&finding.problem)
+            || !finding.nodes.iter().all(|node| full.contains(node))
+    });
+}
+
 pub(crate) fn findings(situation: &Situation<'_>) -> Vec<Finding> {
     let affected = |has_problem: fn(&View) -> bool| -> Vec<u32> {
         let views = situation.members.iter().filter(|view| has_problem(view));
@@ -71,15 +88,36 @@ fn no_room() -> Finding {
     }
 }
 
+/// Whether there is no leader, and a majority of the voters answers, but only together with voters whose disks are full.
+fn leaves_no_majority(situation: &Situation<'_>) -> bool {
+    let (working, majority) = (situation.working_voters(), situation.majority());
+    let full = situation.voters_here().filter(|view| view.disk_full).count();
+    situation.writes() == Writes::NoLeader && working >= majority && working - full < majority
+}
+
 fn disk_full(situation: &Situation<'_>, nodes: Vec<u32>) -> Finding {
     let verb = words::either(nodes.len(), "The disk of {} is full", "The disks of {} are full");
+    let (impact, consequence) = if leaves_no_majority(situation) {
+        (
+            Impact::Unavailable,
+            "No majority of the voters has free space, so writes are refused. Until a majority can store a vote and an entry, there is \
+             no leader, and linearizable reads wait"
+                .to_owned(),
+        )
+    } else {
+        (
+            impact(situation, Writes::NoRoom),
+            without_room(situation, "DISK_FULL"),
+        )
+    };
     Finding {
-        problem: "disk-full",
-        impact: impact(situation, Writes::NoRoom),
+        problem: DISK_FULL,
+        impact,
         cause: verb.replace("{}", &words::nodes(&nodes)),
         nodes,
-        consequence: without_room(situation, "DISK_FULL"),
-        next: "free space on the volume with the node's data, which `df -h DIRECTORY` shows; the node continues by itself"
+        consequence,
+        next: "free space on the volumes with the data of the node and its replicator, which `df -h DIRECTORY` shows, or enlarge them; \
+               the node continues by itself"
             .to_owned(),
     }
 }
@@ -111,10 +149,11 @@ fn log_growth(situation: &Situation<'_>, view: &View) -> Option<Finding> {
     if !view.log_full && failure.is_none() {
         return None;
     }
-    let why = failure.map_or_else(
-        || "its replicator does not execute".to_owned(),
-        |failure| format!("its snapshots fail: {}", failure.message),
-    );
+    let why = match failure {
+        Some(failure) => format!("its snapshots fail: {}", failure.message),
+        None if view.disk_full => "its disk is full".to_owned(),
+        None => "its replicator does not execute".to_owned(),
+    };
     let (problem, cause) = if view.log_full {
         (
             "log-full",

@@ -350,6 +350,56 @@ fn reasons_for_members_that_are_not_ready_are_found() {
 }
 
 #[test]
+fn full_disks_come_first_and_are_not_called_stalled() {
+    let exhausted = |view: &mut View| (view.disk_full, view.disk_stalled) = (true, true);
+    let not_executing = |view: &mut View| {
+        exhausted(view);
+        view.backlog = Some(ExecutionBacklog {
+            pace: ExecutionPace::Stalled.into(),
+            ..ExecutionBacklog::default()
+        });
+    };
+    check(vec![
+        (
+            "no leader",
+            with((1..=5).map(|node| leaderless_with(node, not_executing))),
+            &["disk-full"],
+            &["The disks of nodes 1, 2, 3, 4 and 5 are full", "no leader"],
+        ),
+        (
+            "an election",
+            with((1..=5).map(|node| leaderless_with(node, |view| view.disk_full = true))),
+            &["disk-full", "election"],
+            &[],
+        ),
+        (
+            "one full voter is needed",
+            with([
+                leaderless_with(1, exhausted),
+                leaderless(2),
+                leaderless(3),
+                unreachable(4),
+                unreachable(5),
+            ]),
+            &["disk-full", "not-running"],
+            &[],
+        ),
+        (
+            "a leader",
+            with([changed(4, not_executing), unreachable(5)]),
+            &["disk-full", "not-running"],
+            &[],
+        ),
+        (
+            "another disk stalls",
+            with([changed(4, exhausted), changed(5, |view| view.disk_stalled = true)]),
+            &["disk-full", "disk-stalled"],
+            &[],
+        ),
+    ]);
+}
+
+#[test]
 fn reasons_for_waiting_writes_are_found() {
     let full = |node| changed(node, |view| view.disk_full = true);
     let log_full = |node, message: &str| {

@@ -16,7 +16,9 @@ pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) 
     let missing = not_ready_reasons(status, replicator_name, stopping);
     let unreachable = unreachable(status);
     if !missing.is_empty() {
-        let missing: Vec<String> = missing.into_iter().map(|reason| reason.message).collect();
+        // A full disk may be why the other conditions are not met.
+        let reasons = missing.iter().map(|reason| reason.message.as_str());
+        let missing: Vec<&str> = full_disk(status).into_iter().chain(reasons).collect();
         return Answer {
             yes: false,
             why: format!("not ready: {}{unreachable}", missing.join("; ")),
@@ -37,7 +39,7 @@ pub(crate) fn readiness(status: &Status, replicator_name: &str, stopping: bool) 
     Answer {
         yes: true,
         why: format!(
-            "ready: {leader} in term {}{execution}{}{}{unreachable}",
+            "ready: {leader} in term {}{}{execution}{}{unreachable}",
             status.term,
             disk_problems(status),
             log_problems(status)
@@ -64,16 +66,22 @@ fn unreachable(status: &Status) -> String {
     text
 }
 
+fn full_disk(status: &Status) -> Option<&'static str> {
+    if status.replicator.retain_all && status.replicator.connected && status.replicator.progress.disk_full {
+        Some("its replicator's disk is full")
+    } else {
+        status.disks.full.then_some("its disk is full")
+    }
+}
+
 /// Problems with disks, which do not affect readiness.
 fn disk_problems(status: &Status) -> String {
     let mut problems = String::new();
-    if status.replicator.retain_all && status.replicator.connected && status.replicator.progress.disk_full {
-        problems.push_str("; its replicator's disk is full");
-    } else if status.disks.full {
-        problems.push_str("; its disk is full");
-    }
-    if status.disks.stalled {
-        problems.push_str("; its disk has stalled");
+    match (full_disk(status), status.disks.stalled) {
+        (Some(full), true) => _ = write!(problems, "; {full}, and its writes wait"),
+        (Some(full), false) => _ = write!(problems, "; {full}"),
+        (None, true) => problems.push_str("; its disk has stalled"),
+        (None, false) => {}
     }
     if status.disks.lack_room {
         problems.push_str(
@@ -383,6 +391,21 @@ pub(crate) mod tests {
             assert!(!answer.why.contains('\n'));
         }
         assert!(!readiness(&follower(), "q4node1", true).yes);
+    }
+
+    #[test]
+    fn full_disk_is_the_first_problem_with_or_without_a_leader() {
+        let mut status = with(|s| (s.disks.full, s.disks.stalled) = (true, true));
+        status.replicator.progress.executed_index = OperationIndex(2);
+        assert_eq!(
+            readiness(&status, "q4node1", false).why,
+            "ready: follows Leader 2 in term 3; its disk is full, and its writes wait; q4node1 has 3 operations left to execute"
+        );
+        (status.leader, status.leader_is_live) = (None, false);
+        assert_eq!(
+            readiness(&status, "q4node1", false).why,
+            "not ready: its disk is full; no leader is known in term 3"
+        );
     }
 
     #[test]
