@@ -51,7 +51,8 @@ pub(crate) struct Config {
     pub(crate) election_timeout_max: Duration,
     pub(crate) heartbeat_interval: Duration,
     pub(crate) snapshots: SnapshotPolicy,
-    pub(crate) retain_all: bool,
+    /// `None`: as the data directory remembers it.
+    pub(crate) retain_all: Option<bool>,
     pub(crate) lease_reads: bool,
     /// The feature levels that this binary supports. There is no flag for them.
     pub(crate) supports: Supports,

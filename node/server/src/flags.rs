@@ -98,9 +98,11 @@ pub(crate) struct Flags {
     #[arg(long, env = "RAFT_SNAPSHOT_EVERY_BYTES", value_name = "BYTES", value_parser = bytes)]
     pub(crate) snapshot_every_bytes: Option<u64>,
 
-    /// Keep every entry on disk, and give new members the whole history instead of a snapshot. Set it on all nodes and replicators
-    #[arg(long, env = "RAFT_RETAIN_ALL", value_parser = clap::builder::BoolishValueParser::new())]
-    pub(crate) retain_all: bool,
+    /// Keep every entry on disk, and give new members the whole history instead of a snapshot. Set it on all nodes and replicators. The
+    /// data directory remembers it until --retain-all=false
+    #[arg(long, env = "RAFT_RETAIN_ALL", value_name = "true|false", num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
+    pub(crate) retain_all: Option<bool>,
 
     /// As leader, answer reads by its lease while it holds a lease. Set this to false where the rates of clocks may differ by more
     /// than 10 %, or where clocks stop while a host is paused

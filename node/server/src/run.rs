@@ -15,6 +15,7 @@ use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
 use raftlog_raft::ids::OperationIndex;
 use raftlog_raft::planted::Planted;
+use raftlog_storage::retain_all::RetainAll;
 use raftlog_storage::{FileDisk, IN_USE_MAX, OpenError, quarantine};
 use raftlog_telemetry::http;
 use raftlog_telemetry::logging::Logging;
@@ -161,9 +162,9 @@ async fn open(config: Arc<Config>) -> Result<(Node, FileDisk), String> {
             planted: Planted::default(),
             feature_level_delay: config.feature_level_delay,
             founding_wait: FOUNDING_WAIT,
-            retain_all: config.retain_all,
+            retain_all: false,
         };
-        open_directory(&config.data_dir, &node_config)
+        open_directory(&config.data_dir, &node_config, config.retain_all)
     });
     opening
         .await
@@ -171,8 +172,12 @@ async fn open(config: Arc<Config>) -> Result<(Node, FileDisk), String> {
 }
 
 /// Opens the node in its data directory. A node that was removed from its cluster starts as a new member: its old data is moved aside
-/// first.
-fn open_directory(directory: &Path, config: &NodeConfig) -> Result<(Node, FileDisk), String> {
+/// first. The directory decides `was_removed` of the configuration, and `retain_all` unless there is a flag for it.
+fn open_directory(
+    directory: &Path,
+    config: &NodeConfig,
+    retain_all: Option<bool>,
+) -> Result<(Node, FileDisk), String> {
     let cannot_move = |error| {
         format!(
             "cannot move the data of the removed member aside in {}: {error}; move it away by hand and start the node again",
@@ -190,12 +195,17 @@ fn open_directory(directory: &Path, config: &NodeConfig) -> Result<(Node, FileDi
         let random = ChaCha8Rng::from_rng(&mut rand::rng());
         let was_removed = quarantine::holds_removed(directory)
             .map_err(|error| format!("cannot list {}: {error}", directory.display()))?;
-        let config = NodeConfig {
+        let retain_all = RetainAll::load(&mut disk, retain_all).map_err(|error| error.to_string())?;
+        let decided = NodeConfig {
             was_removed,
+            retain_all: retain_all.is_on(),
             ..config.clone()
         };
-        let node = Node::open(config, &mut disk, clock::now(), random);
-        node.map(|node| (node, disk)).map_err(|error| error.to_string())
+        let node = Node::open(decided, &mut disk, clock::now(), random).map_err(|error| error.to_string())?;
+        if let Some(warning) = retain_all.store(&mut disk).map_err(|error| error.to_string())? {
+            tracing::warn!("Node {} {warning}", config.node);
+        }
+        Ok::<_, String>((node, disk))
     };
     let disk = lock()?;
     quarantine::resume(directory).map_err(cannot_move)?;

@@ -124,6 +124,10 @@
 //! the log is opened, and not reused. The file `reserve` holds the space to replace `log-start`, so that segments can
 //! be dropped on a full disk.
 //!
+//! With [`WalOptions::reserved_bytes_max`], the file `reserve-segment` holds the space for records that the caller has accepted before it
+//! learns of a full disk. When a batch fits nowhere else, this file becomes the next segment, and the disk counts as full until the file
+//! is created again. Versions that do not know the file ignore it, and read such a segment like any other.
+//!
 //! A failed write or fsync is [`Fatal`], because afterwards the system may show data that will never be on disk. The
 //! only exception is a write (not an fsync) that fails because the disk is full, as on copy-on-write file systems:
 //! nothing was acknowledged, nothing follows the batch, and the same bytes are written to the same place later.
@@ -222,6 +226,7 @@ pub mod fuzzing;
 pub mod identity;
 pub mod quarantine;
 mod record;
+pub mod retain_all;
 pub mod snapshots;
 mod wal;
 

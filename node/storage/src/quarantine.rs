@@ -3,14 +3,14 @@
 //!
 //! The files move one by one into a subdirectory, whose temporary name shows that the move is incomplete. After the last
 //! file, the subdirectory gets its final name. If a crash interrupts the move, the next start completes it before it reads
-//! the remaining files.
+//! the remaining files. Both directories remember `--retain-all`, because a process may start in either.
 
 use std::fmt::Display;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::LOCK_FILE;
+use crate::{LOCK_FILE, retain_all};
 
 const INCOMPLETE: &str = "removing-";
 const COMPLETE: &str = "removed-";
@@ -57,8 +57,11 @@ pub fn holds_removed(directory: &Path) -> io::Result<bool> {
 fn complete(directory: &Path, incomplete: &Path) -> io::Result<PathBuf> {
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
-        if entry.file_type()?.is_file() && entry.file_name() != LOCK_FILE {
-            fs::rename(entry.path(), incomplete.join(entry.file_name()))?;
+        let name = entry.file_name();
+        if name == retain_all::FILE.to_string().as_str() {
+            File::create(incomplete.join(name))?;
+        } else if entry.file_type()?.is_file() && name != LOCK_FILE {
+            fs::rename(entry.path(), incomplete.join(name))?;
         }
     }
     sync(incomplete)?;
@@ -90,13 +93,13 @@ mod tests {
     }
 
     #[test]
-    fn all_files_except_the_lock_are_moved_even_after_an_interruption() {
+    fn all_files_except_the_lock_and_the_retention_are_moved_even_after_an_interruption() {
         let member = MemberId::new(0xab).unwrap();
         let aside = "removed-00000000000000ab";
         for interrupted in [false, true] {
             let temporary = tempfile::tempdir().unwrap();
             let directory = temporary.path();
-            for name in [LOCK_FILE, "identity", "log-1"] {
+            for name in [LOCK_FILE, "identity", "log-1", "retain-all"] {
                 fs::write(directory.join(name), name).unwrap();
             }
             fs::create_dir(directory.join("lost+found")).unwrap();
@@ -111,8 +114,8 @@ mod tests {
                 assert_eq!(move_aside(directory, &member).unwrap(), directory.join(aside));
             }
             assert!(holds_removed(directory).unwrap());
-            assert_eq!(names(directory), [LOCK_FILE, "lost+found", aside]);
-            assert_eq!(names(&directory.join(aside)), ["identity", "log-1"]);
+            assert_eq!(names(directory), [LOCK_FILE, "lost+found", aside, "retain-all"]);
+            assert_eq!(names(&directory.join(aside)), ["identity", "log-1", "retain-all"]);
         }
     }
 }

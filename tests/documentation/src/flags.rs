@@ -47,6 +47,15 @@ fn is_documented(argument: &Arg) -> bool {
     !argument.is_hide_set() && !matches!(argument.get_id().as_str(), "help" | "version")
 }
 
+/// A value as it follows its flag. Only optional values need an equals sign.
+fn value_of(argument: &Arg, name: &str) -> String {
+    if argument.is_require_equals_set() {
+        format!("[={name}]")
+    } else {
+        format!(" {name}")
+    }
+}
+
 fn row(argument: &Arg) -> String {
     let flag = argument.get_long().map_or_else(
         || match (argument.get_short(), argument.get_value_names()) {
@@ -58,7 +67,12 @@ fn row(argument: &Arg) -> String {
             let value = argument
                 .get_value_names()
                 .filter(|_| argument.get_action().takes_values())
-                .map(|names| names.iter().map(|name| format!(" {name}")).collect::<String>());
+                .map(|names| {
+                    names
+                        .iter()
+                        .map(|name| value_of(argument, name))
+                        .collect::<String>()
+                });
             let aliases = argument.get_visible_aliases().unwrap_or_default();
             let aliases = aliases.iter().map(|alias| format!(", `--{alias}`"));
             let short = argument.get_short().map(|short| format!(", `-{short}`"));

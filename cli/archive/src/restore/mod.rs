@@ -30,7 +30,7 @@ use raftlog_raft::{
     parked::{STATE_WITH_PARKED, STATE_WITHOUT_PARKED},
     replicated_state::{Decoder, ReplicatedState},
 };
-use raftlog_storage::{Disk, snapshots::Manifest as NodeManifest};
+use raftlog_storage::{Disk, retain_all, snapshots::Manifest as NodeManifest};
 use raftlog_time::UnixMicros;
 
 use crate::{
@@ -255,6 +255,9 @@ impl<'a> Restore<'a> {
             member: MemberId::random(random),
         };
         let mut disk = Buffered::new(disk);
+        if self.retains_all {
+            retain_all::remember(&mut disk).map_err(|error| Error::lasting(error.to_string()))?;
+        }
         let mut directory = Directory::create(&mut disk, restored.member)?;
         let after = self.log_begins_after(directory.volume_bytes()?);
         let state = match self.base() {

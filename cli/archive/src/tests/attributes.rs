@@ -1,7 +1,7 @@
 //! Feature level 3: attributes, submissions, archivers of earlier versions, and clusters that retain all operations.
 
 use raftlog_raft::replicated_state::Decoder;
-use raftlog_storage::snapshots::Snapshots;
+use raftlog_storage::{retain_all::RetainAll, snapshots::Snapshots};
 
 use super::{
     corruption::offered,
@@ -56,6 +56,11 @@ async fn replay(restore: &Restore<'_>) -> (u64, ReplicatedState) {
         .write(&mut disk, member(), &mut rand::rng(), &mut |_| {})
         .await;
     let options = WalOptions::new(written.unwrap().member.get());
+    assert_eq!(
+        RetainAll::load(&mut disk, None).unwrap().is_on(),
+        restore.whole_history_after().is_some(),
+        "a node that starts without the flag keeps a whole history"
+    );
     let (snapshots, _) = Snapshots::open(&mut disk).unwrap();
     let mut state = snapshots
         .newest()

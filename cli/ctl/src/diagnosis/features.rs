@@ -175,7 +175,7 @@ fn retention(situation: &Situation<'_>) -> Option<Finding> {
         consequence:
             "Those without it drop old operations, so reads and new members may not get the whole history"
                 .to_owned(),
-        next: "give --retain-all to all nodes and replicators, or to none".to_owned(),
+        next: "give --retain-all to all nodes and replicators, or --retain-all=false to all".to_owned(),
     })
 }
 

@@ -328,7 +328,7 @@ fn member_refuses_a_snapshot_that_would_leave_a_gap() {
     let why = status.waiting_for.unwrap();
     assert!(
         why.contains("has those up to index 5, but its leader offers a snapshot")
-            && why.contains("without --retain-all"),
+            && why.contains("with --retain-all=false"),
         "{why}"
     );
 }

@@ -28,7 +28,8 @@ pub(super) struct Config {
     pub(super) executor: ExecutorConfig,
     pub(super) execute_on: ExecuteOn,
     pub(super) retention: Retention,
-    pub(super) retain_all: bool,
+    /// `None`: as the data directory remembers it.
+    pub(super) retain_all: Option<bool>,
     pub(super) watchers_max: u32,
     pub(super) http_listen: SocketAddr,
     pub(super) log_format: LogFormat,
@@ -58,7 +59,8 @@ impl Config {
             ("--retain-age", flags.retain_age.is_some()),
             ("--retain-bytes", flags.retain_bytes.is_some()),
         ];
-        if let Some((limit, _)) = limits.iter().find(|(_, is_given)| *is_given && flags.retain_all) {
+        let limit = limits.iter().find(|(_, is_given)| *is_given);
+        if let (Some((limit, _)), Some(true)) = (limit, flags.retain_all) {
             return Err(format!(
                 "--retain-all cannot be combined with {limit}, which drops operations: omit one of them"
             ));
@@ -82,7 +84,7 @@ impl Config {
                 age: flags.retain_age,
                 bytes: flags.retain_bytes,
             },
-            retain_all: flags.retain_all,
+            retain_all: flags.retain_all.or(limit.map(|_| false)),
             watchers_max: flags.watchers_max,
             http_listen: flags.http_listen,
             log_format: flags.log_format,
@@ -129,8 +131,21 @@ mod tests {
     }
 
     #[test]
-    fn retain_all_excludes_limits() {
-        assert!(config(&["--id", "1", "--retain-all"]).unwrap().retain_all);
+    fn limits_end_retain_all_and_cannot_be_combined_with_it() {
+        for (args, expected) in [
+            (&["--id", "1"][..], None),
+            (&["--id", "1", "--retain-all"], Some(true)),
+            (&["--retain-all", "--id", "1"], Some(true)),
+            (&["--id", "1", "--retain-all=true"], Some(true)),
+            (&["--id", "1", "--retain-all=false"], Some(false)),
+            (&["--id", "1", "--retain-age=36h"], Some(false)),
+            (
+                &["--id", "1", "--retain-all=false", "--retain-age=36h"],
+                Some(false),
+            ),
+        ] {
+            assert_eq!(config(args).unwrap().retain_all, expected, "{args:?}");
+        }
         for limit in ["--retain-operations=5", "--retain-age=36h", "--retain-bytes=3MiB"] {
             let why = config(&["--id", "1", "--retain-all", limit]).unwrap_err();
             let (flag, _) = limit.split_once('=').unwrap();

@@ -67,9 +67,11 @@ pub(super) struct Flags {
     )]
     pub(super) execute_on: ExecuteOn,
 
-    /// Drop no operation, and never skip to a snapshot. Set it on all nodes and replicators, and no other --retain flag
-    #[arg(long, env = "REPLICATOR_RETAIN_ALL", value_parser = clap::builder::BoolishValueParser::new())]
-    pub(super) retain_all: bool,
+    /// Drop no operation, and never skip to a snapshot. Set it on all nodes and replicators, and no other --retain flag. The data
+    /// directory remembers it until --retain-all=false or another --retain flag
+    #[arg(long, env = "REPLICATOR_RETAIN_ALL", value_name = "true|false", num_args = 0..=1, require_equals = true,
+          default_missing_value = "true", value_parser = clap::builder::BoolishValueParser::new(), hide_possible_values = true)]
+    pub(super) retain_all: Option<bool>,
 
     /// Keep at most this many committed operations for clients that watch
     #[arg(

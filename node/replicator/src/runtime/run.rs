@@ -9,6 +9,7 @@ use raftlog_access::{AccessFiles, Guard};
 use raftlog_net::listener::{self, Connections};
 use raftlog_process::signals::Signals;
 use raftlog_process::volume::Volume;
+use raftlog_storage::retain_all::RetainAll;
 use raftlog_storage::{FileDisk, IN_USE_MAX, OpenError, quarantine};
 use raftlog_telemetry::http;
 use raftlog_telemetry::logging::Logging;
@@ -61,28 +62,12 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     // that clients go elsewhere.
     drop(Listeners::bind(&config).await?);
     resume_quarantine(&config)?;
-    let mut core_config = core::Config {
-        client_port: config.listen.port(),
-        executor: config.executor.kind(),
-        execute_on: config.execute_on.rule(),
-        parks: config
-            .executor
-            .schedule()
-            .is_some_and(crate::scheduler::Config::parks),
-        retention: config.retention,
-        retain_all: config.retain_all,
-        ..core::Config::new(config.node)
-    };
-    if let Some(schedule) = config
-        .executor
-        .schedule()
-        .filter(|schedule| !schedule.is_serial())
-    {
-        core_config.feed_window(schedule.window, schedule.window_bytes);
-    }
+    let retain_all = RetainAll::load(&mut disk, config.retain_all).map_err(|error| error.to_string())?;
+    let core_config = core_config(&config, retain_all);
     let runs_max = core_config.executing_operations_max;
     let core =
         Replicator::open(core_config, &mut disk, &mut rand::rng()).map_err(|error| error.to_string())?;
+    let warning = retain_all.store(&mut disk).map_err(|error| error.to_string())?;
     let listeners = Listeners::bind(&config).await?;
 
     let (metrics, suppressed, mut registry) =
@@ -156,6 +141,9 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
         tracing::warn!("{notice}");
     }
     let (node, name) = (config.node, config.name);
+    if let Some(warning) = warning {
+        tracing::warn!("Node {node}: its replicator {warning}");
+    }
     let probe = ReplicatorProbe {
         node,
         name,
@@ -193,6 +181,29 @@ pub(super) async fn run(config: Config, logging: &Logging) -> Result<(), String>
     http.abort();
     let _ = http.await;
     ended.map_err(|error| format!("the core's task ended: {error}"))?
+}
+
+fn core_config(config: &Config, retain_all: RetainAll) -> core::Config {
+    let mut core_config = core::Config {
+        client_port: config.listen.port(),
+        executor: config.executor.kind(),
+        execute_on: config.execute_on.rule(),
+        parks: config
+            .executor
+            .schedule()
+            .is_some_and(crate::scheduler::Config::parks),
+        retention: config.retention,
+        retain_all: retain_all.is_on(),
+        ..core::Config::new(config.node)
+    };
+    if let Some(schedule) = config
+        .executor
+        .schedule()
+        .filter(|schedule| !schedule.is_serial())
+    {
+        core_config.feed_window(schedule.window, schedule.window_bytes);
+    }
+    core_config
 }
 
 /// Reads certificates and access rules.

@@ -1,7 +1,12 @@
 //! Clusters that keep their whole history.
 
-use processes::cluster::{Cluster, Options};
+use std::collections::BTreeMap;
+
+use processes::api;
+use processes::cluster::{Cluster, Options, Program};
 use processes::http;
+use processes::released::{Released, Version};
+use processes::volume::{self, Volume};
 use processes::wait::eventually;
 
 /// Without the flag, each of these members would start from a snapshot.
@@ -61,4 +66,131 @@ async fn history_survives_the_replacement_of_every_member() {
             assert!(metrics.lines().any(|found| found == line), "{line}");
         }
     }
+}
+
+const FLAG: &str = "--retain-all";
+/// Stands in the arguments for a missing flag, and changes nothing.
+const NO_FLAG: &str = "--log-format=plain";
+
+/// A cluster of one that keeps everything, and takes a snapshot every 10 operations.
+async fn start_event_store(volumes: &BTreeMap<u32, Volume>) -> Cluster {
+    let flags = [FLAG, "--snapshot-every-operations", "10"];
+    let mut options = Options::quick().of(1).with_node_flags(&flags);
+    options.replicator_flags.push(FLAG.to_owned());
+    options.volumes = volume::directories(volumes);
+    Cluster::start(options).await
+}
+
+/// Restarts the node and its replicator after a change of each, which also gets the name of its binary.
+async fn restart(cluster: &mut Cluster, change: impl Fn(&mut Program, &'static str)) {
+    cluster.kill_all().await;
+    change(cluster.node(1), "raft-node");
+    change(cluster.replicator(1), "raft-replicator");
+    cluster.start_all();
+    cluster.wait_until_ready().await;
+}
+
+fn replace_flag(program: &mut Program, old: &str, new: &str) {
+    program.change_arguments(|argument| if argument == old { new } else { argument }.to_owned());
+}
+
+/// Whether the node and its replicator keep everything.
+async fn settings(cluster: &Cluster) -> (bool, bool) {
+    let status = cluster.status(1).await.expect("it runs");
+    (
+        status.retain_all,
+        status.replicator.expect("it is ready").retain_all,
+    )
+}
+
+/// Submits until the node has taken three more snapshots, and returns the first index of its log.
+async fn first_index_after_snapshots(cluster: &Cluster) -> u64 {
+    let before = cluster.status(1).await.expect("it runs").commit_index;
+    eventually("three snapshots", async || {
+        for _ in 0..10 {
+            cluster
+                .submit(1, "event")
+                .await
+                .map_err(|error| error.to_string())?;
+        }
+        let status = cluster.status(1).await.map_err(|error| error.to_string())?;
+        let is_done = status.snapshot_index > before + 30;
+        is_done
+            .then_some(status.first_index)
+            .ok_or_else(|| format!("{status:?}"))
+    })
+    .await
+}
+
+#[test_support::test]
+async fn flag_is_remembered_until_it_is_set_to_false() {
+    let mut cluster = start_event_store(&BTreeMap::new()).await;
+    restart(&mut cluster, |program, _| replace_flag(program, FLAG, NO_FLAG)).await;
+    assert_eq!(settings(&cluster).await, (true, true));
+    assert_eq!(first_index_after_snapshots(&cluster).await, 1);
+    let warns = |program: &mut Program| {
+        let lines = program.process().stdout();
+        lines
+            .iter()
+            .any(|line| line.contains("although --retain-all is missing"))
+    };
+    assert!(warns(cluster.node(1)) && warns(cluster.replicator(1)));
+
+    // The operator ends it by the variables.
+    let variables = ["env", "RAFT_RETAIN_ALL=false", "REPLICATOR_RETAIN_ALL=false"];
+    restart(&mut cluster, |program, _| {
+        program.launch_with(variables.map(str::to_owned).to_vec())
+    })
+    .await;
+    assert_eq!(settings(&cluster).await, (false, false));
+    restart(&mut cluster, |program, _| program.launch_with(Vec::new())).await;
+    assert_eq!(settings(&cluster).await, (false, false));
+    assert!(first_index_after_snapshots(&cluster).await > 1);
+
+    restart(&mut cluster, |program, _| replace_flag(program, NO_FLAG, FLAG)).await;
+    assert_eq!(settings(&cluster).await, (true, true));
+    restart(&mut cluster, |program, _| {
+        replace_flag(program, FLAG, "--retain-all=false")
+    })
+    .await;
+    assert_eq!(settings(&cluster).await, (false, false));
+}
+
+/// The directories remember the flag, and the logs have continued in their reserves.
+#[test_support::test]
+async fn version_0_2_opens_the_directories_and_leaves_the_flag_remembered() {
+    let released = Released::unpack(Version::V0_2);
+    let volumes = Volume::mount_each(1, 64);
+    let mut cluster = start_event_store(&volumes).await;
+    assert_eq!(first_index_after_snapshots(&cluster).await, 1);
+    volumes[&1].fill(0);
+    let long = cluster.submit(1, vec![b'.'; 1 << 20]).await;
+    let last = long.expect("the reserve has space").index;
+    assert!(!cluster.node(1).directory().join("reserve-segment").exists());
+    cluster.wait_until_executed(last).await;
+    cluster.kill_all().await;
+    volumes[&1].make_room();
+
+    restart(&mut cluster, |program, binary| {
+        program.install_from(&released.path(binary))
+    })
+    .await;
+    assert_eq!(first_index_after_snapshots(&cluster).await, 1);
+    let history = api::read_log(cluster.replicator_port(1))
+        .await
+        .expect("it is ready");
+    assert!(history.len() as u64 > last);
+
+    restart(&mut cluster, |program, binary| {
+        program.install(binary);
+        replace_flag(program, FLAG, NO_FLAG);
+    })
+    .await;
+    assert_eq!(settings(&cluster).await, (true, true));
+    assert_eq!(
+        api::read_log(cluster.replicator_port(1))
+            .await
+            .expect("it is ready"),
+        history
+    );
 }

@@ -52,7 +52,6 @@ const ATTEMPTS_MAX: u64 = 5;
 const STOP_TIMEOUT: Duration = Duration::from_secs(8);
 
 #[derive(Clone, Debug, Args)]
-#[allow(clippy::struct_excessive_bools)]
 pub(crate) struct DemoArgs {
     /// Number of nodes, each with a replicator
     #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=9))]
@@ -73,9 +72,10 @@ pub(crate) struct DemoArgs {
     /// Hide heartbeats
     #[arg(long)]
     no_heartbeats: bool,
-    /// Keep every operation, as an event store needs
-    #[arg(long)]
-    retain_all: bool,
+    /// Keep every operation, as an event store needs. --data-dir remembers it until --retain-all=false
+    #[arg(long, value_name = "true|false", num_args = 0..=1, require_equals = true, default_missing_value = "true",
+          hide_possible_values = true)]
+    retain_all: Option<bool>,
     /// Origin of web pages that may use the HTTP API, such as `http://localhost:3000`; may be repeated
     #[arg(long = "cors-origin", value_name = "ORIGIN", value_delimiter = ',')]
     cors_origins: Vec<WebOrigin>,

@@ -83,7 +83,7 @@ pub(super) struct Options<'a> {
     pub(super) data: &'a Path,
     pub(super) interval: Duration,
     pub(super) operations: Option<u64>,
-    pub(super) retain_all: bool,
+    pub(super) retain_all: Option<bool>,
     pub(super) cors_origins: &'a [WebOrigin],
     /// `None` without TLS.
     pub(super) certificates: Option<&'a Certificates>,
@@ -211,7 +211,8 @@ fn node(options: &Options<'_>, number: u16) -> Process {
 fn member_flags(options: &Options<'_>, number: u16) -> Vec<OsString> {
     let certificates = options.certificates;
     let mut flags = certificates.map_or_else(Vec::new, |certificates| certificates.flags_of_member(number));
-    flags.extend(options.retain_all.then(|| "--retain-all".into()));
+    let retain_all = options.retain_all.map(|is_on| format!("--retain-all={is_on}"));
+    flags.extend(retain_all.map(OsString::from));
     flags
 }
 
@@ -267,7 +268,7 @@ mod tests {
             data,
             interval: Duration::from_millis(1500),
             operations: Some(3),
-            retain_all: false,
+            retain_all: None,
             cors_origins: &[],
             certificates: None,
         }

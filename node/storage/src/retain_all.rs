@@ -1,0 +1,129 @@
+//! Remembers `--retain-all` in a data directory, so that a start without the flag drops no history. The empty file `retain-all` records
+//! the setting. It needs no space on a full disk, and version 0.2.0 ignores it.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use crate::disk::{Disk, DiskError, DiskErrorKind, FileName, Op, Outcome};
+
+pub(crate) const FILE: FileName = FileName::named("retain-all");
+
+/// Whether a process keeps every operation, according to its flags and its data directory.
+#[derive(Debug, Clone, Copy)]
+pub struct RetainAll {
+    flag: Option<bool>,
+    is_remembered: bool,
+}
+
+/// What the user has to know about the setting. Its text follows the name of the process.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Warning {
+    /// Only the data directory has the setting.
+    FlagMissing,
+    /// The flags have ended the setting.
+    Ended,
+    /// The disk has no space to record the setting.
+    NotRemembered(DiskError),
+}
+
+impl RetainAll {
+    /// Reads the directory, and changes nothing. `flag` is `None` if the flags say nothing about retention.
+    pub fn load(disk: &mut dyn Disk, flag: Option<bool>) -> Result<Self, DiskError> {
+        let files = match disk.execute(&Op::List)? {
+            Outcome::Files(files) => files,
+            other => unreachable!("expected files, not {other:?}"),
+        };
+        let name = FILE.to_string();
+        let is_remembered = files.iter().any(|file| file.name == name);
+        Ok(Self { flag, is_remembered })
+    }
+
+    /// Whether the process keeps every operation.
+    pub fn is_on(self) -> bool {
+        self.flag.unwrap_or(self.is_remembered)
+    }
+
+    /// Records the setting for later starts. Call it once the directory is known to belong to this process: a start that is refused must
+    /// not end the setting of another member.
+    pub fn store(self, disk: &mut dyn Disk) -> Result<Option<Warning>, DiskError> {
+        match (self.flag, self.is_remembered) {
+            (None, true) => Ok(Some(Warning::FlagMissing)),
+            (Some(false), true) => {
+                disk.execute(&Op::Remove { file: FILE })?;
+                Ok(Some(Warning::Ended))
+            }
+            (Some(true), false) => match remember(disk) {
+                Err(error) if error.kind == DiskErrorKind::Full => Ok(Some(Warning::NotRemembered(error))),
+                remembered => remembered.map(|()| None),
+            },
+            (None | Some(false), false) | (Some(true), true) => Ok(None),
+        }
+    }
+}
+
+/// Makes a process that starts in this directory keep every operation, unless its flags end that.
+pub fn remember(disk: &mut dyn Disk) -> Result<(), DiskError> {
+    let data = Bytes::new();
+    disk.execute(&Op::Replace { file: FILE, data }).map(drop)
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::FlagMissing => f.write_str(
+                "keeps every operation although --retain-all is missing, because its data directory remembers the flag: give \
+                 --retain-all again, or --retain-all=false to drop old operations",
+            ),
+            Self::Ended => f.write_str(
+                "no longer keeps every operation, because its flags end --retain-all: it drops old operations from now on",
+            ),
+            Self::NotRemembered(error) => write!(
+                f,
+                "cannot record --retain-all in its data directory: {error}; free space on the volume, and keep the flag at the next start"
+            ),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::simulated::MemoryDisk;
+
+    fn start(disk: &mut MemoryDisk, flag: Option<bool>) -> (bool, Option<Warning>) {
+        let setting = RetainAll::load(disk, flag).unwrap();
+        (setting.is_on(), setting.store(disk).unwrap())
+    }
+
+    #[test]
+    fn setting_lasts_until_a_flag_ends_it_even_without_space() {
+        let mut disk = MemoryDisk::new(0);
+        for (step, (flag, expected)) in [
+            (None, (false, None)),
+            (Some(false), (false, None)),
+            (Some(true), (true, None)),
+            (None, (true, Some(Warning::FlagMissing))),
+            (None, (true, Some(Warning::FlagMissing))),
+            (Some(true), (true, None)),
+            (Some(false), (false, Some(Warning::Ended))),
+            (None, (false, None)),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            assert_eq!(start(&mut disk, flag), expected, "start {step}");
+        }
+    }
+
+    #[test]
+    fn process_starts_if_not_even_an_empty_file_fits() {
+        let mut disk = MemoryDisk::new(0);
+        disk.fail_next(DiskErrorKind::Full);
+        let started = start(&mut disk, Some(true));
+        assert!(
+            matches!(started, (true, Some(Warning::NotRemembered(_)))),
+            "{started:?}"
+        );
+    }
+}
