@@ -6,23 +6,23 @@ use raftlog_process::clock;
 use raftlog_time::Time;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-/// The wall clock of the start, advanced by the monotonic clock. So a wall clock that jumps ahead drops no history.
+/// A larger step of the wall clock against the monotonic clock is a jump.
+const STEP_MAX: Duration = Duration::from_secs(1);
+/// A jump that lasts this long has corrected the clock. It has to be followed, because the next start goes by the wall clock again.
+const JUMP_WAIT: Duration = Duration::from_mins(20);
+
+/// Ticks with the time of the wall clock, without its brief jumps, which would drop history.
 pub(super) struct AgeClock {
     ticks: Interval,
-    started_at: Time,
-    /// The time since 1970 at the start.
-    started_on: Duration,
+    trusted: TrustedTime,
 }
 
 impl AgeClock {
     pub(super) fn ticking(every: Duration) -> Self {
         let mut ticks = interval(every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        Self {
-            ticks,
-            started_on: SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default(),
-            started_at: clock::now(),
-        }
+        let trusted = TrustedTime::new(clock::now(), wall_clock());
+        Self { ticks, trusted }
     }
 }
 
@@ -32,6 +32,61 @@ pub(super) async fn next_tick(ages: &mut Option<AgeClock>) -> u64 {
         return std::future::pending().await;
     };
     ages.ticks.tick().await;
-    let since = ages.started_on.saturating_add(clock::now() - ages.started_at);
-    u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    let since_1970 = ages.trusted.read(clock::now(), wall_clock());
+    u64::try_from(since_1970.as_millis()).unwrap_or(u64::MAX)
+}
+
+fn wall_clock() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// The last reading of the wall clock that was trusted.
+struct TrustedTime {
+    read_at: Time,
+    since_1970: Duration,
+    /// When the wall clock was first seen to differ.
+    jumped_at: Option<Time>,
+}
+
+impl TrustedTime {
+    fn new(read_at: Time, since_1970: Duration) -> Self {
+        Self {
+            read_at,
+            since_1970,
+            jumped_at: None,
+        }
+    }
+
+    /// The time since 1970, given both clocks.
+    fn read(&mut self, now: Time, wall: Duration) -> Duration {
+        let expected = self.since_1970.saturating_add(now - self.read_at);
+        if wall.abs_diff(expected) > STEP_MAX && now - *self.jumped_at.get_or_insert(now) < JUMP_WAIT {
+            return expected;
+        }
+        *self = Self::new(now, wall);
+        wall
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_jump_that_lasts_is_followed() {
+        let start = clock::now();
+        let mut trusted = TrustedTime::new(start, Duration::from_mins(1_000));
+        for (minute, wall, expected) in [
+            (1, 1_001, 1_001),
+            (2, 9_002, 1_002),
+            (3, 1_003, 1_003),
+            (30, 5_030, 1_030),
+            (49, 5_049, 1_049),
+            (50, 5_050, 5_050),
+            (51, 51, 5_051),
+        ] {
+            let read = trusted.read(start + Duration::from_mins(minute), Duration::from_mins(wall));
+            assert_eq!(read, Duration::from_mins(expected), "minute {minute}");
+        }
+    }
 }
