@@ -104,9 +104,8 @@ impl Dialer {
         addresses: Vec<SocketAddr>,
         activity: Arc<Activity>,
     ) -> io::Result<Box<dyn Socket>> {
-        let (stream, address) = first_to_accept(addresses).await?;
-        let (socket, watchdog) =
-            liveness::watch(self.secure(stream).await?, activity, self.options.keep_alive);
+        let (socket, address) = self.first_to_accept(addresses).await?;
+        let (socket, watchdog) = liveness::watch(socket, activity, self.options.keep_alive);
         tokio::spawn(async move {
             if watchdog.finds_dead(|| self.is_greeted_at(address)).await {
                 self.deaths.fetch_add(1, Relaxed);
@@ -139,25 +138,30 @@ impl Dialer {
         let limit = GREETING_MAX + GREETING_ROUND_TRIPS * began.elapsed();
         matches!(timeout(limit, greeting).await, Ok(Ok(_)))
     }
-}
 
-/// Fails once all addresses have failed.
-async fn first_to_accept(addresses: Vec<SocketAddr>) -> io::Result<(TcpStream, SocketAddr)> {
-    let (mut attempts, mut untried) = (JoinSet::new(), addresses.into_iter());
-    let mut failure = io::Error::other("the name has no address");
-    loop {
-        if let Some(address) = untried.next() {
-            attempts.spawn(async move { TcpStream::connect(address).await.map(|stream| (stream, address)) });
-        }
-        tokio::select! {
-            ended = attempts.join_next() => match ended.transpose()? {
-                Some(Ok(accepted)) => return Ok(accepted),
-                // A refusal says more than the error for an address family that this host lacks.
-                Some(Err(_)) if failure.kind() == io::ErrorKind::ConnectionRefused => {}
-                Some(Err(error)) => failure = error,
-                None => return Err(failure),
-            },
-            () = sleep(NEXT_ADDRESS_AFTER), if untried.len() > 0 => {}
+    /// Fails once all addresses have failed, or with the first error of TLS. An attempt includes the handshake of TLS, because a server that
+    /// hangs still takes connections.
+    async fn first_to_accept(&self, addresses: Vec<SocketAddr>) -> io::Result<(Box<dyn Socket>, SocketAddr)> {
+        let (mut attempts, mut untried) = (JoinSet::new(), addresses.into_iter());
+        let mut failure = io::Error::other("the name has no address");
+        loop {
+            if let Some(address) = untried.next() {
+                let dialer = self.clone();
+                attempts.spawn(async move {
+                    let stream = TcpStream::connect(address).await?;
+                    io::Result::Ok((dialer.secure(stream).await, address))
+                });
+            }
+            tokio::select! {
+                ended = attempts.join_next() => match ended.transpose()? {
+                    Some(Ok((secured, address))) => return Ok((secured?, address)),
+                    // A refusal says more than the error for an address family that this host lacks.
+                    Some(Err(_)) if failure.kind() == io::ErrorKind::ConnectionRefused => {}
+                    Some(Err(error)) => failure = error,
+                    None => return Err(failure),
+                },
+                () = sleep(NEXT_ADDRESS_AFTER), if untried.len() > 0 => {}
+            }
         }
     }
 }
