@@ -10,7 +10,7 @@ use tonic::transport::{Endpoint, Server};
 /// Maximum number of resets that a connection remembers, for a second each. It ignores the late frames of these calls.
 pub const REMEMBERED_RESETS_MAX: usize = 32_768;
 
-/// A node closes a connection after this many frames that are invalid, or late beyond [`REMEMBERED_RESETS_MAX`]. Each queues a reset, so
+/// A server closes a connection after this many frames that are invalid, or late for a reset that it has forgotten. Each queues a reset, so
 /// this bounds the memory for a client that does not read.
 pub const STRAY_FRAMES_MAX: usize = 65_536;
 
@@ -32,9 +32,9 @@ pub fn channel(endpoint: Endpoint) -> Endpoint {
         .http2_max_local_error_reset_streams(None)
 }
 
-/// A server whose connections survive late frames and cancelled calls. tonic cannot let it remember more resets, so it counts no frames.
+/// A server whose connections survive late frames and cancelled calls. tonic cannot let it remember more resets than h2's default.
 pub fn server() -> Server {
     Server::builder()
         .http2_max_pending_accept_reset_streams(Some(CANCELLED_CALLS_MAX))
-        .http2_max_local_error_reset_streams(None)
+        .http2_max_local_error_reset_streams(Some(STRAY_FRAMES_MAX))
 }
