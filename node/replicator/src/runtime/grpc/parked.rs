@@ -97,7 +97,8 @@ async fn confirm_leader(handle: &Handle) -> Result<(), Status> {
     }
     match operation_log::read_index(handle).await {
         Err(refused) if reason_of(&refused).as_deref() == Some(reason::NO_LEADER) => {
-            let message = "no leader confirms that the replicator is up to date: try again later";
+            let message = "the replicator is not known to be up to date, as there is no leader, it catches up, or its disk is \
+                           full: try again later, and see `raftctl explain`";
             Err(status(Code::Unavailable, reason::NO_LEADER, message))
         }
         answer => answer.map(drop),
