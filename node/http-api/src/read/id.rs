@@ -1,7 +1,7 @@
 //! The `id` of an event is a resume token, by which any replicator can tell whether its log is the same. Where there is none, as in an
 //! empty log, it is the index after which the stream goes on.
 //!
-//! A read has no tokens, and version 0.2.0 gives only one for each message. So this knows their format: `1.`, and then the cluster, the index
+//! Replicators of version 0.2.0 give a token only for the last operation of a message, so this knows their format: `1.`, and then the cluster, the index
 //! and the running hash, with 16 hex digits each.
 
 use raftlog_proto::v1::LoggedOperation;
