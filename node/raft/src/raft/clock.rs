@@ -244,7 +244,9 @@ impl Raft {
         match self.clocks.in_term.medians {
             None => last,
             Some(medians) if self.has(Bug::TimeGoesBack) => medians.lower.at(now),
-            Some(medians) if self.has(Bug::JumpFollowed) => medians.lower.at(now).max(last),
+            Some(medians) if self.has(Bug::JumpFollowed) || self.has(Bug::OwnClockTrusted) => {
+                medians.lower.at(now).max(last)
+            }
             Some(medians) => self.clocks.of_log(now, medians).at(now),
         }
     }
