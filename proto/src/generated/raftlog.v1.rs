@@ -820,7 +820,7 @@ pub struct NodeStatus {
     pub attributes_hash: u64,
     /// On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
     /// log has not followed a jump of those clocks. Absent from old versions.
-    #[prost(sint64, optional, tag = "145")]
+    #[prost(sint64, optional, tag = "53")]
     pub log_time_offset_micros: ::core::option::Option<i64>,
 }
 /// A condition for readiness that a node does not meet.
@@ -1702,7 +1702,8 @@ pub mod operations_client {
                 .insert(GrpcMethod::new("raftlog.v1.Operations", "Query"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns the status of this node. Never forwarded.
+        /// Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
+        /// status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
         pub async fn get_status(
             &mut self,
             request: impl tonic::IntoRequest<super::GetStatusRequest>,
@@ -1801,7 +1802,8 @@ pub mod operations_server {
             &self,
             request: tonic::Request<super::QueryRequest>,
         ) -> std::result::Result<tonic::Response<super::QueryResponse>, tonic::Status>;
-        /// Returns the status of this node. Never forwarded.
+        /// Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
+        /// status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
         async fn get_status(
             &self,
             request: tonic::Request<super::GetStatusRequest>,
@@ -2401,7 +2403,7 @@ pub struct AppendEntriesResponse {
     pub watched: bool,
     /// The follower can still store this many bytes of entries after it has reported a full disk, so the leader keeps no more of them
     /// uncommitted. 0 from versions without such a reserve.
-    #[prost(uint64, tag = "50")]
+    #[prost(uint64, tag = "19")]
     pub reserved_bytes: u64,
 }
 /// Where to look for the last common entry (Raft paper, section 5.3).

@@ -52,7 +52,8 @@ type OperationsClient interface {
 	// Queries the executor of this node's replicator, without an entry in the log. Any node can answer: it asks the leader up to which
 	// operation the replicator must have executed. Fails with DEADLINE_EXCEEDED if the replicator does not get there in time.
 	Query(ctx context.Context, in *QueryRequest, opts ...grpc.CallOption) (*QueryResponse, error)
-	// Returns the status of this node. Never forwarded.
+	// Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
+	// status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
 	GetStatus(ctx context.Context, in *GetStatusRequest, opts ...grpc.CallOption) (*GetStatusResponse, error)
 }
 
@@ -162,7 +163,8 @@ type OperationsServer interface {
 	// Queries the executor of this node's replicator, without an entry in the log. Any node can answer: it asks the leader up to which
 	// operation the replicator must have executed. Fails with DEADLINE_EXCEEDED if the replicator does not get there in time.
 	Query(context.Context, *QueryRequest) (*QueryResponse, error)
-	// Returns the status of this node. Never forwarded.
+	// Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
+	// status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
 	GetStatus(context.Context, *GetStatusRequest) (*GetStatusResponse, error)
 	mustEmbedUnimplementedOperationsServer()
 }

@@ -470,7 +470,7 @@ type AppendEntriesResponse struct {
 	Watched bool `protobuf:"varint,18,opt,name=watched,proto3" json:"watched,omitempty"`
 	// The follower can still store this many bytes of entries after it has reported a full disk, so the leader keeps no more of them
 	// uncommitted. 0 from versions without such a reserve.
-	ReservedBytes uint64 `protobuf:"varint,50,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
+	ReservedBytes uint64 `protobuf:"varint,19,opt,name=reserved_bytes,json=reservedBytes,proto3" json:"reserved_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1574,7 +1574,7 @@ const file_raftlog_v1_raft_proto_rawDesc = "" +
 	"\x17history_after_log_index\x18\x10 \x01(\x04R\x14historyAfterLogIndex\x12!\n" +
 	"\fexecutes_all\x18\x11 \x01(\bR\vexecutesAll\x12\x18\n" +
 	"\awatched\x18\x12 \x01(\bR\awatched\x12%\n" +
-	"\x0ereserved_bytes\x182 \x01(\x04R\rreservedBytesB\x18\n" +
+	"\x0ereserved_bytes\x18\x13 \x01(\x04R\rreservedBytesB\x18\n" +
 	"\x16_wants_snapshot_behind\"{\n" +
 	"\bConflict\x12,\n" +
 	"\x12previous_log_index\x18\x01 \x01(\x04R\x10previousLogIndex\x12$\n" +

@@ -363,7 +363,7 @@ type NodeStatus struct {
 	AttributesHash uint64 `protobuf:"fixed64,52,opt,name=attributes_hash,json=attributesHash,proto3" json:"attributes_hash,omitempty"`
 	// On a leader from feature level 3 on: how far the time of the next operation is ahead of the members' wall clocks. Negative while the
 	// log has not followed a jump of those clocks. Absent from old versions.
-	LogTimeOffsetMicros *int64 `protobuf:"zigzag64,145,opt,name=log_time_offset_micros,json=logTimeOffsetMicros,proto3,oneof" json:"log_time_offset_micros,omitempty"`
+	LogTimeOffsetMicros *int64 `protobuf:"zigzag64,53,opt,name=log_time_offset_micros,json=logTimeOffsetMicros,proto3,oneof" json:"log_time_offset_micros,omitempty"`
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
@@ -1429,7 +1429,7 @@ var File_raftlog_v1_status_proto protoreflect.FileDescriptor
 const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"\x17raftlog/v1/status.proto\x12\n" +
-	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\x94\x11\n" +
+	"raftlog.v1\x1a\x19raftlog/v1/executor.proto\x1a\x17raftlog/v1/member.proto\"\x93\x11\n" +
 	"\n" +
 	"NodeStatus\x12\x1d\n" +
 	"\n" +
@@ -1497,8 +1497,8 @@ const file_raftlog_v1_status_proto_rawDesc = "" +
 	"\n" +
 	"retain_all\x182 \x01(\bR\tretainAll\x12'\n" +
 	"\x0fattributes_from\x183 \x01(\x04R\x0eattributesFrom\x12'\n" +
-	"\x0fattributes_hash\x184 \x01(\x06R\x0eattributesHash\x129\n" +
-	"\x16log_time_offset_micros\x18\x91\x01 \x01(\x12H\x01R\x13logTimeOffsetMicros\x88\x01\x01B\x0e\n" +
+	"\x0fattributes_hash\x184 \x01(\x06R\x0eattributesHash\x128\n" +
+	"\x16log_time_offset_micros\x185 \x01(\x12H\x01R\x13logTimeOffsetMicros\x88\x01\x01B\x0e\n" +
 	"\f_commit_hashB\x19\n" +
 	"\x17_log_time_offset_micros\"X\n" +
 	"\x0eNotReadyReason\x12,\n" +

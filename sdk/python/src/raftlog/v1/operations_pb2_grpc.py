@@ -109,7 +109,8 @@ class OperationsServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def GetStatus(self, request, context):
-        """Returns the status of this node. Never forwarded.
+        """Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
+        status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

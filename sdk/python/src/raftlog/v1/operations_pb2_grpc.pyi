@@ -58,7 +58,9 @@ class OperationsStub:
     operation the replicator must have executed. Fails with DEADLINE_EXCEEDED if the replicator does not get there in time.
     """
     GetStatus: _grpc.UnaryUnaryMultiCallable[_operations_pb2.GetStatusRequest, _operations_pb2.GetStatusResponse]
-    """Returns the status of this node. Never forwarded."""
+    """Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
+    status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+    """
 
 @_typing.type_check_only
 class OperationsAsyncStub(OperationsStub):
@@ -90,7 +92,9 @@ class OperationsAsyncStub(OperationsStub):
     operation the replicator must have executed. Fails with DEADLINE_EXCEEDED if the replicator does not get there in time.
     """
     GetStatus: _aio.UnaryUnaryMultiCallable[_operations_pb2.GetStatusRequest, _operations_pb2.GetStatusResponse]  # type: ignore[assignment]
-    """Returns the status of this node. Never forwarded."""
+    """Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
+    status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+    """
 
 class OperationsServicer(metaclass=_abc_1.ABCMeta):
     """For clients, on any node. A node that is not the leader forwards submissions to the leader, one hop.
@@ -161,6 +165,8 @@ class OperationsServicer(metaclass=_abc_1.ABCMeta):
         request: _operations_pb2.GetStatusRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_operations_pb2.GetStatusResponse, _abc.Awaitable[_operations_pb2.GetStatusResponse]]:
-        """Returns the status of this node. Never forwarded."""
+        """Returns the status of this node. If the metadata raftlog-status-of have the ID of another member in hexadecimal digits, returns the
+        status of that member, or fails with FORWARD_BROKEN if it does not answer. Nodes up to version 0.2.0 ignore the metadata.
+        """
 
 def add_OperationsServicer_to_server(servicer: OperationsServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
