@@ -73,6 +73,12 @@ class ScriptTests(SettingTests):
     def test_gevent(self) -> None:
         self.script("gevent")
 
+    def test_gevent_closes_the_connections_of_loops_that_have_ended(self) -> None:
+        self.script("gevent_with_loops")
+
+    def test_gevent_fork_of_an_open_async_client_fails_with_a_remedy(self) -> None:
+        self.script("gevent_fork_with_an_open_async_client")
+
     def test_dropped_watches_and_clients_are_closed(self) -> None:
         self.script("dropped")
 

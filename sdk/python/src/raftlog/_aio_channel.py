@@ -7,10 +7,9 @@ keeps such an object after the end of its call or channel: not even a cancelled 
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import threading
 import weakref
-from collections.abc import AsyncGenerator, Coroutine
+from collections.abc import Coroutine
 from typing import Any
 
 import grpc
@@ -21,9 +20,6 @@ from ._loop import Result
 # Those that are not collected yet.
 CHANNELS: weakref.WeakSet[AioChannel] = weakref.WeakSet()
 DRAIN_ROUNDS, DRAIN_PAUSE = 3, 0.001
-
-# asyncio has no callback for the end of a loop, but `asyncio.run` closes the generators that have begun on it.
-_guards: dict[asyncio.AbstractEventLoop, AsyncGenerator[None, None]] = {}
 
 
 def is_polling() -> bool:
@@ -43,23 +39,6 @@ async def drain() -> None:
         del channel
 
 
-def _close_channels_with(loop: asyncio.AbstractEventLoop) -> None:
-    async def guard() -> AsyncGenerator[None, None]:
-        try:
-            yield
-        finally:
-            if _guards.pop(loop, None) is not None:
-                for channel in [channel for channel in list(CHANNELS) if channel.loop is loop]:
-                    await channel.close()
-                await drain()
-
-    for ended in [other for other in list(_guards) if other.is_closed()]:
-        _guards.pop(ended, None)
-    _guards[loop] = guard()
-    with contextlib.suppress(StopIteration):
-        _guards[loop].asend(None).send(None)
-
-
 class AioChannel:
     def __init__(self, target: str, tls: grpc.ChannelCredentials | None, options: Options) -> None:
         self._channel: grpc.aio.Channel | None = (
@@ -69,8 +48,6 @@ class AioChannel:
         self._streams: weakref.WeakSet[AioStream] = weakref.WeakSet()
         self.loop = asyncio.get_running_loop()
         CHANNELS.add(self)
-        if self.loop not in _guards:
-            _close_channels_with(self.loop)
 
     def is_open(self) -> bool:
         return self._channel is not None

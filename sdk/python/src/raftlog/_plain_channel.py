@@ -21,6 +21,8 @@ from ._thread_loop import Signal
 CHANNELS: set[PlainChannel] = set()
 READY = grpc.ChannelConnectivity.READY.value[0]
 IDLE_THREADS_MAX = 4
+# For the jobs of a closed channel to end.
+ABANDON_PATIENCE = 1.0
 # Old versions of grpcio read from a connection only during calls. After this pause, the server may have closed it.
 PAUSE_MIN = 0.01
 POLL_TIME = 0.001
@@ -60,11 +62,14 @@ class PlainChannel:
         self.loop = loop
         self._channel = grpc.secure_channel(target, tls, options) if tls else grpc.insecure_channel(target, options)
         self._idle: list[Worker] = []
-        # For each job in progress, what is set at its end, and its method.
-        self._jobs: dict[threading.Event, str] = {}
+        # For each job in progress, what is set at its end, its method and its worker.
+        self._jobs: dict[threading.Event, tuple[str, Worker]] = {}
         self._is_closed = False
         self._polled_at = time.monotonic()
         CHANNELS.add(self)
+
+    def is_open(self) -> bool:
+        return not self._is_closed
 
     def is_ready(self) -> bool:
         if self._is_closed:
@@ -117,7 +122,7 @@ class PlainChannel:
             self._clean_up()
             resolve(answer, result)
 
-        self._jobs[has_ended] = method
+        self._jobs[has_ended] = method, worker
         CHANNELS.add(self)
         if has_gevent():
             _grow_pool()
@@ -126,7 +131,7 @@ class PlainChannel:
 
     def wait_for_jobs(self, deadline: float, method: str | None = None) -> None:
         """Blocks until all jobs or those of a method have ended, at most until a time of the monotonic clock."""
-        for has_ended in [job for job, its_method in self._jobs.items() if method in (None, its_method)]:
+        for has_ended in [job for job, (its_method, _) in self._jobs.items() if method in (None, its_method)]:
             has_ended.wait(max(deadline - time.monotonic(), 0))
 
     def close_now(self) -> None:
@@ -134,6 +139,14 @@ class PlainChannel:
             self._is_closed = True
             self._channel.close()
         self._clean_up()
+
+    def abandon(self) -> None:
+        """Closes the channel and ends its workers, even if its loop runs no further callback. It blocks briefly."""
+        self.close_now()
+        self.wait_for_jobs(time.monotonic() + ABANDON_PATIENCE)
+        for _, worker in list(self._jobs.values()):
+            worker.give(None)
+        CHANNELS.discard(self)
 
     def _clean_up(self) -> None:
         while len(self._idle) > (0 if self._is_closed else IDLE_THREADS_MAX):

@@ -1,23 +1,25 @@
 """What all clients of a process share: the loop of the blocking clients, and the care for forks and for gevent.
 
 gRPC survives a fork only if no thread is inside of it. Otherwise parent and child share an epoll instance, and a call
-in the child may hang, or crash either of them. So the blocking clients disconnect before a fork. grpc.aio cannot be
-stopped from outside: if it was running, the child does not touch gRPC.
+in the child may hang, or crash either of them. So the blocking clients disconnect before a fork. grpc.aio and the
+loop of an AsyncClient cannot be stopped from outside: if either was in use, the child does not touch gRPC.
 """
 
 from __future__ import annotations
 
+import contextlib
 import gc
 import os
 import sys
 import threading
 import time
+from collections.abc import AsyncGenerator
 
 import grpc
 
 from . import _aio_channel, _plain_channel
 from ._channel import Channel, Options
-from ._loop import Loop
+from ._loop import Loop, post
 from ._plain_channel import PlainChannel, has_gevent
 from ._thread_loop import Signal, ThreadLoop
 
@@ -41,6 +43,8 @@ _fork_problem: str | None = None
 _anchors: dict[int, grpc.Channel] = {}
 # A child must not even finalize these.
 _inherited: list[object] = []
+# asyncio has no callback for the end of a loop, but `asyncio.run` closes the generators that have begun on it.
+_guards: dict[Loop, AsyncGenerator[None, None]] = {}
 
 
 def problem() -> str | None:
@@ -70,10 +74,54 @@ def open_channel(loop: Loop, target: str, tls: grpc.ChannelCredentials | None, o
         if hasattr(os, "register_at_fork"):
             # Hooks run in reverse order. gRPC may just have added one that stops threads which `_pause` needs.
             os.register_at_fork(before=_before_fork)
+    if isinstance(loop, ThreadLoop):
+        return PlainChannel(loop, target, tls, options)
+    if loop not in _guards:
+        _close_orphans()
+        _close_channels_with(loop)
     # Under gevent, the polling thread of grpc.aio would be a greenlet that blocks all others.
-    if isinstance(loop, ThreadLoop) or has_gevent():
+    if has_gevent():
+        # `close_orphans_soon` needs this loop, and a finalizer cannot start it.
+        thread_loop()
         return PlainChannel(loop, target, tls, options)
     return _aio_channel.AioChannel(target, tls, options)
+
+
+def _gevent_channels() -> list[PlainChannel]:
+    """The plain channels on loops of asyncio."""
+    return [channel for channel in list(_plain_channel.CHANNELS) if not isinstance(channel.loop, ThreadLoop)]
+
+
+def _close_channels_with(loop: Loop) -> None:
+    async def guard() -> AsyncGenerator[None, None]:
+        try:
+            yield
+        finally:
+            if _guards.pop(loop, None) is not None:
+                for plain in [channel for channel in _gevent_channels() if channel.loop is loop]:
+                    plain.abandon()
+                for aio in [channel for channel in list(_aio_channel.CHANNELS) if channel.loop is loop]:
+                    await aio.close()
+                await drain()
+
+    _guards[loop] = guard()
+    with contextlib.suppress(StopIteration):
+        _guards[loop].asend(None).send(None)
+
+
+def _close_orphans() -> None:
+    """Cleans up after loops that were closed without closing their generators."""
+    for ended in [loop for loop in list(_guards) if loop.is_closed()]:
+        _guards.pop(ended, None)
+    for channel in _gevent_channels():
+        if channel.loop.is_closed():
+            channel.abandon()
+
+
+def close_orphans_soon() -> None:
+    """It never waits, so a finalizer can call it."""
+    if problem() is None and (loop := _loops.get((os.getpid(), True))):
+        post(loop, _close_orphans)
 
 
 async def drain() -> None:
@@ -111,13 +159,17 @@ def _before_fork() -> None:
 
 def _problem_of_child() -> str | None:
     if _anchors:
+        if _fork_problem is None:
+            for plain in _gevent_channels():
+                if plain.loop.is_closed() or not plain.is_open():
+                    plain.abandon()
         if os.environ.get("GRPC_ENABLE_FORK_SUPPORT", "").lower() in ("0", "f", "false", "n", "no"):
             return UNSAFE_FORK.format("a client was used without gRPC's fork support", "unset GRPC_ENABLE_FORK_SUPPORT")
         if _aio_channel.is_polling() and not any(channel.is_open() for channel in list(_aio_channel.CHANNELS)):
             # Calls that have ended may be left in cycles of references.
             gc.collect()
         time.sleep(FORK_PAUSE)
-    if _aio_channel.is_polling():
+    if _aio_channel.is_polling() or _gevent_channels():
         return UNSAFE_FORK.format("an AsyncClient or another user of grpc.aio was open", "close it before the fork")
     return None
 

@@ -50,6 +50,7 @@ class Shared:
         self._is_closed = True
         for sender in list(self._senders.values()):
             sender.cluster.connections.post(sender.cluster.connections.close)
+        _process.close_orphans_soon()
 
     async def close_and_wait(self, loop: Loop) -> None:
         """Also waits for the connections of the current loop."""

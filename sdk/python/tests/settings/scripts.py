@@ -8,10 +8,12 @@ if "gevent" in sys.argv[1]:
 
 import asyncio
 import atexit
+import contextlib
 import gc
 import multiprocessing
 import os
 import signal
+import socket
 import threading
 import time
 import unittest
@@ -54,6 +56,10 @@ def wait_until(condition: Callable[[], bool]) -> None:
 def watchers() -> float:
     with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(METRICS) as response:
         return next(float(line.split()[1]) for line in response if line.startswith(b"raftlog_node_watchers "))
+
+
+def call_threads() -> int:
+    return sum(thread.name == "raftlog-call" for thread in threading.enumerate())
 
 
 def loops() -> None:
@@ -144,6 +150,52 @@ def gevent() -> None:
     append_in_a_new_loop()
     in_fork(append)
     expect_operations(52)
+
+
+def gevent_with_loops() -> None:
+    append_in_a_new_loop()
+    wait_until(lambda: call_threads() == 0)
+
+    async def leave_open(client: raftlog.AsyncClient, watches: list[raftlog.AsyncWatch]) -> None:
+        watches.append(client.watch(SUBJECT))
+        await anext(watches[-1])
+        with check.assertRaises(asyncio.TimeoutError):
+            await asyncio.wait_for(anext(watches[-1]), 0.01)
+
+    def run_without_shutdown(client: raftlog.AsyncClient) -> None:
+        with contextlib.closing(asyncio.new_event_loop()) as loop:
+            loop.run_until_complete(client.append("x"))
+
+    watches: list[raftlog.AsyncWatch] = []
+    asyncio.run(leave_open(async_client, watches))
+    wait_until(lambda: call_threads() == 0 and watchers() == 0)
+    # The attempt to connect outlives the call.
+    with socket.create_server(("127.0.0.1", 0)) as silent, check.assertRaises(raftlog.NotAppendedError):
+        asyncio.run(raftlog.AsyncClient(f"127.0.0.1:{silent.getsockname()[1]}").append("x", timeout=0.1))
+    wait_until(lambda: call_threads() == 0)
+    for clean_up in (append_in_a_new_loop, lambda: in_fork(append)):
+        run_without_shutdown(async_client)
+        clean_up()
+        wait_until(lambda: call_threads() == 0)
+    run_without_shutdown(raftlog.AsyncClient(ADDRESS))
+    gc.collect()
+    wait_until(lambda: call_threads() == 0)
+
+
+def gevent_fork_with_an_open_async_client() -> None:
+    def child() -> None:
+        with check.assertRaisesRegex(raftlog.NotAppendedError, "fork.*spawn"):
+            append()
+
+    async def parent() -> None:
+        async with async_client:
+            await async_client.append("x", subject=SUBJECT)
+            in_fork(child)
+            await async_client.append("x", subject=SUBJECT)
+        in_fork(append)
+
+    asyncio.run(parent())
+    expect_operations(3)
 
 
 def dropped() -> None:
