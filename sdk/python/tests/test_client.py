@@ -14,7 +14,9 @@ import grpc
 import raftlog
 from raftlog import _append, _process
 from raftlog._batches import Queue, Sender
+from raftlog._channel import GRPC_VERSION
 from raftlog._cluster import Cluster, parse_addresses
+from raftlog._plain_channel import PAUSE_MIN, PlainChannel
 from raftlog._retry import Failure, Kind
 from raftlog.v1 import operation_log_pb2 as log
 from raftlog.v1 import operations_pb2 as messages
@@ -63,7 +65,7 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
             "Append": grpc.unary_unary_rpc_method_handler(node.append),
         }
         watch: dict[str, Any] = {"Watch": grpc.unary_stream_rpc_method_handler(node.watch)}
-        server = grpc.aio.server(
+        self.server = server = grpc.aio.server(
             handlers=[
                 grpc.method_handlers_generic_handler("raftlog.v1.Operations", operations),
                 grpc.method_handlers_generic_handler("raftlog.v1.OperationLog", watch),
@@ -176,6 +178,22 @@ class ClientTests(unittest.IsolatedAsyncioTestCase):
             unblocked.set()
             await asyncio.to_thread(client.append, "sent", timeout=60)
         self.assertEqual(self.node.sent(), [b"sent"])
+
+    async def test_idle_channel_notices_its_end_and_only_old_grpcio_blocks_for_that(self) -> None:
+        loop = asyncio.get_running_loop()
+        channel = PlainChannel(loop, self.address, None, ())
+        self.addCleanup(channel.close_now)
+        await channel.call("/raftlog.v1.Operations/OpenSession", b"", (), 60)
+        self.assertTrue(channel.is_ready())
+        plain: Any = channel._channel
+        with mock.patch.object(plain, "_channel", wraps=plain._channel) as core:
+            await self.server.stop(None)
+            deadline = loop.time() + 60
+            await asyncio.sleep(2 * PAUSE_MIN)
+            while channel.is_ready():
+                self.assertLess(loop.time(), deadline)
+                await asyncio.sleep(PAUSE_MIN)
+        self.assertEqual(core.watch_connectivity_state.called, GRPC_VERSION < (1, 80))
 
     async def test_invalid_calls_send_nothing(self) -> None:
         new = raftlog.NewOperation

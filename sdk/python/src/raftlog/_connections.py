@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 
 from . import _process
-from ._channel import CANCELLED, Options, Status
+from ._channel import CANCELLED, GRPC_VERSION, Options, Status
 from ._credentials import Identity
 from ._loop import Loop, Result, post, wait_any
 
@@ -37,7 +37,7 @@ OPTIONS: Options = [
     ("grpc.enable_http_proxy", 0),
     ("grpc.service_config_disable_resolution", 1),
     # Earlier versions give the first address of a name 20 seconds before they try the second.
-    *([("grpc.lb_policy_name", "round_robin")] if tuple(map(int, grpc.__version__.split(".")[:2])) < (1, 62) else []),
+    *([("grpc.lb_policy_name", "round_robin")] if GRPC_VERSION < (1, 62) else []),
 ]
 
 

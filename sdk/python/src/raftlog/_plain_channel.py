@@ -13,7 +13,7 @@ from typing import Any
 
 import grpc
 
-from ._channel import CANCELLED, Metadata, Options, Status
+from ._channel import CANCELLED, GRPC_VERSION, Metadata, Options, Status
 from ._loop import Loop, Result, post, resolve
 from ._thread_loop import Signal
 
@@ -23,7 +23,9 @@ READY = grpc.ChannelConnectivity.READY.value[0]
 IDLE_THREADS_MAX = 4
 # For the jobs of a closed channel to end.
 ABANDON_PATIENCE = 1.0
-# Old versions of grpcio read from a connection only during calls. After this pause, the server may have closed it.
+# Old versions of grpcio read from a connection only during calls.
+NEEDS_POLLING = GRPC_VERSION < (1, 80)
+# After this pause, the server may have closed the connection.
 PAUSE_MIN = 0.01
 POLL_TIME = 0.001
 # The default size of gevent's pool of threads, which also resolves names.
@@ -78,7 +80,7 @@ class PlainChannel:
         core: Any = self._channel
         while not hasattr(core, "check_connectivity_state"):
             core = core._channel
-        if not self._jobs and time.monotonic() > self._polled_at + PAUSE_MIN:
+        if NEEDS_POLLING and not self._jobs and time.monotonic() > self._polled_at + PAUSE_MIN:
             core.watch_connectivity_state(READY, time.time() + POLL_TIME)
             self._polled_at = time.monotonic()
         return bool(core.check_connectivity_state(False) == READY)
