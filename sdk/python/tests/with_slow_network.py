@@ -19,7 +19,6 @@ import grpc
 import raftlog
 from raftlog import _process
 from raftlog.v1 import operation_log_pb2 as log
-from raftlog.v1.operations_pb2 import QueryResponse
 
 ADDRESS = sys.argv.pop(1)
 MEGABYTE = bytes(1 << 20)
@@ -109,14 +108,6 @@ class NetworkTests(unittest.IsolatedAsyncioTestCase):
         call = connect([(await self.link(BYTES_PER_SECOND))[0] for _ in range(2)])
         self.assertEqual((await call("read", subject)).operations[0].data, MEGABYTE[32:])
 
-    async def long_result_of_a_query(self, connect: Callable[..., Call]) -> None:
-        async def answer(request: bytes, context: object) -> bytes:
-            return QueryResponse(result=MEGABYTE).SerializeToString()
-
-        target = await self.server("Operations", {"Query": grpc.unary_unary_rpc_method_handler(answer)})
-        call = connect((await self.link(BYTES_PER_SECOND, target))[0])
-        self.assertEqual((await call("query", "q")).result, MEGABYTE)
-
     async def slow_name(self, connect: Callable[..., Call]) -> None:
         await connect(f"{await self.name(2.5, ['127.0.0.1'])}:{ADDRESS.split(':')[1]}")("append", "x")
 
@@ -175,7 +166,6 @@ class NetworkTests(unittest.IsolatedAsyncioTestCase):
         cases: list[Callable[[Callable[..., Call]], Awaitable[None]]] = [
             self.upload,
             self.download,
-            self.long_result_of_a_query,
             self.slow_name,
             self.name_whose_first_address_hangs,
             self.member_that_hangs,

@@ -5,12 +5,12 @@ from __future__ import annotations
 from ._cluster import Cluster
 from ._errors import Error
 from ._loop import sleep
-from ._retry import TIMED_OUT, Attempts, Failure, Kind
+from ._retry import TIMED_OUT, Attempts, Failure
 from ._types import QueryAnswer, to_bytes
 from .v1.operations_pb2 import QueryRequest, QueryResponse
 
 BYTES_MAX = 64 << 10
-# A member gets only a part of the remaining time to begin its answer, as it may wait for a replicator that is stuck.
+# A member gets only a part of the remaining time, as it may wait for a replicator that is stuck.
 ATTEMPTS = 3
 ATTEMPT_MIN = 1.0
 
@@ -40,24 +40,7 @@ async def query(cluster: Cluster, request: QueryRequest, deadline: float) -> Que
 
 
 async def _attempt(cluster: Cluster, request: QueryRequest, deadline: float) -> QueryResponse:
-    """Makes the call as a stream, which is the same on the wire, to see when the answer begins."""
-    now = cluster.loop.time
-    connection = await cluster.connect(deadline - now())
-    remaining = deadline - now()
-    stream = connection.channel.stream(
-        "/raftlog.v1.Operations/Query", request.SerializeToString(), connection.metadata, remaining
-    )
-    release = cluster.connections.use(connection)
-    try:
-        begin = min(remaining, max(remaining / ATTEMPTS, ATTEMPT_MIN))
-        response = await cluster.receive(connection, stream, QueryResponse, begin, remaining)
-        if response is None:
-            raise Failure(Kind.RETRY, connection.address, "it answered without a result")
-        # A stream that is cancelled before its end is reset, and servers limit resets.
-        await cluster.receive(connection, stream, QueryResponse, deadline - now(), None)
-        return response
-    except Failure as failure:
-        raise cluster.failed(connection, failure) from None
-    finally:
-        stream.cancel()
-        release()
+    connection = await cluster.connect(deadline - cluster.loop.time())
+    remaining = deadline - cluster.loop.time()
+    limit = min(remaining, max(remaining / ATTEMPTS, ATTEMPT_MIN))
+    return await cluster.call(connection, "Query", request, QueryResponse, limit)
